@@ -6,6 +6,7 @@
 mod analytics;
 mod api_version;
 mod azure_error;
+mod azure_http;
 mod bucket;
 pub mod bus;
 pub mod cli;
@@ -28,6 +29,7 @@ mod origin;
 mod pasted;
 mod peer;
 pub mod properties;
+mod rest;
 mod routes;
 pub mod run;
 mod sql;

@@ -11,8 +11,15 @@ function usePort(port) {
   tls.connect = (options, ...more) => connect({ ...options, port }, ...more);
 }
 
+// The same for scripts that are back end and device at once, with the ports that `service_sdks::script` gives.
+function useHub() {
+  const ports = { 443: Number(process.env.HTTPS_PORT), 8883: Number(process.env.MQTTS_PORT) };
+  tls.connect = (options, ...more) => connect({ ...options, port: ports[options.port] ?? options.port }, ...more);
+  return process.env.HUB;
+}
+
 function say(what, value = '') {
   console.log(what, typeof value === 'string' ? value : JSON.stringify(value));
 }
 
-module.exports = { usePort, say };
+module.exports = { usePort, useHub, say };

@@ -7,6 +7,7 @@ pub mod https;
 pub mod nodes;
 pub mod programs;
 pub mod receivers;
+pub mod service_sdks;
 pub mod websocket;
 
 use std::fmt::Debug;

@@ -11,7 +11,7 @@ use drover_tests::programs::checkout;
 const CLUSTER_LAYERS: [&str; 8] =
     ["wire", "storage", "raft", "sessions", "shard", "followers", "hub", "keepers"];
 /// Modules of `drover-node` that implement a protocol.
-const PROTOCOLS: [&str; 6] = ["mqtt", "http", "https", "grpc", "sql", "console"];
+const PROTOCOLS: [&str; 7] = ["mqtt", "http", "https", "rest", "grpc", "sql", "console"];
 /// The other packages that each package may use.
 const PACKAGES: [(&str, &[&str]); 5] = [
     ("proto", &[]),
@@ -144,7 +144,7 @@ fn protocols_know_no_storage_no_raft_and_not_each_other() {
 #[test]
 fn what_protocols_share_names_none_of_them() {
     let protocols = PROTOCOLS.map(|protocol| format!("crate::{protocol}"));
-    let breaches = ["door", "desk", "bus", "routes"].into_iter().flat_map(|shared| {
+    let breaches = ["door", "desk", "bus", "routes", "azure_http"].into_iter().flat_map(|shared| {
         let folder = checkout().join("node/src").join(shared);
         assert!(folder.is_dir(), "{shared} has gone elsewhere");
         namings(&folder, &protocols)

@@ -7,8 +7,8 @@ use drover_cluster::wire::Invalid;
 use crate::pasted;
 
 /// The most results that a page may have.
-const PAGE_SIZE_MAX: u32 = 1_000;
-const PAGE_SIZE_DEFAULT: u32 = 100;
+pub(crate) const PAGE_SIZE_MAX: u32 = 1_000;
+pub(crate) const PAGE_SIZE_DEFAULT: u32 = 100;
 
 /// Blanks around the id are removed: no id contains any, so they come from copying.
 pub(crate) fn device_id(field: &str, id: &str) -> Result<DeviceId, Invalid> {

@@ -14,9 +14,9 @@ use time::macros::format_description;
 use url::form_urlencoded;
 
 use super::Server;
-use super::call::read_body;
 use super::files::{self, Files};
 use super::uploads::{Ticket, failed};
+use crate::azure_http::request::read_body;
 use crate::peer::Peer;
 
 const ERROR_CODE: HeaderName = HeaderName::from_static("x-ms-error-code");

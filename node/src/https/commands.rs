@@ -13,8 +13,9 @@ use drover_core::mailbox::Settlement;
 use drover_core::operations::Lock;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::call::{Call, query_item};
-use super::problem::{ARGUMENT_INVALID, Problem, UNAVAILABLE};
+use super::call::Call;
+use crate::azure_http::problem::{ARGUMENT_INVALID, Problem, UNAVAILABLE};
+use crate::azure_http::request::query_item;
 
 /// A device's own duration for the lock, in seconds.
 const LOCK_TIMEOUT: &str = "iothub-messagelocktimeout";

@@ -21,7 +21,7 @@ use tokio::time::{interval, timeout};
 use tracing::{debug, warn};
 use url::Url;
 
-use super::call::PAUSE_MAX;
+use crate::azure_http::request::PAUSE_MAX;
 use crate::bucket;
 use crate::config;
 

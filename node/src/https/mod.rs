@@ -11,13 +11,11 @@
 //! | [`uploads`] | announcing a file, and reporting its end |
 //! | [`blobs`] | receiving the file, as Azure's storage clients send it |
 //! | [`files`] | where uploaded files are kept |
-//! | [`problem`] | errors with Azure's codes |
 
 mod blobs;
 mod call;
 mod commands;
 pub(crate) mod files;
-mod problem;
 mod telemetry;
 mod uploads;
 
@@ -29,6 +27,7 @@ use axum::routing::{delete, get, post, put};
 use drover_cluster::Cluster;
 
 use self::files::Files;
+use crate::azure_http::request::read_ahead;
 use crate::door::Door;
 
 /// What all requests share. Cheap to clone.
@@ -62,5 +61,5 @@ pub(crate) fn routes(server: Server) -> Router {
             .route(&at("/notifications/{upload}"), post(uploads::end));
     }
     let blob = format!("/{}/{{device}}/{{*name}}", files::CONTAINER);
-    routes.route(&blob, put(blobs::put)).layer(from_fn(call::read_ahead)).with_state(server)
+    routes.route(&blob, put(blobs::put)).layer(from_fn(read_ahead)).with_state(server)
 }

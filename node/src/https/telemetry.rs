@@ -12,8 +12,9 @@ use drover_core::change::Message;
 use metrics::counter;
 use serde::Deserialize;
 
-use super::call::{Call, read_body};
-use super::problem::{FORMAT_ERROR, MESSAGE_TOO_LARGE, Problem};
+use super::call::Call;
+use crate::azure_http::problem::{FORMAT_ERROR, MESSAGE_TOO_LARGE, Problem};
+use crate::azure_http::request::read_body;
 use crate::metrics::HTTPS_MESSAGES;
 use crate::properties::{InvalidMessage, MESSAGE_BYTES_MAX, Properties};
 

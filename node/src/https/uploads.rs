@@ -19,11 +19,12 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use tracing::warn;
 
-use super::call::{Call, read_body};
+use super::call::Call;
 use super::files::{self, CONTAINER, Files};
-use super::problem::{
+use crate::azure_http::problem::{
     ARGUMENT_INVALID, ARGUMENT_NULL, FORMAT_ERROR, INVALID_OPERATION, Problem, UNAVAILABLE,
 };
+use crate::azure_http::request::read_body;
 
 const REQUEST_BYTES_MAX: usize = 16 * 1024;
 const NAME_CHARACTERS_MAX: usize = 1024;

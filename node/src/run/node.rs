@@ -39,7 +39,7 @@ use super::{Error, bootstrap};
 use crate::bus::Bus;
 use crate::config::{self, ByteSize, Config, Listen, Span};
 use crate::tls::ServerTls;
-use crate::{console, grpc, http, https, mqtt, routes, tls};
+use crate::{console, grpc, http, https, mqtt, rest, routes, tls};
 
 /// All parts that were started.
 pub(super) struct RunningNode {
@@ -88,6 +88,7 @@ impl RunningNode {
             time_zone: config.node.time_zone.as_str().into(),
             used_links: Arc::default(),
         };
+        let back_ends = rest::Server::new(cluster.clone(), &host_names);
         let api = grpc::Api {
             cluster: cluster.clone(),
             bus: start_bus(&cluster),
@@ -101,18 +102,11 @@ impl RunningNode {
         let services = grpc::Services::new(api, limits, stop.clone());
         let pages = console::routes(sessions, grpc::browser(services.clone()), config.node.number);
         let requests = https_routes(&cluster, &mqtt, config, &stop)?;
-        let https = serve_https(
-            sockets.https,
-            certificates.server.clone(),
-            mqtt::routes(mqtt.clone())
-                .merge(http::registrations(mqtt.door()))
-                .merge(requests)
-                .merge(pages),
-            &mqtt,
-            config,
-            stop.clone(),
-        );
-        let https = devices.spawn(https);
+        let others = rest::routes(back_ends, http::registrations(mqtt.door()).merge(pages));
+        let all = mqtt::routes(mqtt.clone()).merge(requests).merge(others);
+        let tls = certificates.server.clone();
+        let https =
+            devices.spawn(serve_https(sockets.https, tls, all, &mqtt, config, stop.clone()));
         tokio::spawn(trust_signer(cluster.clone(), Arc::clone(&certificates)));
         let name = tls::authority::node_name(node_id(config));
         let tls = grpc::Tls {

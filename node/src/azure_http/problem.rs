@@ -3,60 +3,60 @@
 use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use drover_cluster::Error;
-use drover_core::change::Refusal;
-use drover_core::refusal::{Class, Refuse as _};
+use drover_cluster::wire::Invalid;
+use drover_core::refusal::Class;
 use serde_json::json;
 
+use crate::desk;
 use crate::door::requests::Turned;
 use crate::properties::InvalidMessage;
 
 /// The first three digits of a code are the status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Code(u32, &'static str);
+pub(crate) struct Code(pub(crate) u32, pub(crate) &'static str);
 
-pub(super) const INVALID_PROTOCOL_VERSION: Code = Code(400_001, "InvalidProtocolVersion");
-pub(super) const INVALID_OPERATION: Code = Code(400_003, "InvalidOperation");
-pub(super) const ARGUMENT_INVALID: Code = Code(400_004, "ArgumentInvalid");
-pub(super) const ARGUMENT_NULL: Code = Code(400_005, "ArgumentNull");
-pub(super) const FORMAT_ERROR: Code = Code(400_006, "IotHubFormatError");
-pub(super) const REQUEST_TIMED_OUT: Code = Code(400_024, "RequestTimedOut");
-pub(super) const UNAUTHORIZED: Code = Code(401_002, "IotHubUnauthorizedAccess");
-const TOO_MANY_UPLOADS: Code = Code(403_006, "DeviceMaximumActiveFileUploadLimitExceeded");
+pub(crate) const INVALID_PROTOCOL_VERSION: Code = Code(400_001, "InvalidProtocolVersion");
+pub(crate) const INVALID_OPERATION: Code = Code(400_003, "InvalidOperation");
+pub(crate) const ARGUMENT_INVALID: Code = Code(400_004, "ArgumentInvalid");
+pub(crate) const ARGUMENT_NULL: Code = Code(400_005, "ArgumentNull");
+pub(crate) const FORMAT_ERROR: Code = Code(400_006, "IotHubFormatError");
+pub(crate) const REQUEST_TIMED_OUT: Code = Code(400_024, "RequestTimedOut");
+pub(crate) const UNAUTHORIZED: Code = Code(401_002, "IotHubUnauthorizedAccess");
 const DEVICE_DISABLED: Code = Code(403_012, "DeviceDisabled");
 const DEVICE_NOT_FOUND: Code = Code(404_001, "DeviceNotFound");
+pub(crate) const NOT_FOUND: Code = Code(404_000, "GenericNotFound");
+pub(crate) const PRECONDITION_FAILED: Code = Code(412_001, "PreconditionFailed");
 const LOCK_LOST: Code = Code(412_002, "DeviceMessageLockLost");
-pub(super) const MESSAGE_TOO_LARGE: Code = Code(413_001, "MessageTooLarge");
-const THROTTLED: Code = Code(429_001, "ThrottlingException");
-const SERVER_ERROR: Code = Code(500_001, "ServerError");
-pub(super) const UNAVAILABLE: Code = Code(503_001, "ServiceUnavailable");
-const BUSY: Code = Code(503_005, "ServerBusy");
+pub(crate) const MESSAGE_TOO_LARGE: Code = Code(413_001, "MessageTooLarge");
+pub(crate) const THROTTLED: Code = Code(429_001, "ThrottlingException");
+pub(crate) const UNAVAILABLE: Code = Code(503_001, "ServiceUnavailable");
 
 const ERROR_CODE: HeaderName = HeaderName::from_static("iothub-errorcode");
 
 /// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Problem {
-    pub(super) code: Code,
+pub(crate) struct Problem {
+    pub(crate) code: Code,
     text: String,
 }
 
 impl Problem {
-    pub(super) fn new(code: Code, text: impl Into<String>) -> Self {
+    pub(crate) fn new(code: Code, text: impl Into<String>) -> Self {
         Self { code, text: text.into() }
     }
 
     /// The lock of a command is not known, or has run out.
-    pub(super) fn lock_lost() -> Self {
+    pub(crate) fn lock_lost() -> Self {
         Self::new(LOCK_LOST, "the lock of the command has run out, or the command has ended")
     }
 
-    pub(super) fn status(&self) -> StatusCode {
+    pub(crate) fn status(&self) -> StatusCode {
         let status = u16::try_from(self.code.0 / 1_000).ok();
         let status = status.and_then(|status| StatusCode::from_u16(status).ok());
         status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    pub(super) fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.text
     }
 }
@@ -91,25 +91,20 @@ impl From<Turned> for Problem {
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        let code = match &error {
-            Error::Refused(refusal) => code_of(refusal),
-            Error::RateLimited => THROTTLED,
-            Error::Busy { .. } | Error::Restarted { .. } => BUSY,
-            Error::Invalid { .. } => ARGUMENT_INVALID,
-            Error::Method(_) => SERVER_ERROR,
-            Error::RefusedByMeta(_)
-            | Error::NoLeader { .. }
-            | Error::Timeout
-            | Error::LeaderLost { .. }
-            | Error::DiskFull { .. }
-            | Error::NotInitialized
-            | Error::FounderAbsent { .. }
-            | Error::Restoring
-            | Error::NotRestored { .. }
-            | Error::Stopping
-            | Error::GroupStopped { .. } => UNAVAILABLE,
-        };
-        if code == LOCK_LOST { Self::lock_lost() } else { Self::new(code, error.to_string()) }
+        desk::problem::Problem::from(error).into()
+    }
+}
+
+impl From<Invalid> for Problem {
+    fn from(invalid: Invalid) -> Self {
+        Self::new(ARGUMENT_INVALID, invalid.to_string())
+    }
+}
+
+impl From<desk::problem::Problem> for Problem {
+    fn from(problem: desk::problem::Problem) -> Self {
+        let code = code_of_reason(problem.reason).unwrap_or_else(|| code_of_class(problem.class));
+        if code == LOCK_LOST { Self::lock_lost() } else { Self::new(code, problem.text) }
     }
 }
 
@@ -123,32 +118,52 @@ impl From<InvalidMessage> for Problem {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "all others have a class")]
-fn code_of(refusal: &Refusal) -> Code {
-    match refusal {
-        Refusal::CommandNotLocked
-        | Refusal::CommandEnded { .. }
-        | Refusal::CommandNotFound { .. } => LOCK_LOST,
-        Refusal::TooManyUploads { .. } => TOO_MANY_UPLOADS,
-        Refusal::UploadNotFound => ARGUMENT_INVALID,
-        Refusal::DeviceDisabled { .. } => DEVICE_DISABLED,
-        _ => match refusal.class() {
-            Class::NotFound => DEVICE_NOT_FOUND,
-            Class::Unauthenticated | Class::Forbidden => UNAUTHORIZED,
-            Class::Invalid | Class::OutOfRange => ARGUMENT_INVALID,
-            Class::Unavailable | Class::Timeout | Class::Unknown => UNAVAILABLE,
-            Class::AlreadyExists
-            | Class::Conflict
-            | Class::Precondition
-            | Class::Exhausted
-            | Class::Broken => SERVER_ERROR,
-        },
+/// The reasons for which Azure has a code of their own.
+fn code_of_reason(reason: &str) -> Option<Code> {
+    Some(match reason {
+        "UPLOAD_NOT_FOUND" | "TOO_MANY_GROUPS" => ARGUMENT_INVALID,
+        "TOO_MANY_UPLOADS" => Code(403_006, "DeviceMaximumActiveFileUploadLimitExceeded"),
+        "DEVICE_DISABLED" => DEVICE_DISABLED,
+        "DEVICE_NOT_FOUND" => DEVICE_NOT_FOUND,
+        "MODULE_NOT_FOUND" => Code(404_010, "ModuleNotFound"),
+        "DEVICE_NOT_CONNECTED" | "DEVICE_NOT_SUBSCRIBED" => Code(404_103, "DeviceNotOnline"),
+        "DEVICE_CONNECTION_LOST" => Code(404_104, "DeviceConnectionClosedRemotely"),
+        "DEVICE_ALREADY_EXISTS" => Code(409_001, "DeviceAlreadyExists"),
+        "MODULE_ALREADY_EXISTS" => Code(409_301, "ModuleAlreadyExistsOnDevice"),
+        "COMMAND_NOT_LOCKED" | "COMMAND_ENDED" | "COMMAND_NOT_FOUND" => LOCK_LOST,
+        "TOO_MANY_MODULES" => Code(413_003, "TooManyModulesOnDevice"),
+        "RATE_LIMITED" | "TOO_MANY_CALLS" | "TOO_MANY_READERS" => THROTTLED,
+        "BAD_DEVICE_RESPONSE" => Code(502_000, "BadDeviceResponse"),
+        // These pass, so SDKs must try again.
+        "DISK_FULL"
+        | "NOT_INITIALIZED"
+        | "NOT_RESTORED"
+        | "FEATURE_LEVEL_TOO_LOW"
+        | "STALE_SESSION" => UNAVAILABLE,
+        "BUSY" | "DEVICE_ACTOR_RESTARTED" => Code(503_005, "ServerBusy"),
+        "NO_DEVICE_RESPONSE" => Code(504_101, "GatewayTimeout"),
+        _ => return None,
+    })
+}
+
+fn code_of_class(class: Class) -> Code {
+    match class {
+        Class::Invalid | Class::OutOfRange => ARGUMENT_INVALID,
+        Class::Precondition => INVALID_OPERATION,
+        Class::Unauthenticated | Class::Forbidden => UNAUTHORIZED,
+        Class::Exhausted => Code(403_002, "IotHubQuotaExceeded"),
+        Class::NotFound => NOT_FOUND,
+        Class::AlreadyExists => Code(409_000, "GenericConflict"),
+        Class::Conflict => PRECONDITION_FAILED,
+        Class::Broken => Code(500_001, "ServerError"),
+        Class::Unavailable | Class::Timeout | Class::Unknown => UNAVAILABLE,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use axum::body::to_bytes;
+    use drover_core::change::Refusal;
 
     use super::*;
 

@@ -1,0 +1,9 @@
+//! What Azure's REST APIs for devices (`https`) and for back ends (`rest`) have in common.
+//!
+//! | file | does |
+//! |---|---|
+//! | [`problem`] | errors with Azure's codes |
+//! | [`request`] | reads queries and bodies |
+
+pub(crate) mod problem;
+pub(crate) mod request;

@@ -1,0 +1,42 @@
+//! Answers to back ends: JSON, with an etag or as a page.
+
+use std::fmt::Display;
+
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_TYPE, ETAG};
+use axum::response::{IntoResponse as _, Response};
+use drover_core::ids::LogTime;
+use serde_json::Value;
+
+use crate::azure_error::timestamp;
+use crate::azure_http::problem::Problem;
+
+/// The header with the token of the next page, in both directions.
+pub(super) const CONTINUATION: &str = "x-ms-continuation";
+
+pub(super) type Answer = Result<Response, Problem>;
+
+/// `body` is a JSON value, or JSON text.
+pub(super) fn json(body: impl Display) -> Response {
+    ([(CONTENT_TYPE, "application/json; charset=utf-8")], body.to_string()).into_response()
+}
+
+/// One resource. The header has its etag in quotes.
+pub(super) fn tagged(etag: impl Display, body: Value) -> Response {
+    ([(ETAG, format!("\"{etag}\""))], json(body)).into_response()
+}
+
+/// `item_type`: such as `Twin` or `Raw`. `next` must be ASCII, and is `None` after the last page.
+pub(super) fn page(item_type: &'static str, items: Vec<Value>, next: Option<String>) -> Response {
+    let next = next.map(|token| [(CONTINUATION, token)]);
+    ([("x-ms-item-type", item_type)], next, json(Value::Array(items))).into_response()
+}
+
+pub(super) fn no_content() -> Response {
+    StatusCode::NO_CONTENT.into_response()
+}
+
+/// Azure writes "never" as the first day of the year 1.
+pub(super) fn time(at: Option<LogTime>) -> String {
+    at.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |at| timestamp(at.get()))
+}
