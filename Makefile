@@ -17,10 +17,13 @@ E2E_THREADS ?= 2
 FAULTS := --seed 1 --seconds 90
 # The power of all nodes is cut while their disks lie about syncs.
 LIES := --seed 1 --seconds 12 --nemesis power-all --lying-disks
+# The coverage that libFuzzer steers by. These flags need no nightly compiler.
+COVERAGE := -Cpasses=sancov-module $(addprefix -Cllvm-args=-sanitizer-coverage-,level=4 inline-8bit-counters pc-table trace-compares)
+CORPUS := $(CARGO_TARGET_DIR)/corpus
 ARGS ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help setup env run dev build test unit clients e2e chaos faults faults-proof soak sim sim-mutants release bench check fix doc
+.PHONY: help setup env run dev build test unit clients e2e chaos faults faults-proof soak sim sim-mutants fuzz release bench check fix doc
 
 help: ## list the commands
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*##/\t/' | expand -t 12
@@ -80,6 +83,11 @@ sim-mutants: build ## plant sixteen mistakes, one after the other: the simulatio
 	$(CHAOS) sim --mutant iterator-status-ignored
 	$(CHAOS) sim --mutant rules-apart
 
+fuzz: setup ## fuzz the query language for a minute: make fuzz ARGS=-max_total_time=3600
+	@mkdir -p $(CORPUS) && split -l 1 cluster/core/fuzz/seeds.txt $(CORPUS)/seed-
+	RUSTFLAGS='$(COVERAGE)' $(CARGO) run --manifest-path cluster/core/fuzz/Cargo.toml --target host-tuple -- \
+		$(CORPUS) -artifact_prefix=$(CORPUS)/ -timeout=5 -max_total_time=60 $(ARGS)
+
 chaos: build ## kill nodes of a real cluster and check the promises: make chaos ARGS="--minutes 10"
 	$(CHAOS) kill $(ARGS)
 
@@ -100,6 +108,7 @@ release: setup ## build the program for production, fully optimised: it is print
 	@echo $(DROVER)
 
 bench: setup ## measure everything beside mosquitto, NATS and etcd, print one table of ratios
+	@.ci/setup test
 	@.ci/setup bench
 	$(CARGO) --config .cargo/optimized.toml build --workspace --bins
 	$(CHAOS) bench $(ARGS)

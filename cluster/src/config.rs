@@ -8,6 +8,7 @@ use drover_core::ids::NodeId;
 use drover_core::mailbox;
 use drover_core::source_limits::SourceLimit;
 use drover_core::stream::Retention;
+use tokio::runtime::Handle;
 
 use crate::clock::{Clock, SystemClock};
 use crate::raft::groups::Timing;
@@ -31,6 +32,8 @@ pub struct Config {
     pub source_limits: Vec<SourceLimit>,
     /// When old messages become segments.
     pub sealing: Sealing,
+    /// Threads of low priority, for work that can wait. `None`: it runs on the cluster's own.
+    pub background: Option<Handle>,
     pub commands: CommandSettings,
     /// Seed for random numbers. `None`: from the system.
     pub seed: Option<u64>,
@@ -51,6 +54,7 @@ impl Config {
             retention: Retention { age_ms_max: Some(7 * 24 * 3_600_000), bytes_max: None },
             source_limits: Vec::new(),
             sealing: Sealing::default(),
+            background: None,
             commands: CommandSettings::default(),
             seed: None,
             clock: Arc::new(SystemClock),

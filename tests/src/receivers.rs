@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
+use drover_chaos::peers::postgres;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
@@ -67,13 +68,13 @@ impl Postgres {
         let data = place.file("data");
         fs::create_dir(&data)?;
         // PostgreSQL does not run as root, and reads only its own key.
-        if let Some((user, group)) = unprivileged()? {
+        if let Some((user, group)) = postgres::unprivileged()? {
             for file in [&data, &place.file("server.key")] {
                 chown(file, Some(user), Some(group))?;
             }
         }
         fs::set_permissions(place.file("server.key"), Permissions::from_mode(0o600))?;
-        let mut initdb = postgres("initdb")?;
+        let mut initdb = postgres::program("initdb")?;
         initdb.args(["--username", USER, "--auth", "scram-sha-256", "--encoding", "UTF8"]);
         initdb.args(["--locale", "C", "--no-sync", "--pwfile"]).arg(place.file("password"));
         programs::run(initdb.arg("--pgdata").arg(&data)).await?;
@@ -84,7 +85,7 @@ impl Postgres {
     }
 
     fn spawn(place: &Place) -> Result<Child> {
-        let mut server = postgres("postgres")?;
+        let mut server = postgres::program("postgres")?;
         let setting = |name: &str, value: &str| format!("--{name}={value}");
         let file = |name: &str| place.file(name).display().to_string();
         server.arg("-D").arg(place.file("data")).args([
@@ -127,32 +128,6 @@ impl Postgres {
         psql.env("PGPASSWORD", PASSWORD).args(["--command", statement]);
         Ok(programs::run(&mut psql).await?.lines().map(str::to_owned).collect())
     }
-}
-
-/// The user `postgres`, if this process is root.
-fn unprivileged() -> Result<Option<(u32, u32)>> {
-    use std::os::unix::fs::MetadataExt as _;
-    if fs::metadata("/proc/self")?.uid() != 0 {
-        return Ok(None);
-    }
-    let users = fs::read_to_string("/etc/passwd")?;
-    let user = users.lines().find_map(|line| line.strip_prefix("postgres:"));
-    let mut ids =
-        user.context("there is no user postgres: make test installs it")?.split(':').skip(1);
-    let mut id = || -> Result<u32> { Ok(ids.next().context("a user has ids")?.parse()?) };
-    Ok(Some((id()?, id()?)))
-}
-
-/// A program of the newest PostgreSQL here.
-fn postgres(program: &str) -> Result<Command> {
-    let versions = fs::read_dir("/usr/lib/postgresql").context("make test installs PostgreSQL")?;
-    let versions = versions.map(|version| Ok(version?.path().join("bin").join(program)));
-    let found: Vec<PathBuf> = versions.collect::<Result<_>>()?;
-    let mut command = Command::new(found.iter().max().context("there is no PostgreSQL")?);
-    if let Some((user, group)) = unprivileged()? {
-        command.uid(user).gid(group).current_dir("/");
-    }
-    Ok(command)
 }
 
 /// A broker of MQTT. It keeps sessions and their messages while it is stopped.

@@ -22,6 +22,7 @@ pub enum System {
     Etcd,
     /// In one process, over files.
     DuckDb,
+    Postgres,
 }
 
 impl System {
@@ -35,6 +36,7 @@ impl System {
             Self::NatsSync => "NATS, 3 replicas, sync always",
             Self::Etcd => "etcd, 3 nodes",
             Self::DuckDb => "DuckDB",
+            Self::Postgres => "PostgreSQL",
         }
     }
 }

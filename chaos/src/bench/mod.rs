@@ -78,6 +78,8 @@ pub enum Row {
     Sealing,
     /// Questions about a week of readings, and what they cost the devices.
     Analysis,
+    /// A week of one device among 100 million messages.
+    History,
     /// Rules: what they cost, and how soon they act.
     Rules,
     /// Planned moves of leaders: latency of the messages that wait for one.

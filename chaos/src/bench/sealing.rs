@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use tokio::time::{Instant, sleep};
 
 use super::figures::System;
@@ -15,55 +15,71 @@ use crate::nodes::{Nodes, Place};
 pub(super) const WITHOUT: &str = "a second, nothing is sealed";
 pub(super) const WITH: &str = "a second, while messages are sealed";
 pub(super) const BYTES: &str = "bytes of a sealed message, a replica";
+const KEPT_UP: &str = "% of the messages that are sealed when the load ends";
+
+pub(super) const SEALED_BYTES: &str = "drover_storage_sealed_bytes_total";
+const SEALED_MESSAGES: &str = "drover_storage_sealed_messages_total";
 
 /// A node looks for messages to seal every ten seconds.
-const WARM_UP: Duration = Duration::from_secs(12);
-const DURATION: Duration = Duration::from_secs(20);
-const SEALED_TIMEOUT: Duration = Duration::from_mins(1);
+const LOOK: Duration = Duration::from_secs(11);
+const SEALED_TIMEOUT: Duration = Duration::from_mins(20);
 
 pub(super) async fn all(sitting: &mut Sitting) {
     if sitting.options.wants(Row::Sealing) {
-        for (place, metric) in
-            [(Place::default(), WITHOUT), (Place::default().sealing_soon(), WITH)]
-        {
-            let result = load(sitting, place, metric).await;
-            sitting.note(metric, result);
-        }
+        let result = compare(sitting).await;
+        sitting.note("sealing", result);
     }
 }
 
-async fn load(sitting: &mut Sitting, place: Place, metric: &'static str) -> anyhow::Result<()> {
+/// Clusters with and without sealing take turns, so that a slow minute of the machine hits both.
+async fn compare(sitting: &mut Sitting) -> anyhow::Result<()> {
+    let duration = sitting.options.duration();
+    let [mut without, mut with, mut kept_up, mut bytes] = [const { Vec::new() }; 4];
+    for _ in 0..sitting.options.repeats() {
+        without.push(load(Place::default(), duration).await?.1);
+        let (nodes, rate) = load(Place::default().sealing_soon(), duration).await?;
+        with.push(rate);
+        if bytes.is_empty() {
+            let meanwhile = counter(&nodes, SEALED_MESSAGES).await?;
+            let all = until_sealed(&nodes).await?;
+            kept_up.push(100.0 * meanwhile / all);
+            bytes.push(counter(&nodes, SEALED_BYTES).await? / all);
+        }
+    }
+    for (metric, values) in [(WITHOUT, without), (WITH, with), (KEPT_UP, kept_up), (BYTES, bytes)] {
+        sitting.add(Row::Sealing, System::Drover3, metric, values);
+    }
+    Ok(())
+}
+
+/// A new cluster, and its messages a second after its first look.
+async fn load(place: Place, duration: Duration) -> anyhow::Result<(Nodes, f64)> {
     let mut nodes = Nodes::start_at(vec![place; 3], SHARDS).await?;
     let fleet = nodes.fleet(DEVICES);
     nodes.admin().create_devices(&fleet, 0..100).await?;
-    let mut rates = Vec::new();
-    for _ in 0..sitting.options.repeats() {
-        let plan = closed::Plan::new(Kind::Readings, 100, 16, DURATION);
-        let report = closed::run(&fleet, &closed::Plan { warm_up: WARM_UP, ..plan }).await?;
-        ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
-        rates.push(report.per_second);
-    }
-    sitting.add(Row::Sealing, System::Drover3, metric, rates);
-    if metric == WITH {
-        let bytes = bytes_of_sealed(&nodes).await?;
-        sitting.add(Row::Sealing, System::Drover3, BYTES, vec![bytes]);
-    }
-    nodes.check_alive()
+    let plan = closed::Plan::new(Kind::Readings, 100, 16, duration);
+    let report = closed::run(&fleet, &closed::Plan { warm_up: LOOK, ..plan }).await?;
+    ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
+    nodes.check_alive()?;
+    Ok((nodes, report.per_second))
 }
 
-/// The size of the segments, by their messages.
-async fn bytes_of_sealed(nodes: &Nodes) -> anyhow::Result<f64> {
+/// A counter of the first node.
+pub(super) async fn counter(nodes: &Nodes, name: &str) -> anyhow::Result<f64> {
+    Ok(metric(&http::get(nodes.http()[0], "/metrics").await?, name).unwrap_or_default())
+}
+
+/// Waits until a look of the first node finds nothing more to seal. Answers how many messages it has sealed.
+pub(super) async fn until_sealed(nodes: &Nodes) -> anyhow::Result<f64> {
     let began = Instant::now();
-    let mut last = 0.0;
-    loop {
-        let page = http::get(nodes.http()[0], "/metrics").await?;
-        let value = |name| metric(&page, name).context("a node shows no such metric");
-        let messages = value("drover_storage_sealed_messages_total")?;
-        // A segment with few messages does not show what a full one takes.
-        if messages > 0.0 && (messages - last).abs() < 1.0 || began.elapsed() > SEALED_TIMEOUT {
-            return Ok(value("drover_storage_sealed_bytes_total")? / messages);
+    let (mut known, mut since) = (0.0, began);
+    while known == 0.0 || since.elapsed() < LOOK {
+        ensure!(began.elapsed() < SEALED_TIMEOUT, "sealing does not end after {known} messages");
+        sleep(LOOK / 10).await;
+        let sealed = counter(nodes, SEALED_MESSAGES).await?;
+        if sealed > known {
+            (known, since) = (sealed, Instant::now());
         }
-        last = messages;
-        sleep(Duration::from_secs(11)).await;
     }
+    Ok(known)
 }

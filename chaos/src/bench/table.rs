@@ -210,16 +210,17 @@ fn query_claims(figures: &Figures) -> [Claim; 7] {
     ]
 }
 
-/// Claims about questions over ten million messages on one node.
+/// Claims about questions over a week of messages on one node.
 fn analysis_claims(figures: &Figures) -> [Claim; 3] {
     let get = |system, metric| figures.get(Row::Analysis, system, metric);
     let ours = |metric| get(System::Drover1, metric);
     let ratio = |over: Option<f64>, under: Option<f64>| Some(over? / under?);
     let claim = |what, bound, unit, value| Claim { what, bar: Bar::AtMost(bound), unit, value };
+    let week = figures.get(Row::History, System::Drover1, analysis::BUCKETS);
     let means = ratio(ours(analysis::MEANS), get(System::DuckDb, analysis::MEANS));
     let scanned = ratio(ours(analysis::SCANNED), ours(analysis::QUIET));
     [
-        claim("a week of one device in hourly buckets, p50", 30.0, " ms", ours(analysis::BUCKETS)),
+        claim("a week of one device by hour, among 100 million messages, p50", 30.0, " ms", week),
         claim("SQL: mean by device, to DuckDB over the exported files", 2.0, " ×", means),
         claim(
             "p99 of an acknowledgement while SQL scans everything, to without",

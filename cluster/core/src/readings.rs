@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::ops::ControlFlow;
 
+use crate::decimal::Decimal;
 use crate::document::{Object, Value};
 use crate::ids::{LogTime, Offset};
 use crate::query::{Datum, Partial, Segment};
@@ -10,7 +11,9 @@ use crate::query::{Datum, Partial, Segment};
 /// The longest text that is a reading, in characters. Longer ones stay in the body of their message.
 pub const TEXT_CHARACTERS_MAX: usize = 128;
 /// The longest name that is told, in bytes, without the place in an array.
-const NAME_BYTES_MAX: usize = 256;
+pub const NAME_BYTES_MAX: usize = 256;
+/// A double has every integer up to here.
+const EXACT_MAX: u64 = 1 << f64::MANTISSA_DIGITS;
 
 /// A value that a device has sent at one place of a JSON body.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +33,7 @@ pub struct Bucket {
     pub count: u64,
     /// Statistics of the numbers. A boolean counts as 0 or 1, so that the mean is the share of true values.
     pub numbers: Partial,
+    /// Like `last`, as [`shortest`] writes it if it [is a double](is_double).
     pub first: Option<Value>,
     pub last: Option<Value>,
 }
@@ -64,11 +68,13 @@ impl Bucket {
     /// Adds a later reading.
     pub fn add(&mut self, value: &Value) {
         self.count += 1;
-        if let Some(number) = number(value) {
+        let number = number(value);
+        if let Some(number) = number {
             self.numbers.add(number);
         }
+        let value = number.filter(|_| is_double(value)).map_or_else(|| value.clone(), shortest);
         self.first.get_or_insert_with(|| value.clone());
-        self.last = Some(value.clone());
+        self.last = Some(value);
     }
 
     /// Adds the later part of the same bucket.
@@ -121,6 +127,25 @@ pub fn number(value: &Value) -> Option<f64> {
     }
 }
 
+/// Whether a value is a number that a double can stand for. A long integer is not: it may be a serial number.
+pub fn is_double(value: &Value) -> bool {
+    match value {
+        Value::Integer(integer) => integer.unsigned_abs() <= EXACT_MAX,
+        Value::Decimal(decimal) => !decimal.is_integer(),
+        Value::Null | Value::Bool(_) | Value::Text(_) | Value::Array(_) | Value::Object(_) => false,
+    }
+}
+
+/// A double with the fewest digits. Null if it is not finite.
+pub fn shortest(number: f64) -> Value {
+    let integer = Value::Integer(number as i64);
+    if number.fract() == 0.0 && is_double(&integer) {
+        return integer;
+    }
+    // Unlike `Display`, this writes very large and very small numbers with an exponent.
+    Decimal::new(&format!("{number:?}")).map_or(Value::Null, Value::Decimal)
+}
+
 /// Whether a value is a reading.
 pub fn is_reading(value: &Value) -> bool {
     match value {
@@ -169,8 +194,9 @@ type Visitor<'v> = &'v mut dyn FnMut(&str, &Value) -> ControlFlow<()>;
 fn visit_members(object: &Object, name: &str, visit: Visitor<'_>) -> ControlFlow<()> {
     object.iter().filter(|(key, _)| name.len() + key.len() <= NAME_BYTES_MAX).try_for_each(
         |(key, value)| {
-            let separator = if name.is_empty() { "" } else { "." };
-            visit_value(value, &format!("{name}{separator}{}", Segment::written(key)), visit)
+            let key = Segment::written(key);
+            let name = if name.is_empty() { key } else { [name, ".", &key].concat().into() };
+            visit_value(value, &name, visit)
         },
     )
 }

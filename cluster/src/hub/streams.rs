@@ -11,7 +11,8 @@ use crate::error::{Error, check_limit, unexpected};
 use crate::hub::cluster::Cluster;
 use crate::sessions::live::LiveReader;
 use crate::shard::serve;
-use crate::storage::segments::SealedPart;
+use crate::storage::Storage;
+use crate::storage::segments::parts::{self, Projection, SealedPart};
 use crate::storage::stream::PageLimit;
 use crate::wire::request::{Answer, Request};
 
@@ -67,8 +68,33 @@ impl Cluster {
 
     /// The sealed part of the stream that has this offset, for readers of single columns. `None`: this node cannot give it as it
     /// is stored, so read the messages.
-    pub fn sealed_part(&self, shard: ShardId, at: Offset) -> Option<SealedPart> {
-        serve::local_part(&self.shared, shard, at)
+    pub fn sealed_part(
+        &self,
+        shard: ShardId,
+        at: Offset,
+        columns: Projection<'_>,
+    ) -> Option<SealedPart> {
+        parts::at(self.local_store(shard)?, shard, at, columns).ok()?
+    }
+
+    /// The same for the next telemetry of one device, after `after` if given. If there are no parts, read its history.
+    pub fn sealed_history(
+        &self,
+        device: &DeviceId,
+        times: &Range<LogTime>,
+        after: Option<Offset>,
+        columns: Projection<'_>,
+    ) -> Vec<SealedPart> {
+        let read = |shard| {
+            parts::of_device(self.local_store(shard)?, shard, device, times, after, columns).ok()
+        };
+        self.shard_of(device).ok().and_then(read).unwrap_or_default()
+    }
+
+    /// This node's store, if it has a replica of the shard.
+    pub(crate) fn local_store(&self, shard: ShardId) -> Option<&dyn Storage> {
+        let has_replica = self.shared.router.replica(shard).is_some() && !self.shared.is_removed();
+        has_replica.then_some(&*self.shared.storage)
     }
 
     /// The first offset whose message was appended at `at` or later; the end of the stream if there is none.

@@ -1,12 +1,14 @@
 //! Sealing: every replica turns the old part of its stream into segments, at its own pace.
+//!
+//! Reading and encoding take processor time that nothing else wants. Writing does not: a thread of low priority that is
+//! interrupted within a write would hold up all other writers of the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use drover_core::ids::{CutCount, GroupId, Offset, ShardId};
 use drover_core::level::Feature;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tracing::{debug, warn};
 
 use crate::error::unreadable;
@@ -14,12 +16,8 @@ use crate::metrics;
 use crate::raft::group::Group;
 use crate::shard::shared::Shared;
 use crate::storage::segments::rewrite;
-use crate::storage::segments::seal::{self, Replacement};
+use crate::storage::segments::seal::{self, Encoded, Seal};
 use crate::storage::{Error, Storage, at_length, state};
-
-/// Sealing pauses for so many times as long as it has worked, so that it takes a fourth of one core at most.
-const PAUSES: u32 = 3;
-const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Runs until it is dropped.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -51,48 +49,68 @@ async fn look(
 ) -> Result<(), Error> {
     let storage = &*shared.storage;
     at_length(|| seal::clean(storage, shard))?;
-    loop {
-        let started = Instant::now();
-        let Some(segment) = at_length(|| next(shared, shard))? else { break };
-        if !put(group, shard, segment).await {
+    while let Some(segment) = next(shared, shard).await? {
+        if !put(storage, group, shard, segment).await? {
             return Ok(());
         }
         at_length(|| seal::clean(storage, shard))?;
-        pause(started).await;
     }
     let cuts = state::stream(storage, GroupId::Shard(shard))?.cuts;
     let mut from = (cuts != *known).then_some(Offset::default());
     while let Some(offset) = from {
-        let started = Instant::now();
-        let (segment, next) = at_length(|| rewritten(storage, shard, offset))?;
+        let (segment, next) =
+            in_background(shared, move |storage| rewritten(storage, shard, offset)).await?;
         if let Some(segment) = segment
-            && !put(group, shard, segment).await
+            && !put(storage, group, shard, segment).await?
         {
             return Ok(());
         }
         from = next;
-        pause(started).await;
     }
     *known = cuts;
     Ok(())
+}
+
+async fn next(shared: &Shared, shard: ShardId) -> Result<Option<Encoded>, Error> {
+    let sealing = shared.config.sealing;
+    let now = shared.clock.aged(sealing.after_ms);
+    let encode = move |storage: &dyn Storage| {
+        seal::next(storage, shard, &sealing, now)?.map(Seal::encode).transpose()
+    };
+    in_background(shared, encode).await
 }
 
 fn rewritten(
     storage: &dyn Storage,
     shard: ShardId,
     from: Offset,
-) -> Result<(Option<Replacement>, Option<Offset>), Error> {
+) -> Result<(Option<Encoded>, Option<Offset>), Error> {
     let (seal, next) = rewrite::next(storage, shard, from)?;
-    Ok((seal.map(|seal| seal.store(storage)).transpose()?, next))
+    Ok((seal.map(Seal::encode).transpose()?, next))
 }
 
-/// Leaves most of the core to others.
-async fn pause(started: Instant) {
-    sleep((started.elapsed() * PAUSES).min(PAUSE_MAX)).await;
+async fn in_background<T: Send + 'static>(
+    shared: &Shared,
+    work: impl FnOnce(&dyn Storage) -> T + Send + 'static,
+) -> T {
+    let storage = Arc::clone(&shared.storage);
+    let Some(threads) = &shared.config.background else { return at_length(|| work(&*storage)) };
+    match threads.spawn(async move { work(&*storage) }).await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The node stops.
+        Err(_) => std::future::pending().await,
+    }
 }
 
 /// Whether the segment is in its place. If not, the next round sees what is left.
-async fn put(group: &Group, shard: ShardId, segment: Replacement) -> bool {
+async fn put(
+    storage: &dyn Storage,
+    group: &Group,
+    shard: ShardId,
+    segment: Encoded,
+) -> Result<bool, Error> {
+    let segment = at_length(|| segment.store(storage))?;
     let (messages, bytes) = segment.size();
     // Otherwise retention was faster, or the replica has stopped.
     let is_put = matches!(group.seal(segment).await, Ok(true));
@@ -101,12 +119,5 @@ async fn put(group: &Group, shard: ShardId, segment: Replacement) -> bool {
     } else {
         debug!(%shard, "a segment has come too late");
     }
-    is_put
-}
-
-fn next(shared: &Shared, shard: ShardId) -> Result<Option<Replacement>, Error> {
-    let (storage, sealing) = (&*shared.storage, &shared.config.sealing);
-    let now = shared.clock.aged(sealing.after_ms);
-    let found = seal::next(storage, shard, sealing, now)?;
-    found.map(|seal| seal.store(storage)).transpose()
+    Ok(is_put)
 }

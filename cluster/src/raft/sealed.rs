@@ -8,12 +8,15 @@ use drover_core::change::{Batch, Change, DeviceChange, Message, Sender, StreamCh
 use drover_core::ids::{DeviceId, Etag, GroupId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage, StreamPage};
 use drover_core::operations::Telemetry;
+use drover_core::query::Path;
+use drover_core::readings::{self, Bucket, Grid};
 use openraft::storage::RaftStateMachine;
 use proptest::prelude::*;
 
 use super::state_machine::StateMachine;
 use super::testing::create;
 use super::types::{Entry, EntryPayload, Proposal, log_id};
+use crate::storage::readings::{Wanted, series};
 use crate::storage::segments::rewrite;
 use crate::storage::segments::seal::{self, Seal, Sealing};
 use crate::storage::simulated::{Behaviour, SimulatedDisk, SimulatedStorage};
@@ -24,6 +27,16 @@ use crate::wire::record;
 
 const DISK: Behaviour = Behaviour { sync_us_max: 0, failing_syncs_per_mille: 0 };
 const DEVICES: [&str; 3] = ["meter", "pump", "pump-2"];
+/// Readings that a column of doubles does not have as they were written.
+const ODD_READINGS: [&str; 7] = [
+    r#"{"temperature":21.50,"on":true}"#,
+    r#"{"temperature":2.0e1,"on":false}"#,
+    r#"{"on":1}"#,
+    r#"{"temperature":"broken"}"#,
+    r#"{"serial":9007199254740993}"#,
+    r#"{"1":{"2":3}}"#,
+    r#"{"1":{"2":4},"1]].[[2":5}"#,
+];
 
 /// What happens to a stream.
 #[derive(Debug, Clone)]
@@ -52,6 +65,7 @@ fn message() -> impl Strategy<Value = Message> {
     });
     prop_oneof![
         8 => readings,
+        2 => prop::sample::select(&ODD_READINGS[..]).prop_map(move |body| content(body, &[], &[])),
         1 => Just(content("", &[("message-id", None)], &[("a", ""), ("a", "again")])),
         1 => Just(content("plain text", &[], &[])),
         // Neither text nor a message.
@@ -146,7 +160,7 @@ impl Replica {
     }
 
     fn put(&mut self, segment: Seal) {
-        let segment = segment.store(&self.storage).expect("written");
+        let segment = segment.encode().expect("encoded").store(&self.storage).expect("written");
         assert!(self.machine.seal(&segment).expect("written"), "nothing has changed it");
     }
 
@@ -185,6 +199,26 @@ impl Replica {
             let Some(last) = page.last() else { return all };
             after = Some(last.offset);
             all.extend(page);
+        }
+    }
+
+    fn buckets(
+        &self,
+        device: &str,
+        name: &str,
+        times: &Range<LogTime>,
+        every_ms: u64,
+    ) -> Vec<Bucket> {
+        let device: DeviceId = device.parse().expect("a legal id");
+        let path = &Path::parse(name).expect("a legal name").segments;
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let (times, grid) = (times.clone(), Grid::new(every_ms));
+            let wanted = Wanted { name, path, times, after, grid, limit: 0 };
+            let page = series(&self.storage, shard(), &device, wanted).expect("readable");
+            readings::extend(&mut all, page.buckets);
+            let Some(next) = page.next else { return all };
+            after = Some(next);
         }
     }
 
@@ -252,6 +286,20 @@ fn step_is_odd(next: Offset) -> bool {
 }
 
 proptest! {
+    #[test]
+    fn buckets_from_columns_are_those_from_bodies(
+        steps in steps(), every_ms in 1_u64..300, times in (0_u64..200, 100_u64..900),
+    ) {
+        let [sealed, plain] = futures::executor::block_on(both(steps));
+        let times = LogTime::new(times.0)..LogTime::new(times.1);
+        for device in DEVICES {
+            for name in ["temperature", "[[air]].humidity", "on", "serial", "[[1]].[[2]]", "none"] {
+                let found = sealed.buckets(device, name, &times, every_ms);
+                prop_assert_eq!(found, plain.buckets(device, name, &times, every_ms), "{}", name);
+            }
+        }
+    }
+
     #[test]
     fn readers_cannot_tell_whether_a_stream_is_sealed(
         steps in steps(), at_once in 1_usize..20, times in (0_u64..600, 0_u64..600),

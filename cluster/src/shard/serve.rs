@@ -25,7 +25,6 @@ use crate::shard::shared::Shared;
 use crate::shard::summary;
 use crate::storage;
 use crate::storage::readings::Wanted;
-use crate::storage::segments::SealedPart;
 use crate::storage::stream::PageLimit;
 use crate::storage::{
     ScanLimit, Storage, at_length, fleet, mailbox, readings, rules, state, stream,
@@ -359,14 +358,6 @@ pub(crate) fn local_page(
             None
         }
     }
-}
-
-/// The sealed part of the stream with this offset, from this node's own replica. `None`: read the messages instead.
-pub(crate) fn local_part(shared: &Shared, shard: ShardId, at: Offset) -> Option<SealedPart> {
-    shared.router.replica(shard).filter(|_| !shared.is_removed())?;
-    let segment = stream::segment_at(&*shared.storage, shard, at).ok()??;
-    let file = segment.whole_file().ok()??;
-    Some(SealedPart { offsets: segment.first..segment.end(), file })
 }
 
 /// Answers a request of a peer that takes time. Runs in a task of its own.

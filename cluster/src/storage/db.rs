@@ -212,6 +212,10 @@ pub(super) fn scan(
     {
         bytes += key.len() + value.len();
         found.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+        // One more step may pass any number of deleted records.
+        if found.len() == limit.records {
+            break;
+        }
         match order {
             Order::Ascending => records.next(),
             Order::Descending => records.prev(),

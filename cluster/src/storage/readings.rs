@@ -1,15 +1,17 @@
-//! Finds readings of one device in the JSON bodies of its messages.
+//! Finds readings of one device in the JSON bodies of its messages. Buckets of sealed messages come from columns.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use drover_core::document::Value;
-use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::ids::{DeviceId, GroupId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
 use drover_core::query::Segment;
 use drover_core::readings::{self, Bucket, Grid, Reading};
 
-use super::stream::{self, PageLimit};
+use super::segments::history::{Rows, Sealed};
+use super::segments::numbers::Found;
+use super::stream::{self, PageLimit, View, between_cuts};
 use super::{Error, Storage};
 use crate::wire::json::parse_value;
 use crate::wire::message::Content;
@@ -21,6 +23,9 @@ const PAGE: PageLimit =
 /// Limits of the messages that are searched for the newest readings.
 const NEWEST: PageLimit =
     PageLimit { messages: 1_000, bytes: 8 * 1024 * 1024, sources: Sources::TELEMETRY };
+/// Limits of the segments and their rows that are read for one page of buckets.
+const SEGMENTS_MAX: usize = 256;
+const ROWS_MAX: usize = 256 * 1024;
 /// Limit of names in an answer with the newest readings.
 const NAMES_MAX: usize = 1_000;
 
@@ -44,6 +49,12 @@ pub fn series(
     device: &DeviceId,
     wanted: Wanted<'_>,
 ) -> Result<ReadingsPage, Error> {
+    if let Some(grid) = wanted.grid {
+        let read = |view: &View| sealed_buckets(storage, shard, view, device, &wanted, grid);
+        if let Some(page) = between_cuts(storage, GroupId::Shard(shard), read)? {
+            return Ok(page);
+        }
+    }
     let Wanted { name, path, times, after, grid, limit } = wanted;
     let messages = stream::history(storage, shard, device, times, after, PAGE)?;
     let is_full = PAGE.is_reached_by(&messages);
@@ -65,6 +76,64 @@ pub fn series(
     }
     page.next.take_if(|_| !is_full);
     Ok(page)
+}
+
+/// A page of buckets from columns. `None`: the next readings are only in bodies.
+fn sealed_buckets(
+    storage: &dyn Storage,
+    shard: ShardId,
+    view: &View,
+    device: &DeviceId,
+    wanted: &Wanted<'_>,
+    grid: Grid,
+) -> Result<Option<ReadingsPage>, Error> {
+    let sealed = Sealed::telemetry(storage, shard, view, device, &wanted.times, wanted.after)?;
+    let Some(mut sealed) = sealed else { return Ok(None) };
+    let name = readings::written(wanted.path);
+    let (mut page, mut segments, mut rows) = (ReadingsPage::default(), 0, 0);
+    while segments < SEGMENTS_MAX
+        && rows < ROWS_MAX
+        && let Some(run) = sealed.next_rows()?
+        && let Some(buckets) = column_buckets(&run, &name, grid)?
+    {
+        readings::extend(&mut page.buckets, buckets);
+        page.next = Some(run.segment.last());
+        segments += 1;
+        rows += run.rows.len();
+    }
+    Ok(page.next.is_some().then_some(page))
+}
+
+/// `None`: no column has these readings.
+fn column_buckets(run: &Rows<'_>, name: &str, grid: Grid) -> Result<Option<Vec<Bucket>>, Error> {
+    if !run.segment.has_all(Sources::TELEMETRY) {
+        return Ok(None);
+    }
+    let mut numbers = run.segment.numbers()?;
+    let column = match numbers.column(name) {
+        Found::Column(column) => column,
+        Found::Absent => return Ok(Some(Vec::new())),
+        Found::InBodies => return Ok(None),
+    };
+    let is_one_bucket = grid.start(run.first_at) == grid.start(run.last_at);
+    let times = if is_one_bucket {
+        vec![run.first_at; run.rows.len()]
+    } else {
+        numbers.times(&run.rows)?
+    };
+    let values = times.into_iter().zip(numbers.values(column, &run.rows)?);
+    let values: Vec<_> = values.filter_map(|(at, value)| Some((grid.start(at), value?))).collect();
+    let bucket = |values: &[(LogTime, f64)]| {
+        let value = |(_, number): &(LogTime, f64)| column.kind.value(*number);
+        let (first, last) = (values.first().map(value), values.last().map(value));
+        let mut bucket =
+            Bucket { count: values.len() as u64, first, last, ..Bucket::empty(values[0].0) };
+        for (_, number) in values {
+            bucket.numbers.add(*number);
+        }
+        bucket
+    };
+    Ok(Some(values.chunk_by(|one, next| one.0 == next.0).map(bucket).collect()))
 }
 
 /// The newest reading of each name, searched in the device's last messages only.

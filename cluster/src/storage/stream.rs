@@ -86,6 +86,24 @@ impl View {
         let stream = super::state::stream(storage, group)?;
         Ok(Self { stream, sealed: SealState::of(storage, group)? })
     }
+
+    /// Where a page begins that continues after this offset.
+    pub(super) fn following(&self, after: Option<Offset>) -> Offset {
+        after.map_or(self.stream.first, Offset::next).max(self.stream.first)
+    }
+}
+
+/// A time that no item from this offset on is stamped before. A history is sorted by stamps, so a read of it can begin there.
+pub(super) fn earliest_stamp(
+    storage: &dyn Storage,
+    group: GroupId,
+    stream: &Stream,
+    from: Offset,
+) -> Result<LogTime, Error> {
+    if from <= stream.first || !stream.setbacks.is_empty() {
+        return Ok(LogTime::default());
+    }
+    Ok(LogTime::new(chunk_before(storage, group, from.next())?.map_or(0, |chunk| chunk.at_ms)))
 }
 
 /// Items from an offset on, in order. `next` also counts the offsets of skipped items.
@@ -265,18 +283,19 @@ fn search(
     let (mut low, mut high) = (stream.first, stream.next);
     while low < high {
         let middle = Offset::new(low.get().midpoint(high.get()));
-        let Some(chunk) = chunks_from(storage, group, middle)?.into_iter().next() else {
+        let Some(chunk) = chunk_before(storage, group, middle.next())? else {
             return Err(hole(group, middle));
         };
         let first = Offset::new(chunk.first_offset);
         if stream.setbacks.appended(first, LogTime::new(chunk.at_ms)) < at {
-            if let Some(segment) = Segment::of(storage, shard, &chunk) {
-                let messages = segment.messages()?;
-                let is_later = |message: &&StoredMessage| {
-                    stream.setbacks.appended(message.offset, message.at) >= at
-                };
-                if let Some(later) = messages.iter().find(is_later) {
-                    return Ok(later.offset.max(stream.first));
+            if let Some(segment) = Segment::of(storage, shard, &chunk)
+                && stream.setbacks.appended(segment.last(), segment.last_at()) >= at
+            {
+                let places = segment.places(segment.all_rows())?.into_iter();
+                let later = places
+                    .filter(|(offset, stamp)| stream.setbacks.appended(*offset, *stamp) >= at);
+                if let Some(later) = later.map(|(offset, _)| offset).min() {
+                    return Ok(later.max(stream.first));
                 }
             }
             low = low.max(wire::record::chunk_end(&chunk));
@@ -297,7 +316,7 @@ pub fn history(
     limit: PageLimit,
 ) -> Result<Vec<StoredMessage>, Error> {
     between_cuts(storage, GroupId::Shard(shard), |view| {
-        let from = after.map_or(view.stream.first, Offset::next).max(view.stream.first);
+        let from = view.following(after);
         let (mut messages, mut bytes) = (Vec::new(), 0);
         if from < view.sealed.until {
             let (stream, times) = (&view.stream, times.clone());
@@ -343,7 +362,10 @@ fn history_page(
     };
     let oldest = stream.first.max(sealed.until);
     let after = after.map_or(oldest, Offset::next).max(oldest);
-    let from = resumed.map_or(times.start, |at| at.max(times.start));
+    // Sealing has deleted the runs before, and the store would step over each deletion.
+    let from = resumed
+        .map_or_else(|| earliest_stamp(storage, group, stream, oldest), Ok)?
+        .max(times.start);
     let mut runs = Runs::new(group, device, from..times.end, limit.sources);
     let mut messages = Vec::new();
     let mut bytes = 0;

@@ -47,7 +47,7 @@ pub(super) struct RunningNode {
     certificates: Arc<Certificates>,
     mqtt: mqtt::Server,
     https: JoinHandle<()>,
-    _devices: Threads,
+    _threads: [Threads; 2],
     _sql: Sql,
     grpc: JoinHandle<Result<(), tonic::transport::Error>>,
     /// Stops the HTTPS port, the SQL port and the gRPC API.
@@ -63,7 +63,7 @@ impl RunningNode {
         let host_names = host_names(config)?;
         let bootstrap = bootstrap::open(&config.node.data)?;
         let gate = Gate::new("peers", ports.peers);
-        let (cluster, certificates) = start_cluster(config, sockets.peer, gate).await?;
+        let (cluster, certificates, background) = start_cluster(config, sockets.peer, gate).await?;
 
         let hub = host_names.first().map_or("localhost", String::as_str);
         cluster.follow_routes(hub, routes::sinks(hub));
@@ -117,7 +117,16 @@ impl RunningNode {
         let proxies = proxies(config);
         let serving = grpc::serve(sockets.grpc, tls, proxies, services, limits, stop.clone());
         let grpc = tokio::spawn(serving);
-        Ok(Self { cluster, certificates, mqtt, https, _devices: devices, _sql: sql, grpc, stop })
+        Ok(Self {
+            cluster,
+            certificates,
+            mqtt,
+            https,
+            _threads: [devices, background],
+            _sql: sql,
+            grpc,
+            stop,
+        })
     }
 
     pub(super) fn cluster(&self) -> &Cluster {
@@ -154,20 +163,24 @@ impl RunningNode {
     }
 }
 
-/// Opens the store and starts the cluster on it, with the certificates that its connections use.
+/// Opens the store and starts the cluster on it, with the certificates that its connections use and the threads of its
+/// background work.
 async fn start_cluster(
     config: &Config,
     listener: TcpListener,
     gate: Gate,
-) -> Result<(Cluster, Arc<Certificates>), Error> {
+) -> Result<(Cluster, Arc<Certificates>, Threads), Error> {
     let storage = open_storage(config).await?;
     let loaded = Certificates::load(&config.tls, listener, gate);
     let (certificates, network) = loaded.map_err(|error| Error::Failed(error.to_string()))?;
     let store = storage::identify(&*storage, rand::random()).await;
     let store = store.map_err(|error| Error::Storage(error.to_string()))?;
     let (peers, incoming) = start_peers(config, store, network);
-    let cluster = Cluster::start(cluster_config(config), storage, peers, incoming).await;
-    Ok((cluster.map_err(not_started)?, Arc::new(certificates)))
+    let threads = Threads::start(Purpose::Background)?;
+    let background = Some(threads.handle().clone());
+    let settings = cluster_config::Config { background, ..cluster_config(config) };
+    let cluster = Cluster::start(settings, storage, peers, incoming).await;
+    Ok((cluster.map_err(not_started)?, Arc::new(certificates), threads))
 }
 
 fn serve_mqtt(

@@ -14,6 +14,8 @@ use super::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Devices,
+    /// Work that can wait, such as sealing.
+    Background,
     /// The connections of SQL clients.
     #[cfg(feature = "sql")]
     SqlClients,
@@ -30,6 +32,7 @@ impl Purpose {
     fn name(self) -> &'static str {
         match self {
             Self::Devices => "drover-devices",
+            Self::Background => "drover-spare",
             #[cfg(feature = "sql")]
             Self::SqlClients => "drover-sql",
             #[cfg(feature = "sql")]
@@ -42,26 +45,24 @@ impl Purpose {
     fn niceness(self) -> i32 {
         match self {
             Self::Devices => 10,
+            Self::Background => 19,
             #[cfg(feature = "sql")]
             Self::SqlClients | Self::Queries(_) => 19,
         }
     }
 
     fn builder(self) -> Builder {
-        let builder = Builder::new_multi_thread();
-        #[cfg(feature = "sql")]
-        let builder = self.fit_for_sql(builder);
-        builder
-    }
-
-    #[cfg(feature = "sql")]
-    fn fit_for_sql(self, mut builder: Builder) -> Builder {
-        let threads = match self {
-            Self::Devices => return builder,
-            Self::SqlClients => 1,
-            Self::Queries(threads) => threads,
+        let mut builder = Builder::new_multi_thread();
+        match self {
+            Self::Devices => &mut builder,
+            Self::Background => builder.worker_threads(1),
+            #[cfg(feature = "sql")]
+            Self::SqlClients => builder.worker_threads(1).thread_stack_size(QUERY_STACK_BYTES),
+            #[cfg(feature = "sql")]
+            Self::Queries(threads) => {
+                builder.worker_threads(threads).thread_stack_size(QUERY_STACK_BYTES)
+            }
         };
-        builder.worker_threads(threads).thread_stack_size(QUERY_STACK_BYTES);
         builder
     }
 }

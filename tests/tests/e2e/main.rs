@@ -33,6 +33,7 @@ mod rights;
 mod routes;
 mod rules;
 mod sdks;
+mod sealed;
 mod sql;
 mod stop;
 mod strangers;

@@ -1,6 +1,7 @@
 //! Which part of a table a query can need, as its conditions say.
 //!
-//! DataFusion checks every condition on the rows again, so a bound may let too much through, but never too little.
+//! DataFusion checks conditions on devices and times again, so these bounds may let too much through, but never too little.
+//! The names of readings are exact.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -62,6 +63,8 @@ pub(crate) fn pushdown(conditions: &[&Expr]) -> Vec<TableProviderFilterPushDown>
         let is_useless = Bounds::of(std::slice::from_ref(*condition)) == nothing;
         if is_useless {
             TableProviderFilterPushDown::Unsupported
+        } else if texts(condition, "name").is_some() {
+            TableProviderFilterPushDown::Exact
         } else {
             TableProviderFilterPushDown::Inexact
         }

@@ -14,10 +14,11 @@ use datafusion::arrow::datatypes::{Int64Type, SchemaRef};
 use datafusion::error::Result;
 use datafusion::parquet::arrow::ProjectionMask;
 use datafusion::parquet::arrow::arrow_reader::{
-    ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
+    ParquetRecordBatchReaderBuilder, RowSelection, RowSelectionPolicy,
 };
-use drover_cluster::storage::segments::SealedPart;
-use drover_cluster::storage::segments::file::ReadingColumns;
+use drover_cluster::storage::segments::ReadingColumns;
+use drover_cluster::storage::segments::parts::SealedPart;
 use drover_core::ids::{Offset, ShardId};
 use drover_core::message::Source;
 use drover_core::query::Path;
@@ -66,6 +67,20 @@ impl Wanted {
         })
     }
 
+    /// Whether the query reads the column with this path. `is_cut`: it wants only some offsets of the part.
+    pub(crate) fn reads(&self, path: &[String], is_cut: bool) -> bool {
+        match path {
+            [group, name] if group == READINGS => {
+                self.items == Items::Readings
+                    && self.names.as_ref().is_none_or(|names| names.contains(name))
+            }
+            [name] if name == SOURCE => self.items == Items::Messages,
+            [name] if name == OFFSET && is_cut => true,
+            [name] => self.facts.iter().any(|fact| column(*fact) == Some(name)),
+            _ => false,
+        }
+    }
+
     /// Opens a part for the rows with these offsets. `None`: its messages must be read.
     pub(crate) fn open(
         &self,
@@ -73,8 +88,7 @@ impl Wanted {
         part: SealedPart,
         offsets: &Range<Offset>,
     ) -> Result<Option<Rows>> {
-        let file = ParquetRecordBatchReaderBuilder::try_new(part.file)?;
-        let metadata = file.metadata().file_metadata();
+        let metadata = part.columns.file_metadata();
         let readings = match self.items {
             Items::Readings => {
                 let Some(readings) = self.readings(ReadingColumns::of(metadata)) else {
@@ -84,17 +98,20 @@ impl Wanted {
             }
             _ => Vec::new(),
         };
-        // Whether the query wants only some of the part's rows.
         let is_cut = part.offsets.start < offsets.start || offsets.end < part.offsets.end;
-        let mut names: Vec<String> = self.facts.iter().filter_map(|fact| column(*fact)).collect();
-        names.extend(is_cut.then(|| OFFSET.to_owned()));
-        names.extend((self.items == Items::Messages).then(|| SOURCE.to_owned()));
-        names.extend(readings.iter().map(|name| format!("{READINGS}{name}")));
-        let schema = file.parquet_schema();
+        let schema = metadata.schema_descr();
         let leaves = schema.columns().iter().enumerate();
-        let wanted = leaves.filter(|(_, leaf)| names.contains(&leaf.path().parts().join(".")));
+        let wanted = leaves.filter(|(_, leaf)| self.reads(leaf.path().parts(), is_cut));
         let mask = ProjectionMask::leaves(schema, wanted.map(|(leaf, _)| leaf));
-        let reader = file.with_projection(mask).with_batch_size(ROWS_AT_ONCE).build()?;
+        let end = part.rows.end;
+        let columns = ArrowReaderMetadata::try_new(part.columns, ArrowReaderOptions::new())?;
+        let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(part.file, columns)
+            .with_projection(mask)
+            .with_batch_size(ROWS_AT_ONCE.min(part.rows.len()))
+            .with_row_selection(RowSelection::from_consecutive_ranges([part.rows].into_iter(), end))
+            // The pages of other rows are not loaded.
+            .with_row_selection_policy(RowSelectionPolicy::Selectors)
+            .build()?;
         let offsets = is_cut.then(|| offsets.clone());
         Ok(Some(Rows { wanted: self.clone(), shard, readings, offsets, reader, ready: Vec::new() }))
     }
@@ -117,10 +134,10 @@ impl Wanted {
 
 const OFFSET: &str = "stream_offset";
 const SOURCE: &str = "source";
-const READINGS: &str = "readings.";
+const READINGS: &str = "readings";
 
 /// The column of a segment with this fact, if it has one.
-fn column(fact: Fact) -> Option<String> {
+fn column(fact: Fact) -> Option<&'static str> {
     let name = match fact {
         Fact::Time => "time",
         Fact::Device => "device",
@@ -128,7 +145,7 @@ fn column(fact: Fact) -> Option<String> {
         Fact::Body => "body",
         _ => return None,
     };
-    Some(name.to_owned())
+    Some(name)
 }
 
 /// The rows of a part.
@@ -167,7 +184,7 @@ impl Rows {
             let sources = rows.column_by_name(SOURCE).map(|sources| is_telemetry(sources));
             return Ok(vec![self.filtered(rows, &batch, sources)?]);
         }
-        let group = rows.column_by_name("readings").and_then(|group| group.as_struct_opt());
+        let group = rows.column_by_name(READINGS).and_then(|group| group.as_struct_opt());
         let mut batches = Vec::with_capacity(self.readings.len());
         for name in &self.readings {
             let Some(values) = group.and_then(|group| group.column_by_name(name)) else { continue };
@@ -207,13 +224,11 @@ impl Rows {
         for (fact, field) in self.wanted.facts.iter().zip(self.wanted.schema.fields()) {
             let array: ArrayRef = match (fact, reading) {
                 (Fact::Value, Some((_, values))) => Arc::clone(values),
-                (Fact::Name, Some((name, _))) => {
-                    Arc::new(StringArray::from_iter_values(std::iter::repeat_n(name, count)))
-                }
+                (Fact::Name, Some((name, _))) => Arc::new(StringArray::new_repeated(name, count)),
                 (Fact::Shard, _) => {
                     Arc::new(Int64Array::from_value(self.shard.number().into(), count))
                 }
-                (fact, _) => match column(*fact).and_then(|name| rows.column_by_name(&name)) {
+                (fact, _) => match column(*fact).and_then(|name| rows.column_by_name(name)) {
                     Some(column) => cast(column, field.data_type())?,
                     None => new_null_array(field.data_type(), count),
                 },
@@ -327,7 +342,8 @@ mod tests {
             for offsets in [0..u64::MAX, 10..50, 17..31] {
                 let offsets = Offset::new(offsets.start)..Offset::new(offsets.end);
                 let part =
-                    SealedPart { offsets: Offset::new(10)..Offset::new(50), file: file.clone() };
+                    SealedPart::of_file(file.clone(), Offset::new(10)..Offset::new(50), 0..40)
+                        .expect("it has an index");
                 let shard = messages[0].shard;
                 let rows = wanted.open(shard, part, &offsets).expect("the file can be read")?;
                 let batches = rows.collect::<Result<Vec<_>>>().expect("the rows can be read");

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use drover_cluster::hub::streams::ReadLimits;
+use drover_cluster::storage::segments::parts::SealedPart;
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
@@ -39,6 +40,8 @@ pub(crate) struct Feed {
     part: Part,
     /// Of the device that is being read.
     after: Option<Offset>,
+    /// The next telemetry of that device.
+    sealed: VecDeque<SealedPart>,
     /// The offsets that are left, once they are known.
     offsets: Option<Range<Offset>>,
     /// `None`: only messages have what the query reads.
@@ -57,7 +60,15 @@ pub(crate) enum Page {
 
 impl Feed {
     pub(crate) fn new(cluster: Cluster, part: Part, columns: Option<columns::Wanted>) -> Self {
-        Self { cluster, part, after: None, offsets: None, columns, insufficient: Offset::default() }
+        Self {
+            cluster,
+            part,
+            after: None,
+            sealed: VecDeque::new(),
+            offsets: None,
+            columns,
+            insufficient: Offset::default(),
+        }
     }
 
     /// `None` after the last page.
@@ -68,11 +79,34 @@ impl Feed {
         match self.part.devices.as_ref().map(VecDeque::front) {
             Some(Some(device)) => {
                 let device = device.clone();
+                if let Some(rows) = self.rows_of_device(&device)? {
+                    return Ok(Some(Page::Rows(Box::new(rows))));
+                }
                 Ok(Some(Page::Items(self.of_device(&device).await?)))
             }
             Some(None) => Ok(None),
             None => self.of_all().await,
         }
+    }
+
+    /// The device's rows in the next sealed part, if its columns are enough.
+    fn rows_of_device(&mut self, device: &DeviceId) -> Result<Option<columns::Rows>, Problem> {
+        let Some(columns) = &self.columns else { return Ok(None) };
+        if self.sealed.is_empty() && self.after.unwrap_or_default() >= self.insufficient {
+            let reads = |path: &[String]| columns.reads(path, false);
+            self.sealed =
+                self.cluster.sealed_history(device, &self.part.times, self.after, &reads).into();
+        }
+        let Some(part) = self.sealed.pop_front() else { return Ok(None) };
+        let offsets = part.offsets.clone();
+        let rows = columns.open(self.part.shard, part, &offsets)?;
+        if rows.is_some() {
+            self.after = Some(Offset::new(offsets.end.get() - 1));
+        } else {
+            self.insufficient = offsets.end;
+            self.sealed.clear();
+        }
+        Ok(rows)
     }
 
     async fn of_device(&mut self, device: &DeviceId) -> Result<Vec<StoredMessage>, Error> {
@@ -82,6 +116,7 @@ impl Feed {
         self.after = page.last().map(|last| last.offset);
         if let (None, Some(devices)) = (self.after, &mut self.part.devices) {
             devices.pop_front();
+            self.insufficient = Offset::default();
         }
         Ok(page)
     }
@@ -119,7 +154,10 @@ impl Feed {
             return Ok(None);
         }
         let shard = self.part.shard;
-        let Some(part) = self.cluster.sealed_part(shard, offsets.start) else { return Ok(None) };
+        let reads = |path: &[String]| columns.reads(path, true);
+        let Some(part) = self.cluster.sealed_part(shard, offsets.start, &reads) else {
+            return Ok(None);
+        };
         let end = part.offsets.end;
         let rows = columns.open(shard, part, offsets)?;
         if rows.is_some() {

@@ -251,6 +251,8 @@ impl Reading {
                 return Ok((batch?, true));
             }
             self.sealed = None;
+            // Many parts in a row may have no matching row, and the query must still notice its end.
+            tokio::task::consume_budget().await;
             match self.feed.page().await? {
                 Some(Page::Rows(sealed)) => self.sealed = Some(*sealed),
                 Some(Page::Items(items)) => {

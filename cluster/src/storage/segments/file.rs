@@ -1,35 +1,29 @@
 //! Writes messages into a Parquet file, and reads them back byte for byte.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use drover_core::change::Message;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, SessionEpoch, ShardId};
 use drover_core::message::{Source, StoredMessage};
-use drover_core::readings;
 use parquet::column::reader::ColumnReaderImpl;
 use parquet::data_type::{ByteArray, ByteArrayType, DataType, DoubleType, Int64Type};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{
-    FileMetaData, KeyValue, PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader,
+    PageIndexPolicy, ParquetMetaData, ParquetMetaDataOptions, ParquetMetaDataReader,
+    ParquetStatisticsPolicy,
 };
+use parquet::file::page_index::offset_index::PageLocation;
 use parquet::file::serialized_reader::SerializedPageReader;
 use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 
 use super::pieces::Pieces;
+use super::readings::{Readings, Series};
 use super::schema::{self, Leaf};
 use crate::wire;
 use crate::wire::message::{Content, Property};
 use crate::wire::notifications;
-
-/// Readings with a column of their own, the most frequent ones. Others are only in the bodies.
-const READINGS_MAX: usize = 64;
-/// Metadata of the file: the columns that have every reading of their name, by their numbers among the readings.
-const WHOLE_READINGS: &str = "drover.whole_readings";
-/// Metadata of the file: whether there are readings that such columns lack.
-const OTHER_READINGS: &str = "drover.other_readings";
 
 /// A file, and where its index begins.
 pub struct File {
@@ -41,26 +35,24 @@ pub struct File {
 /// Writes messages in this order into a file.
 pub fn write(messages: &[StoredMessage]) -> Result<File, ParquetError> {
     let rows: Vec<_> = messages.iter().map(Row::of).collect();
-    let readings = Readings::of(&rows);
+    let json =
+        rows.iter().enumerate().filter(|(_, row)| row.is_telemetry && row.content.may_be_json());
+    let readings = Readings::of(json.map(|(place, row)| (place, &*row.content.body)));
     let schema = schema::schema(&readings.names)?;
     let mut bytes = Vec::new();
     let mut file = SerializedFileWriter::new(&mut bytes, schema, schema::properties()?.into())?;
     let mut group = file.next_row_group()?;
     write_facts(&mut group, messages, &rows)?;
-    for values in &readings.values {
-        write_reading(&mut group, values, rows.len())?;
+    for series in &readings.series {
+        write_reading(&mut group, series, rows.len())?;
     }
     group.close()?;
     let index_at = file.bytes_written();
-    let whole: Vec<_> = readings.whole.iter().map(usize::to_string).collect();
-    file.append_key_value_metadata(fact(WHOLE_READINGS, whole.join(",")));
-    file.append_key_value_metadata(fact(OTHER_READINGS, readings.has_others.to_string()));
+    for fact in readings.metadata() {
+        file.append_key_value_metadata(fact);
+    }
     file.close()?;
     Ok(File { bytes: bytes.into(), index_at })
-}
-
-fn fact(key: &str, value: String) -> KeyValue {
-    KeyValue::new(key.to_owned(), value)
 }
 
 /// The content of a message, for the columns that people read.
@@ -93,10 +85,10 @@ fn write_facts(
     messages: &[StoredMessage],
     rows: &[Row],
 ) -> Result<(), ParquetError> {
-    let text = |text: &str| Some(ByteArray::from(text.as_bytes().to_vec()));
+    let text = |text: &'static str| Some(ByteArray::from(Bytes::from(text)));
     let number = |number: u64| Some(number.cast_signed());
     let all = messages.iter();
-    column::<ByteArrayType>(group, all.clone().map(|one| text(one.device.as_str())))?;
+    column::<ByteArrayType>(group, all.clone().map(|one| Some(one.device.as_str().into())))?;
     column::<Int64Type>(group, all.clone().map(|one| number(one.at.get())))?;
     column::<Int64Type>(group, all.clone().map(|one| number(one.offset.get())))?;
     column::<ByteArrayType>(group, all.clone().map(|one| text(one.source.name())))?;
@@ -166,148 +158,59 @@ fn properties<'a>(
     levels_and_values::<ByteArrayType>(group, &values, &value_levels, Some(&repetitions))
 }
 
-/// The numbers in the bodies, by their names as readings.
-#[derive(Default)]
-struct Readings {
-    names: Vec<String>,
-    /// For each name the rows that have it, ascending, and its values.
-    values: Vec<Vec<(usize, f64)>>,
-    /// The names of which every reading is among the values, by their numbers.
-    whole: Vec<usize>,
-    /// Whether there are readings of other names.
-    has_others: bool,
-}
-
-impl Readings {
-    fn of(rows: &[Row]) -> Self {
-        let mut found: BTreeMap<String, Vec<(usize, f64)>> = BTreeMap::new();
-        let mut texts = BTreeSet::new();
-        for (place, row) in rows.iter().enumerate() {
-            if !row.is_telemetry || !row.content.may_be_json() {
-                continue;
-            }
-            let Ok(body) = wire::json::parse_value(&row.content.body) else { continue };
-            readings::visit(&body, &mut |name, value| {
-                if let Some(number) = readings::number(value) {
-                    match found.get_mut(name) {
-                        Some(values) => values.push((place, number)),
-                        None => drop(found.insert(name.to_owned(), vec![(place, number)])),
-                    }
-                } else if !texts.contains(name) {
-                    texts.insert(name.to_owned());
-                }
-                ControlFlow::Continue(())
-            });
-        }
-        let mut found: Vec<_> = found.into_iter().collect();
-        found.sort_by_key(|(_, values)| std::cmp::Reverse(values.len()));
-        let has_others = found.len() > READINGS_MAX || !texts.is_empty();
-        found.truncate(READINGS_MAX);
-        found.sort_by(|one, other| one.0.cmp(&other.0));
-        let (names, values): (Vec<_>, _) = found.into_iter().unzip();
-        let whole = (0..names.len()).filter(|number| !texts.contains(&names[*number])).collect();
-        Self { names, values, whole, has_others }
-    }
-}
-
 fn write_reading(
     group: &mut RowGroup<'_, '_>,
-    values: &[(usize, f64)],
+    series: &Series,
     rows: usize,
 ) -> Result<(), ParquetError> {
     let mut levels = vec![0; rows];
-    for (row, _) in values {
+    for row in &series.rows {
         levels[*row] = 1;
     }
-    let numbers: Vec<_> = values.iter().map(|(_, number)| *number).collect();
-    levels_and_values::<DoubleType>(group, &numbers, &levels, None)
+    levels_and_values::<DoubleType>(group, &series.numbers, &levels, None)
 }
 
-/// Which readings the columns of a file answer for.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ReadingColumns {
-    /// Names whose columns have every reading of that name in the file.
-    pub whole: Vec<String>,
-    /// Whether the file has readings of other names.
-    pub has_others: bool,
-}
-
-impl ReadingColumns {
-    /// `None`: the file was written by an earlier build, which did not say it.
-    pub fn of(file: &FileMetaData) -> Option<Self> {
-        let fact = |key: &str| {
-            let facts = file.key_value_metadata()?;
-            facts.iter().find(|fact| fact.key == key)?.value.as_deref()
-        };
-        let names = file.schema_descr().columns().iter().skip(Leaf::Readings.index());
-        let names: Vec<_> = names.map(|column| column.name().to_owned()).collect();
-        let whole = fact(WHOLE_READINGS)?.split(',').filter(|number| !number.is_empty());
-        let whole = whole.map(|number| names.get(number.parse::<usize>().ok()?).cloned());
-        Some(Self {
-            whole: whole.collect::<Option<_>>()?,
-            has_others: fact(OTHER_READINGS)? != "false",
-        })
-    }
-}
-
-/// An open file. Only the pieces that it needs are in memory.
-pub struct Reader {
-    pieces: Arc<Pieces>,
-    columns: ParquetMetaData,
-}
-
-/// What the end of the file says about its columns and pages.
-pub fn columns(pieces: &Pieces) -> Result<ParquetMetaData, ParquetError> {
-    let reader = ParquetMetaDataReader::new().with_offset_index_policy(PageIndexPolicy::Required);
-    reader.parse_and_finish(pieces)
-}
-
-/// Where the pages of these rows are in the file. Readings are not among them.
-#[expect(clippy::cast_sign_loss, reason = "places and sizes in a file are not negative")]
-pub fn bytes_of(columns: &ParquetMetaData, rows: &Range<usize>) -> Vec<Range<usize>> {
-    let group = columns.row_group(0);
-    let pages = columns.offset_index().and_then(|index| index.first()).into_iter().flatten();
-    let leaves = group.columns().iter().zip(pages).take(Leaf::Readings.index());
-    let mut ranges = Vec::new();
-    for (column, pages) in leaves {
-        let pages = pages.page_locations();
-        let (start, _) = column.byte_range();
-        if let Some(first) = pages.first() {
-            // A dictionary stands before the first page.
-            ranges.push(start as usize..first.offset as usize);
-        }
-        let firsts = pages.iter().map(|page| page.first_row_index as usize);
-        let ends = firsts.skip(1).chain([usize::MAX]);
-        let wanted = pages
-            .iter()
-            .zip(ends)
-            .filter(|(page, end)| rows.start < *end && (page.first_row_index as usize) < rows.end);
-        ranges.extend(wanted.map(|(page, _)| {
-            let start = page.offset as usize;
-            start..start + page.compressed_page_size as usize
-        }));
-    }
-    ranges
+/// An open file. The caller loads the pieces of the rows that it reads.
+pub(super) struct Reader {
+    pub(super) pieces: Arc<Pieces>,
+    /// What the end of the file says about its columns and pages.
+    pub(super) columns: ParquetMetaData,
 }
 
 impl Reader {
-    /// `pieces` must contain the bytes of all rows that will be read.
-    pub fn new(pieces: Pieces, columns: ParquetMetaData) -> Self {
-        Self { pieces: Arc::new(pieces), columns }
+    /// `pieces` must contain the index of the file.
+    pub(super) fn new(pieces: Pieces) -> Result<Self, ParquetError> {
+        let without_statistics = ParquetMetaDataOptions::new()
+            .with_column_stats_policy(ParquetStatisticsPolicy::SkipAll)
+            .with_encoding_stats_policy(ParquetStatisticsPolicy::SkipAll)
+            .with_size_stats_policy(ParquetStatisticsPolicy::SkipAll);
+        let columns = ParquetMetaDataReader::new()
+            .with_offset_index_policy(PageIndexPolicy::Required)
+            .with_metadata_options(Some(without_statistics))
+            .parse_and_finish(&pieces)?;
+        Ok(Self { pieces: Arc::new(pieces), columns })
     }
 
-    /// Offset and time of each message in these rows.
-    pub fn places(&self, rows: &Range<usize>) -> Result<Vec<(Offset, LogTime)>, ParquetError> {
-        let offsets = self.required::<Int64Type>(Leaf::Offset, rows)?;
-        let times = self.required::<Int64Type>(Leaf::Time, rows)?;
-        let place = |(offset, at): (i64, i64)| {
-            (Offset::new(offset.cast_unsigned()), LogTime::new(at.cast_unsigned()))
+    fn pages(&self, leaf: usize) -> Option<&Vec<PageLocation>> {
+        Some(self.columns.offset_index()?.first()?.get(leaf)?.page_locations())
+    }
+
+    /// Where the dictionary of a column is in the file, and where its pages with these rows are.
+    #[expect(clippy::cast_sign_loss, reason = "places and sizes in a file are not negative")]
+    pub(super) fn bytes_of(&self, leaf: usize, rows: &Range<usize>) -> [Range<usize>; 2] {
+        let (start, length) = self.columns.row_group(0).column(leaf).byte_range();
+        let pages = self.pages(leaf).map_or(&[][..], Vec::as_slice);
+        let begun_before =
+            |row| pages.partition_point(|page| (page.first_row_index as usize) < row);
+        let place = |page: usize| {
+            pages.get(page).map_or((start + length) as usize, |page| page.offset as usize)
         };
-        Ok(offsets.into_iter().zip(times).map(place).collect())
+        let first = begun_before(rows.start + 1).saturating_sub(1);
+        [start as usize..place(0), place(first)..place(begun_before(rows.end))]
     }
 
     /// The messages in these rows, in the order of the rows.
-    pub fn messages(
+    pub(super) fn messages(
         &self,
         shard: ShardId,
         rows: Range<usize>,
@@ -340,11 +243,11 @@ impl Reader {
 
     /// The messages as they were stored before.
     fn encoded(&self, rows: &Range<usize>) -> Result<Vec<Message>, ParquetError> {
-        let text = self.optional::<ByteArrayType>(Leaf::Body, rows)?;
-        let binary = self.optional::<ByteArrayType>(Leaf::BinaryBody, rows)?;
+        let text = self.optional::<ByteArrayType>(Leaf::Body.index(), rows)?;
+        let binary = self.optional::<ByteArrayType>(Leaf::BinaryBody.index(), rows)?;
         let system = self.map(Leaf::SystemKey, Leaf::SystemValue, rows)?;
         let application = self.map(Leaf::PropertyKey, Leaf::PropertyValue, rows)?;
-        let whole = self.optional::<ByteArrayType>(Leaf::Encoded, rows)?;
+        let whole = self.optional::<ByteArrayType>(Leaf::Encoded.index(), rows)?;
         let mut bytes = BytesMut::new();
         let mut ends = Vec::with_capacity(rows.len());
         let bodies = text.into_iter().zip(binary).zip(whole);
@@ -365,17 +268,17 @@ impl Reader {
         Ok(ends.into_iter().map(message).collect())
     }
 
-    fn required<T: DataType>(
+    pub(super) fn required<T: DataType>(
         &self,
         leaf: Leaf,
         rows: &Range<usize>,
     ) -> Result<Vec<T::T>, ParquetError> {
-        self.read::<T>(leaf, rows).map(|column| column.values)
+        self.read::<T>(leaf.index(), rows).map(|column| column.values)
     }
 
-    fn optional<T: DataType>(
+    pub(super) fn optional<T: DataType>(
         &self,
-        leaf: Leaf,
+        leaf: usize,
         rows: &Range<usize>,
     ) -> Result<Vec<Option<T::T>>, ParquetError> {
         let column = self.read::<T>(leaf, rows)?;
@@ -393,8 +296,8 @@ impl Reader {
         values: Leaf,
         rows: &Range<usize>,
     ) -> Result<Vec<Vec<Property>>, ParquetError> {
-        let keys = self.read::<ByteArrayType>(keys, rows)?;
-        let values = self.read::<ByteArrayType>(values, rows)?;
+        let keys = self.read::<ByteArrayType>(keys.index(), rows)?;
+        let values = self.read::<ByteArrayType>(values.index(), rows)?;
         let (mut names, mut texts) = (keys.values.iter(), values.values.iter());
         let text = |text: Option<&ByteArray>| {
             text.ok_or_else(|| general("a property is missing"))?.as_utf8().map(str::to_owned)
@@ -417,13 +320,12 @@ impl Reader {
 
     fn read<T: DataType>(
         &self,
-        leaf: Leaf,
+        leaf: usize,
         rows: &Range<usize>,
     ) -> Result<Column<T>, ParquetError> {
-        let (group, leaf) = (self.columns.row_group(0), leaf.index());
+        let group = self.columns.row_group(0);
         let total = usize::try_from(group.num_rows()).map_err(general)?;
-        let pages = self.columns.offset_index().and_then(|index| index.first()?.get(leaf));
-        let pages = pages.map(|pages| pages.page_locations().clone());
+        let pages = self.pages(leaf).cloned();
         let reader =
             SerializedPageReader::new(Arc::clone(&self.pieces), group.column(leaf), total, pages)?;
         let description = self.columns.file_metadata().schema_descr().column(leaf);
@@ -469,7 +371,7 @@ impl Facts {
             offsets: file.required::<Int64Type>(Leaf::Offset, rows)?,
             sources: file.required::<ByteArrayType>(Leaf::Source, rows)?,
             generations: file.required::<Int64Type>(Leaf::Generation, rows)?,
-            connections: file.optional::<Int64Type>(Leaf::Connection, rows)?,
+            connections: file.optional::<Int64Type>(Leaf::Connection.index(), rows)?,
             authentications: file.required::<ByteArrayType>(Leaf::Authentication, rows)?,
         })
     }

@@ -11,6 +11,7 @@ use prost::Message as _;
 
 use super::{Segment, corrupt};
 use crate::storage::keys::Shelf;
+use crate::storage::stream::{View, earliest_stamp};
 use crate::storage::{Error, Order, Record, ScanLimit, Storage, Table, keys};
 
 /// Rows read at once for a page.
@@ -31,7 +32,19 @@ pub struct Sealed<'a> {
     open: Option<Open<'a>>,
 }
 
+/// A device's telemetry in one segment.
+pub struct Rows<'a> {
+    pub segment: Segment<'a>,
+    /// Never empty.
+    pub rows: Range<usize>,
+    /// No row is older.
+    pub first_at: LogTime,
+    /// No row is newer.
+    pub last_at: LogTime,
+}
+
 struct Run {
+    first_at: LogTime,
     first: Offset,
     record: record::HistoryRun,
 }
@@ -87,13 +100,14 @@ impl<'a> Sealed<'a> {
         from: Offset,
     ) -> Result<Self, Error> {
         let group = GroupId::Shard(shard);
+        let start = times.start.max(earliest_stamp(storage, group, stream, from)?);
         let mut shelves = Vec::new();
         for shelf in Shelf::FRESH {
             if Source::ALL.iter().any(|one| sources.has(*one) && Shelf::of(*one) == shelf) {
                 let shelf = shelf.sealed();
                 let between =
                     |from, until| keys::history_between(group, device, shelf, from, until);
-                let before = between(LogTime::default(), times.start);
+                let before = between(LogTime::default(), start);
                 // The last runs before the period may reach into it: one of each source.
                 let few = ScanLimit { records: Source::ALL.len(), bytes: usize::MAX };
                 let last = storage.scan(Table::History, before, Order::Descending, few)?;
@@ -102,10 +116,39 @@ impl<'a> Sealed<'a> {
                 let segment = read.front().map(|run| run.record.chunk);
                 read.retain(|run| Some(run.record.chunk) == segment);
                 read.make_contiguous().reverse();
-                shelves.push(Runs { left: between(times.start, times.end), read });
+                shelves.push(Runs { left: between(start, times.end), read });
             }
         }
         Ok(Self { storage, shard, stream, sources, times, from, shelves, open: None })
+    }
+
+    /// Telemetry after an offset, for [`Self::next_rows`]. `None`: none of it is sealed, or the log's time was set back, so that the
+    /// stamps of a run say nothing about its rows.
+    pub(in crate::storage) fn telemetry(
+        storage: &'a dyn Storage,
+        shard: ShardId,
+        view: &'a View,
+        device: &DeviceId,
+        times: &Range<LogTime>,
+        after: Option<Offset>,
+    ) -> Result<Option<Self>, Error> {
+        let (stream, from) = (&view.stream, view.following(after));
+        let open =
+            || Self::new(storage, shard, stream, device, Sources::TELEMETRY, times.clone(), from);
+        (from < view.sealed.until && stream.setbacks.is_empty()).then(open).transpose()
+    }
+
+    /// The wanted rows of the next segment. A device has one run of telemetry in a segment.
+    pub(in crate::storage) fn next_rows(&mut self) -> Result<Option<Rows<'a>>, Error> {
+        while let Some((segment, runs)) = self.next_segment()? {
+            let Some(run) = runs.first() else { continue };
+            let rows = self.wanted(&segment, run)?;
+            if !rows.is_empty() {
+                let (first_at, last_at) = (run.first_at, LogTime::new(run.record.last_at_ms));
+                return Ok(Some(Rows { segment, rows, first_at, last_at }));
+            }
+        }
+        Ok(None)
     }
 
     pub fn next_message(&mut self) -> Result<Option<StoredMessage>, Error> {
@@ -119,24 +162,23 @@ impl<'a> Sealed<'a> {
                     }
                 }
             }
-            self.open = self.next_segment()?;
-            if self.open.is_none() {
-                return Ok(None);
-            }
+            let Some((segment, runs)) = self.next_segment()? else { return Ok(None) };
+            let runs = runs.iter().map(|run| Ok((self.wanted(&segment, run)?, VecDeque::new())));
+            let runs = runs.collect::<Result<_, Error>>()?;
+            self.open = Some(Open { segment, runs });
         }
     }
 
-    /// Opens the next segment with messages of the device. `None` after the last.
-    fn next_segment(&mut self) -> Result<Option<Open<'a>>, Error> {
-        loop {
-            let Some((first, mut runs)) = self.next_runs()? else { return Ok(None) };
-            let Some(segment) = Segment::at(self.storage, self.shard, first)? else { continue };
-            runs.retain(|run| run.record.version == segment.version());
-            let rows = runs.iter().map(|run| self.wanted(&segment, run));
-            let rows = rows.collect::<Result<Vec<_>, _>>()?;
-            let runs = rows.into_iter().map(|rows| (rows, VecDeque::new())).collect();
-            return Ok(Some(Open { segment, runs }));
+    /// The next segment with messages of the device, and their runs. `None` after the last.
+    fn next_segment(&mut self) -> Result<Option<(Segment<'a>, Vec<Run>)>, Error> {
+        while let Some((first, mut runs)) = self.next_runs()? {
+            let segment = Segment::at(self.storage, self.shard, first)?;
+            if let Some(segment) = segment.filter(|segment| self.from < segment.end()) {
+                runs.retain(|run| run.record.version == segment.version());
+                return Ok(Some((segment, runs)));
+            }
         }
+        Ok(None)
     }
 
     /// The runs of the next segment, and its first offset.
@@ -161,7 +203,7 @@ impl<'a> Sealed<'a> {
     fn wanted(&self, segment: &Segment<'_>, run: &Run) -> Result<Range<usize>, Error> {
         let rows = rows(&run.record);
         let is_whole = run.first >= self.from
-            && self.times.start == LogTime::default()
+            && self.times.start <= run.first_at
             && LogTime::new(run.record.last_at_ms) < self.times.end;
         if is_whole {
             return Ok(rows);
@@ -199,9 +241,10 @@ fn rows(run: &record::HistoryRun) -> Range<usize> {
 }
 
 fn run(group: GroupId, (key, value): Record) -> Result<Run, Error> {
-    let (_, first) = keys::history_place(&key).ok_or_else(|| corrupt(group, "a malformed key"))?;
+    let (first_at, first) =
+        keys::history_place(&key).ok_or_else(|| corrupt(group, "a malformed key"))?;
     let record = record::HistoryRun::decode(value).map_err(|error| corrupt(group, error))?;
-    Ok(Run { first, record })
+    Ok(Run { first_at, first, record })
 }
 
 /// The device's newest telemetry in segments, newest first, until `enough` says so.

@@ -7,8 +7,11 @@
 pub mod cut;
 pub mod file;
 pub mod history;
+pub mod numbers;
+pub mod parts;
 mod pieces;
 mod read_ahead;
+mod readings;
 pub mod rewrite;
 mod schema;
 pub mod seal;
@@ -16,17 +19,19 @@ pub mod seal;
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use drover_core::change::Thinning;
 use drover_core::ids::{GroupId, LogTime, Offset, ShardId};
-use drover_core::message::StoredMessage;
+use drover_core::message::{Sources, StoredMessage};
 use drover_proto::record;
 use parquet::errors::ParquetError;
 use prost::Message as _;
 
 use self::file::Reader;
-use self::pieces::Pieces;
+use self::pieces::{Pieces, UNSTATED_PIECE_BYTES};
 pub use self::read_ahead::ReadAhead;
+pub use self::readings::ReadingColumns;
+use self::schema::Leaf;
 use super::{Error, Storage, Table, Write, keys, stream};
 
 /// How far a stream is sealed.
@@ -89,13 +94,6 @@ fn runs_of(
     Ok(runs.runs)
 }
 
-/// A sealed part of a stream as it is stored: a Parquet file with a row for each item.
-#[derive(Debug, Clone)]
-pub struct SealedPart {
-    pub offsets: Range<Offset>,
-    pub file: Bytes,
-}
-
 /// A sealed part of a stream.
 pub struct Segment<'a> {
     storage: &'a dyn Storage,
@@ -126,6 +124,11 @@ impl<'a> Segment<'a> {
         Offset::new(self.record.end)
     }
 
+    /// The last offset.
+    pub fn last(&self) -> Offset {
+        Offset::new(self.record.end.saturating_sub(1))
+    }
+
     pub fn last_at(&self) -> LogTime {
         LogTime::new(self.record.last_at_ms)
     }
@@ -134,10 +137,19 @@ impl<'a> Segment<'a> {
         self.record.version
     }
 
+    /// Whether retention has removed no item of these sources.
+    pub fn has_all(&self, sources: Sources) -> bool {
+        self.record.removals.iter().all(|removal| removal.sources & sources.bits() == 0)
+    }
+
+    pub fn all_rows(&self) -> Range<usize> {
+        0..self.record.rows as usize
+    }
+
     /// All messages that are left, by offset.
     pub fn messages(&self) -> Result<Arc<Vec<StoredMessage>>, Error> {
         self.storage.read_ahead().get(self.place(), || {
-            let mut messages = self.rows(0..self.record.rows as usize)?;
+            let mut messages = self.rows(self.all_rows())?;
             messages.sort_unstable_by_key(|message| message.offset);
             Ok(messages)
         })
@@ -158,7 +170,10 @@ impl<'a> Segment<'a> {
         if rows.is_empty() {
             return Ok(Vec::new());
         }
-        let file = self.open(&rows)?;
+        let mut file = self.open()?;
+        for leaf in 0..Leaf::Readings.index() {
+            self.load_rows(&mut file, leaf, &rows)?;
+        }
         let mut messages = file.messages(self.shard, rows).map_err(|error| self.damaged(&error))?;
         let thinnings = cut::thinnings(self.group(), &self.record)?;
         messages.retain(|message| !is_removed(&thinnings, message));
@@ -167,7 +182,8 @@ impl<'a> Segment<'a> {
 
     /// Offset and time of each message in these rows, removed ones included.
     pub fn places(&self, rows: Range<usize>) -> Result<Vec<(Offset, LogTime)>, Error> {
-        self.open(&rows)?.places(&rows).map_err(|error| self.damaged(&error))
+        let mut numbers = self.numbers()?;
+        Ok(numbers.offsets(&rows)?.into_iter().zip(numbers.times(&rows)?).collect())
     }
 
     /// Where the messages of each device are.
@@ -175,32 +191,23 @@ impl<'a> Segment<'a> {
         runs_of(self.storage, self.group(), self.first, self.record.version)
     }
 
-    fn open(&self, rows: &Range<usize>) -> Result<Reader, Error> {
+    fn open(&self) -> Result<Reader, Error> {
         let length = self.record.file_bytes as usize;
-        let mut pieces = Pieces::new(length);
+        let piece_bytes =
+            self.record.piece_bytes.filter(|bytes| *bytes > 0).unwrap_or(UNSTATED_PIECE_BYTES);
+        let mut pieces = Pieces::new(length, piece_bytes as usize);
         self.load(&mut pieces, self.record.index_at as usize..length)?;
-        let columns = file::columns(&pieces).map_err(|error| self.damaged(&error))?;
-        for bytes in file::bytes_of(&columns, rows) {
-            self.load(&mut pieces, bytes)?;
-        }
-        Ok(Reader::new(pieces, columns))
+        Reader::new(pieces).map_err(|error| self.damaged(&error))
     }
 
-    /// The Parquet file. `None`: messages were removed from it, which it still has.
-    pub fn whole_file(&self) -> Result<Option<Bytes>, Error> {
-        if !self.record.removals.is_empty() {
-            return Ok(None);
-        }
-        let length = self.record.file_bytes as usize;
-        let mut file = BytesMut::with_capacity(length);
-        for number in pieces::numbers(0..length) {
-            file.extend_from_slice(&self.piece(number)?);
-        }
-        Ok(Some(file.freeze()))
+    /// Loads what is needed to read these rows of a column.
+    fn load_rows(&self, file: &mut Reader, leaf: usize, rows: &Range<usize>) -> Result<(), Error> {
+        let mut ranges = file.bytes_of(leaf, rows).into_iter();
+        ranges.try_for_each(|bytes| self.load(Arc::make_mut(&mut file.pieces), bytes))
     }
 
     fn load(&self, pieces: &mut Pieces, bytes: Range<usize>) -> Result<(), Error> {
-        for number in pieces::numbers(bytes) {
+        for number in pieces.numbers(bytes) {
             if !pieces.has(number) {
                 pieces.add(number, self.piece(number)?);
             }

@@ -8,38 +8,48 @@ use bytes::{Bytes, BytesMut};
 use parquet::errors::ParquetError;
 use parquet::file::reader::{ChunkReader, Length};
 
-/// The size of each piece but the last.
-pub(super) const PIECE_BYTES: usize = 64 * 1024;
+/// The size of each piece but the last. The history of a device needs a few pages of many files, so pieces are small.
+pub(super) const PIECE_BYTES: u32 = 8 * 1024;
+/// The same for a segment that does not say it.
+pub(super) const UNSTATED_PIECE_BYTES: u32 = 64 * 1024;
 
 /// Pieces of a file by their number.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Pieces {
     length: usize,
+    piece_bytes: usize,
     loaded: BTreeMap<usize, Bytes>,
 }
 
-/// The numbers of the pieces that have these bytes.
-pub(super) fn numbers(bytes: Range<usize>) -> Range<usize> {
-    bytes.start / PIECE_BYTES..bytes.end.div_ceil(PIECE_BYTES)
-}
-
 impl Pieces {
-    pub fn new(length: usize) -> Self {
-        Self { length, loaded: BTreeMap::new() }
+    pub(super) fn new(length: usize, piece_bytes: usize) -> Self {
+        Self { length, piece_bytes, loaded: BTreeMap::new() }
     }
 
-    pub fn add(&mut self, number: usize, piece: Bytes) {
+    /// The numbers of the pieces that have these bytes.
+    pub(super) fn numbers(&self, bytes: Range<usize>) -> Range<usize> {
+        if bytes.is_empty() {
+            return 0..0;
+        }
+        bytes.start / self.piece_bytes..bytes.end.div_ceil(self.piece_bytes)
+    }
+
+    pub(super) fn loaded_bytes(&self) -> usize {
+        self.loaded.len() * self.piece_bytes
+    }
+
+    pub(super) fn add(&mut self, number: usize, piece: Bytes) {
         self.loaded.insert(number, piece);
     }
 
-    pub fn has(&self, number: usize) -> bool {
+    pub(super) fn has(&self, number: usize) -> bool {
         self.loaded.contains_key(&number)
     }
 
     fn at(&self, at: usize) -> Result<Bytes, ParquetError> {
-        let piece = self.loaded.get(&(at / PIECE_BYTES));
-        let rest = piece.filter(|piece| at % PIECE_BYTES < piece.len());
-        rest.map(|piece| piece.slice(at % PIECE_BYTES..))
+        let piece = self.loaded.get(&(at / self.piece_bytes));
+        let rest = piece.filter(|piece| at % self.piece_bytes < piece.len());
+        rest.map(|piece| piece.slice(at % self.piece_bytes..))
             .ok_or_else(|| ParquetError::EOF(format!("the file has no byte {at} here")))
     }
 }
@@ -57,7 +67,7 @@ impl ChunkReader for Pieces {
         // Headers of pages are read in this way. They are small, but may lie across two pieces.
         let start = start as usize;
         let mut bytes = BytesMut::from(&*self.at(start)?);
-        if let Ok(next) = self.at((start / PIECE_BYTES + 1) * PIECE_BYTES) {
+        if let Ok(next) = self.at((start / self.piece_bytes + 1) * self.piece_bytes) {
             bytes.extend_from_slice(&next);
         }
         Ok(Cursor::new(bytes.freeze()))

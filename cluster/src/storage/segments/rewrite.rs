@@ -67,7 +67,7 @@ fn renewed(
         end: segment.end(),
         last_at: segment.last_at(),
         cuts,
-        messages: segment.rows(0..segment.record.rows as usize)?,
+        messages: segment.rows(segment.all_rows())?,
         former: Some(former),
     })
 }

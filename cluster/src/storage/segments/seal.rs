@@ -1,6 +1,6 @@
 //! Sealing: turns the oldest chunks of a stream into a segment, in three steps.
 //!
-//! 1. [`next`] finds chunks that are old enough, and [`Seal::store`] writes their file. Readers do not see it yet.
+//! 1. [`next`] finds chunks that are old enough, [`Seal::encode`] makes their file, and [`Encoded::store`] writes it. Readers do not see it yet.
 //! 2. The state machine puts the segment in the place of the chunks ([`Replacement`]), unless a cut has changed them.
 //! 3. [`clean`] deletes the chunks' entries in the history, which readers ignore since the second step.
 //!
@@ -165,8 +165,8 @@ impl Seal {
         self.cuts.get()
     }
 
-    /// Writes the file and the runs of its history, which no reader uses yet. Answers what takes the place of the chunks.
-    pub fn store(mut self, storage: &dyn Storage) -> Result<Replacement, Error> {
+    /// Makes the file and the runs of its history. This is most of the work, and needs no store.
+    pub fn encode(mut self) -> Result<Encoded, Error> {
         sort(&mut self.messages);
         let runs = runs(&self.messages);
         let mut chunk = record::Chunk {
@@ -175,34 +175,33 @@ impl Seal {
             runs: Vec::new(),
             segment: None,
         };
+        let mut writes = Vec::new();
         if self.messages.is_empty() {
             let removed = self.end.get() - self.first.get();
             chunk.runs.push(record::Run { removed, ..record::Run::default() });
         } else {
-            chunk.segment = Some(self.store_file(storage, &runs)?);
+            let (segment, records) = self.file(&runs)?;
+            (chunk.segment, writes) = (Some(segment), records);
         }
         let history: Vec<_> = runs.iter().map(|run| self.in_history(run)).collect();
         let Self { from, end, cuts, .. } = self;
         let group = self.group();
-        let mut replacement = Replacement { group, from, end, cuts, chunk, former: None };
-        match self.former {
+        let bytes = writes.iter().chain(&history).map(record_bytes).sum();
+        let (former, history) = match self.former {
             // The former runs may have the same keys, so they are replaced together with the segment.
-            Some(former) => replacement.former = Some([former, history].concat()),
-            None => write_in_parts(storage, history.into_iter())?,
-        }
-        Ok(replacement)
+            Some(former) => (Some([former, history].concat()), Vec::new()),
+            None => (None, history),
+        };
+        let replacement = Replacement { group, from, end, cuts, chunk, bytes, former };
+        Ok(Encoded { file: Batch { writes }, history, replacement })
     }
 
-    fn store_file(
-        &self,
-        storage: &dyn Storage,
-        runs: &[record::SegmentRun],
-    ) -> Result<record::Segment, Error> {
+    fn file(&self, runs: &[record::SegmentRun]) -> Result<(record::Segment, Vec<Write>), Error> {
         let (group, version) = (self.group(), self.version());
         let file = file::write(&self.messages).map_err(|error| corrupt(group, error))?;
         let put =
             |key, value: Vec<u8>| Write::Put { table: Table::Segment, key, value: value.into() };
-        let pieces = file.bytes.chunks(PIECE_BYTES).zip(0..);
+        let pieces = file.bytes.chunks(PIECE_BYTES as usize).zip(0..);
         let mut writes: Vec<_> = pieces
             .map(|(piece, number)| {
                 put(keys::piece(group, self.first, version, number), piece.to_vec())
@@ -210,8 +209,7 @@ impl Seal {
             .collect();
         let index = record::SegmentRuns { runs: runs.to_vec() };
         writes.push(put(keys::segment_runs(group, self.first, version), index.encode_to_vec()));
-        storage.write(Batch { writes })?;
-        Ok(record::Segment {
+        let segment = record::Segment {
             end: self.end.get(),
             last_at_ms: self.last_at.get(),
             version,
@@ -219,7 +217,9 @@ impl Seal {
             index_at: file.index_at as u64,
             rows: self.messages.len() as u64,
             removals: Vec::new(),
-        })
+            piece_bytes: Some(PIECE_BYTES),
+        };
+        Ok((segment, writes))
     }
 
     fn in_history(&self, run: &record::SegmentRun) -> Write {
@@ -234,6 +234,27 @@ impl Seal {
         };
         let (key, value) = (run_key(self.group(), run), value.encode_to_vec().into());
         Write::Put { table: Table::History, key, value }
+    }
+}
+
+fn record_bytes(write: &Write) -> u64 {
+    if let Write::Put { key, value, .. } = write { (key.len() + value.len()) as u64 } else { 0 }
+}
+
+/// The records of a segment.
+#[derive(Debug)]
+pub struct Encoded {
+    file: Batch,
+    history: Vec<Write>,
+    replacement: Replacement,
+}
+
+impl Encoded {
+    /// Writes the records, which no reader uses yet. Answers what takes the place of the chunks.
+    pub fn store(self, storage: &dyn Storage) -> Result<Replacement, Error> {
+        storage.write(self.file)?;
+        write_in_parts(storage, self.history.into_iter())?;
+        Ok(self.replacement)
     }
 }
 
@@ -297,14 +318,15 @@ pub struct Replacement {
     end: Offset,
     cuts: CutCount,
     chunk: record::Chunk,
+    bytes: u64,
     /// If it replaces a segment: the writes that replace the history of that, too.
     former: Option<Vec<Write>>,
 }
 
 impl Replacement {
-    /// How many messages the segment has, and how many bytes its file.
+    /// How many messages the segment has, and how many bytes its records take: the file and the runs of its devices.
     pub fn size(&self) -> (u64, u64) {
-        self.chunk.segment.as_ref().map_or((0, 0), |segment| (segment.rows, segment.file_bytes))
+        self.chunk.segment.as_ref().map_or((0, 0), |segment| (segment.rows, self.bytes))
     }
 
     /// The writes that put the segment in place. `None`: the stream has changed since it was read. The caller must be the only

@@ -1,0 +1,165 @@
+//! Which readings of a segment get a column of their own, and what the file says about these columns.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use drover_core::document::Value;
+use drover_core::readings;
+use parquet::file::metadata::{FileMetaData, KeyValue};
+
+use super::schema::Leaf;
+use crate::wire::json::parse_value;
+
+/// Readings with a column of their own, the most frequent ones. Others are only in the bodies.
+const READINGS_MAX: usize = 64;
+/// Metadata of the file: the columns that have every reading of their name, by their numbers among the readings.
+const WHOLE_READINGS: &str = "drover.whole_readings";
+/// Metadata of the file: whether there are readings that such columns lack.
+const OTHER_READINGS: &str = "drover.other_readings";
+/// Metadata of the file: a letter for the [`Kind`] of each column of readings, or `-` if it has none.
+const READING_KINDS: &str = "drover.reading_kinds";
+
+/// The type of all readings in a column.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Numbers, but no integer that a double would round.
+    Number,
+    Flag,
+}
+
+impl Kind {
+    fn of(value: &Value) -> Option<Self> {
+        if matches!(value, Value::Bool(_)) {
+            return Some(Self::Flag);
+        }
+        readings::is_double(value).then_some(Self::Number)
+    }
+
+    fn letter(self) -> char {
+        match self {
+            Self::Number => 'n',
+            Self::Flag => 'f',
+        }
+    }
+
+    /// The reading that a number of such a column stands for.
+    pub fn value(self, number: f64) -> Value {
+        match self {
+            Self::Number => readings::shortest(number),
+            Self::Flag => Value::Bool(number > 0.0),
+        }
+    }
+}
+
+/// The readings of one name.
+pub(super) struct Series {
+    /// The rows that have a number, ascending.
+    pub(super) rows: Vec<usize>,
+    pub(super) numbers: Vec<f64>,
+    /// Whether every reading is among the numbers.
+    is_whole: bool,
+    kind: Option<Kind>,
+}
+
+impl Series {
+    fn new(row: usize, value: &Value) -> Self {
+        let mut series =
+            Self { rows: Vec::new(), numbers: Vec::new(), is_whole: true, kind: Kind::of(value) };
+        series.add(row, value);
+        series
+    }
+
+    fn add(&mut self, row: usize, value: &Value) {
+        // Keys with brackets can give two readings of a body one name. A second value would move into the row of another device.
+        match readings::number(value).filter(|_| self.rows.last() != Some(&row)) {
+            Some(number) => {
+                self.rows.push(row);
+                self.numbers.push(number);
+            }
+            None => self.is_whole = false,
+        }
+        self.kind.take_if(|kind| !self.is_whole || Kind::of(value) != Some(*kind));
+    }
+}
+
+/// The numbers in the bodies, sorted by their names as readings.
+pub(super) struct Readings {
+    pub(super) names: Vec<String>,
+    pub(super) series: Vec<Series>,
+    has_others: bool,
+}
+
+impl Readings {
+    /// `bodies` come with their rows, ascending.
+    pub(super) fn of<'a>(bodies: impl Iterator<Item = (usize, &'a [u8])>) -> Self {
+        let mut found: BTreeMap<String, Series> = BTreeMap::new();
+        for (row, body) in bodies {
+            let Ok(body) = parse_value(body) else { continue };
+            readings::visit(&body, &mut |name, value| {
+                match found.get_mut(name) {
+                    Some(series) => series.add(row, value),
+                    None => drop(found.insert(name.to_owned(), Series::new(row, value))),
+                }
+                ControlFlow::Continue(())
+            });
+        }
+        let has_others =
+            found.len() > READINGS_MAX || found.values().any(|series| !series.is_whole);
+        let mut found: Vec<_> =
+            found.into_iter().filter(|(_, series)| !series.rows.is_empty()).collect();
+        found.sort_by_key(|(_, series)| std::cmp::Reverse(series.rows.len()));
+        found.truncate(READINGS_MAX);
+        found.sort_by(|one, other| one.0.cmp(&other.0));
+        let (names, series) = found.into_iter().unzip();
+        Self { names, series, has_others }
+    }
+
+    pub(super) fn metadata(&self) -> [KeyValue; 3] {
+        let whole = self.series.iter().enumerate().filter(|(_, series)| series.is_whole);
+        let whole: Vec<_> = whole.map(|(number, _)| number.to_string()).collect();
+        let kinds = self.series.iter().map(|series| series.kind.map_or('-', Kind::letter));
+        [
+            (WHOLE_READINGS, whole.join(",")),
+            (OTHER_READINGS, self.has_others.to_string()),
+            (READING_KINDS, kinds.collect()),
+        ]
+        .map(|(key, value)| KeyValue::new(key.to_owned(), value))
+    }
+}
+
+/// Which readings the columns of a file answer for.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReadingColumns {
+    /// Names whose columns have every reading of that name in the file.
+    pub whole: Vec<String>,
+    /// Whether the file has readings of other names.
+    pub has_others: bool,
+}
+
+impl ReadingColumns {
+    /// `None`: the file was written by an earlier build, which did not say it.
+    pub fn of(file: &FileMetaData) -> Option<Self> {
+        let whole = fact(file, WHOLE_READINGS)?.split(',').filter(|number| !number.is_empty());
+        let whole = whole.map(|number| names(file).nth(number.parse().ok()?).map(str::to_owned));
+        Some(Self {
+            whole: whole.collect::<Option<_>>()?,
+            has_others: fact(file, OTHER_READINGS)? != "false",
+        })
+    }
+}
+
+/// The leaf column of a reading, and its kind if it has one.
+pub(super) fn column(file: &FileMetaData, name: &str) -> Option<(usize, Option<Kind>)> {
+    let number = names(file).position(|column| column == name)?;
+    let letter = fact(file, READING_KINDS).and_then(|kinds| kinds.chars().nth(number));
+    let kind = [Kind::Number, Kind::Flag].into_iter().find(|kind| Some(kind.letter()) == letter);
+    Some((Leaf::Readings.index() + number, kind))
+}
+
+fn names(file: &FileMetaData) -> impl Iterator<Item = &str> {
+    file.schema_descr().columns().iter().skip(Leaf::Readings.index()).map(|column| column.name())
+}
+
+fn fact<'a>(file: &'a FileMetaData, key: &str) -> Option<&'a str> {
+    file.key_value_metadata()?.iter().find(|fact| fact.key == key)?.value.as_deref()
+}
