@@ -4,6 +4,7 @@
 //! taken, sends readings at QoS 1, and answers commands and methods. If its connection is lost, it connects to the next
 //! node. [`factory`] says which devices there are and what they measure, and [`rules`] when there is an alarm.
 
+mod board;
 mod factory;
 mod link;
 mod readings;
@@ -22,6 +23,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
+pub use self::board::board;
 use self::factory::Machine;
 pub use self::factory::{DEVICES, Part};
 use self::link::{Link, Received};

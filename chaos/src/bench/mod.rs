@@ -7,6 +7,7 @@
 mod analysis;
 mod beside;
 mod commands;
+mod console;
 mod definitions;
 pub mod figures;
 mod https;
@@ -82,6 +83,8 @@ pub enum Row {
     History,
     /// Rules: what they cost, and how soon they act.
     Rules,
+    /// The console in Chromium: its first load, 20 live charts, 50 consoles at rest.
+    Console,
     /// Planned moves of leaders: latency of the messages that wait for one.
     Handover,
     /// Telemetry by single HTTPS requests over 100 kept connections, and MQTT with one message in flight.
@@ -142,6 +145,7 @@ impl Sitting {
         sealing::all(&mut sitting).await;
         analysis::all(&mut sitting).await;
         rules::all(&mut sitting).await;
+        console::all(&mut sitting).await;
         definitions::all(&mut sitting).await;
         scale::all(&mut sitting).await;
         members::all(&mut sitting).await;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::figures::{Figure, Figures, System};
-use super::{Row, analysis, https, rules, sealing};
+use super::{Row, analysis, console, https, rules, sealing};
 
 /// A claim about a measured value, with its bound.
 struct Claim {
@@ -46,6 +46,7 @@ pub fn markdown(figures: &Figures) -> String {
         .chain(query_claims(figures))
         .chain(analysis_claims(figures))
         .chain(rules_claims(figures))
+        .chain(console_claims(figures))
         .chain(crowd_claims(figures))
         .chain(members_claims(figures));
     for claim in all {
@@ -120,6 +121,20 @@ fn throughput_claims(figures: &Figures) -> [Claim; 6] {
             0.6,
             ratio(get(Row::Https, Drover3, https::REQUESTS), get(Row::Https, Drover3, https::MQTT)),
         ),
+    ]
+}
+
+fn console_claims(figures: &Figures) -> [Claim; 5] {
+    let claim = |what, metric, bound, unit| {
+        let value = figures.get(Row::Console, System::Drover3, metric);
+        Claim { what, bar: Bar::AtMost(bound), value, unit }
+    };
+    [
+        claim("console: first load", console::LOAD, 150.0, " KB"),
+        claim("console: first paint, 100,000 devices, slow CPU", console::PAINT, 1500.0, " ms"),
+        claim("console: long tasks in a minute of 20 charts", console::LONG_TASKS, 0.0, ""),
+        claim("console: acknowledgement to pixel, p95", console::PIXEL, 250.0, " ms"),
+        claim("console: 50 at rest, of a core", console::REST, 5.0, " %"),
     ]
 }
 

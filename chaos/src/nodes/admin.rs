@@ -100,7 +100,7 @@ impl Admin {
     }
 
     /// The connection string for the command line.
-    pub(super) fn connection_string(&self) -> &str {
+    pub(crate) fn connection_string(&self) -> &str {
         &self.connection_string
     }
 

@@ -245,6 +245,7 @@ refusals! {
             => NotFound, "DEVICE_NOT_FOUND_THEN", "there was no {device} at {at}";
         PastNotKept { device: DeviceId, hint: String }
             => OutOfRange, "PAST_NOT_KEPT", "not all events of {device} since then are kept: {hint}";
+        FleetUntold { reason: String } => OutOfRange, "FLEET_UNTOLD", "the fleet of that time cannot be listed, because {reason}";
         MessageNotKept { shard: ShardId, offset: Offset }
             => NotFound, "MESSAGE_NOT_KEPT",
             "shard {shard} has no message at offset {offset} any more: retention has deleted it";

@@ -11,6 +11,7 @@ mod founding;
 pub mod initial;
 mod members;
 pub mod methods;
+pub mod moment;
 mod past;
 pub mod queries;
 mod readings;

@@ -30,7 +30,7 @@ const HEAVY_PART: u64 = 128;
 const END: LogTime = LogTime::new(u64::MAX);
 
 /// The events that tell how a device was.
-const TELLING: Sources = Sources::of(Source::TwinChanges)
+pub(super) const TELLING: Sources = Sources::of(Source::TwinChanges)
     .and(Sources::of(Source::Lifecycle))
     .and(Sources::of(Source::Connections))
     .and(Sources::of(Source::Alarms));
@@ -39,12 +39,7 @@ impl Cluster {
     /// How a device or module was at an earlier time, also if it was deleted since. What cannot be told is named in the answer. Refused if
     /// events since then are not kept any more.
     pub async fn past(&self, device: &DeviceId, at: LogTime) -> Result<Then, Error> {
-        let now = self.now();
-        if at > now.plus_ms(AHEAD_MS) {
-            let problem = "it is in the future".to_owned();
-            return Err(Error::Invalid { field: "time".to_owned(), problem });
-        }
-        let at = at.min(now);
+        let at = self.not_ahead(at)?;
         let kept = self.kept_from(device).await?;
         if at < kept {
             return Err(not_kept(device, format!("ask for {} or later", iso_time(kept))));
@@ -64,6 +59,16 @@ impl Cluster {
         }
         self.leave_out_limited(&mut then);
         Ok(then)
+    }
+
+    /// Takes a time that is slightly ahead for now, and refuses a later one.
+    pub(super) fn not_ahead(&self, at: LogTime) -> Result<LogTime, Error> {
+        let now = self.now();
+        if at > now.plus_ms(AHEAD_MS) {
+            let problem = "it is in the future".to_owned();
+            return Err(Error::Invalid { field: "time".to_owned(), problem });
+        }
+        Ok(at.min(now))
     }
 
     /// Reads earlier events until they tell everything, or until there are no more.

@@ -24,7 +24,7 @@ const SHARDS_AT_ONCE: usize = 4;
 const GROUPS_MAX: usize = 10_000;
 const GROUP_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A page ends when its rows have so many bytes.
-const PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub(super) const PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Rows that are asked of a shard at once for a live query.
 const ROWS_AT_ONCE: u32 = 1000;
 
@@ -150,9 +150,7 @@ impl Cluster {
             result.scanned += page.scanned;
             result.is_indexed &= page.is_indexed;
         }
-        let rows = groups.into_rows(query);
-        let top = query.top.map_or(usize::MAX, |top| top as usize);
-        result.rows = rows.iter().take(top).map(json::render_object).collect();
+        result.rows = rows_of_groups(groups, query);
         Ok(result)
     }
 
@@ -220,7 +218,7 @@ fn bytes_of(rows: &[Found]) -> usize {
     rows.iter().map(|found| found.row.len()).sum()
 }
 
-fn parse(text: &str) -> Result<Query, Error> {
+pub(super) fn parse(text: &str) -> Result<Query, Error> {
     Query::parse(text).map_err(invalid)
 }
 
@@ -228,7 +226,12 @@ fn invalid(problem: impl ToString) -> Error {
     Error::Invalid { field: "query".to_owned(), problem: problem.to_string() }
 }
 
-fn check_groups(groups: &Groups) -> Result<(), Error> {
+pub(super) fn rows_of_groups(groups: Groups, query: &Query) -> Vec<String> {
+    let top = query.top.map_or(usize::MAX, |top| top as usize);
+    groups.into_rows(query).iter().take(top).map(json::render_object).collect()
+}
+
+pub(super) fn check_groups(groups: &Groups) -> Result<(), Error> {
     if groups.len() > GROUPS_MAX || groups.bytes() > GROUP_BYTES_MAX {
         return Err(Refusal::TooManyGroups { limit: GROUPS_MAX as u64 }.into());
     }

@@ -32,6 +32,9 @@ pub(super) enum Command {
         /// Also those that were cleared in the last seven days.
         #[arg(long)]
         all: bool,
+        /// Those that were open at this time, or so long ago: 2026-12-22T14:00:00Z, 2h.
+        #[arg(long, value_name = "TIME", conflicts_with = "all")]
+        at: Option<String>,
     },
     /// Show the open alarms, and then each change as it happens. `drover messages read --source alarms` misses none.
     Watch {
@@ -87,13 +90,14 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     let client = connection.client()?;
     let (which, handling) = match command {
-        Command::List { device, module, all } => {
+        Command::List { device, module, all, at } => {
             let request = ListAlarmsRequest {
                 device_id: device,
                 module_id: module,
                 include_cleared: all,
                 page_size: PAGE_SIZE,
                 page_token: String::new(),
+                time: at.map(|at| super::messages::time(&at, clock::unix_ms())).transpose()?,
             };
             return list(request, &client, out).await;
         }

@@ -14,7 +14,9 @@ use super::Failure;
 use super::client::{Client, HubArguments};
 use super::follow::follow;
 use super::json::{self, Printed};
+use super::messages::time;
 use super::output::{Form, Output, Table, counted};
+use crate::clock;
 
 const PAGE_SIZE: u32 = 1000;
 
@@ -31,6 +33,9 @@ pub(super) struct Arguments {
     /// Follow which devices match: + for each that enters, - for each that leaves.
     #[arg(long)]
     watch: bool,
+    /// Ask the devices as they were at this time, or so long ago: 2026-12-22T14:00:00Z, 2h.
+    #[arg(long, value_name = "TIME", conflicts_with = "watch")]
+    at: Option<String>,
 }
 
 pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(), Failure> {
@@ -44,11 +49,16 @@ pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(
         saved_query: arguments.saved.unwrap_or_default(),
         page_size: PAGE_SIZE,
         page_token: String::new(),
+        time: arguments.at.map(|at| time(&at, clock::unix_ms())).transpose()?,
     };
     let (mut columns, mut rows, mut count, mut scanned) = (Vec::new(), Vec::new(), 0, 0);
     loop {
         let page = client.queries().query_devices(client.request(request.clone())).await?;
         let page: QueryDevicesResponse = page.into_inner();
+        if page.incomplete > 0 && request.page_token.is_empty() {
+            let devices = counted(page.incomplete, "device");
+            eprintln!("some values of {devices} are not known any more, and count as undefined");
+        }
         count += page.rows.len() as u64;
         scanned += if page.indexed { 0 } else { page.scanned };
         if out.form() == Form::Json || page.columns.is_empty() {

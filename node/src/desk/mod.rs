@@ -9,11 +9,13 @@
 //! | [`problem`] | the reason of a refusal, which each protocol translates |
 //! | [`parameters`] | parses ids, etags and page sizes |
 //! | [`messages`] | converts messages, live or stored |
+//! | [`moments`] | keeps the fleet of an earlier time for the next question |
 //! | [`volume`] | counts what the hub received over time |
 
 pub(crate) mod guard;
 pub(crate) mod identities;
 pub(crate) mod messages;
+pub(crate) mod moments;
 pub(crate) mod parameters;
 mod places;
 pub(crate) mod problem;

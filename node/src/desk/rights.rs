@@ -38,10 +38,12 @@ impl Caller {
 
     /// Whether answers to this caller may contain keys of devices.
     pub(crate) fn may_see_keys(&self) -> bool {
+        self.may(Permission::RegistryRead)
+    }
+
+    pub(crate) fn may(&self, permission: Permission) -> bool {
         match self {
-            Self::Policy { policy, .. } => {
-                access::allows(&policy.permissions, Permission::RegistryRead)
-            }
+            Self::Policy { policy, .. } => access::allows(&policy.permissions, permission),
             Self::Bootstrap | Self::Joining { .. } | Self::Anyone => false,
         }
     }

@@ -19,11 +19,13 @@ use super::auth::caller;
 use super::convert::{self, alarms, devices, documents};
 use super::status::{self, Invalid};
 use crate::desk::guard::{Guard, Readers};
+use crate::desk::moments::Moments;
 
 #[derive(Debug, Clone)]
 pub(super) struct AlarmsService {
     pub(super) cluster: Cluster,
     pub(super) readers: Readers,
+    pub(super) moments: Moments,
 }
 
 #[tonic::async_trait]
@@ -34,16 +36,33 @@ impl Alarms for AlarmsService {
         &self,
         request: Request<ListAlarmsRequest>,
     ) -> Result<Response<ListAlarmsResponse>, Status> {
-        let ListAlarmsRequest { device_id, module_id, include_cleared, page_size, page_token } =
-            request.into_inner();
+        let ListAlarmsRequest {
+            device_id,
+            module_id,
+            include_cleared,
+            page_size,
+            page_token,
+            time,
+        } = request.into_inner();
+        let at =
+            time.map(|time| convert::log_time("time", &time)).transpose().map_err(status::of)?;
         let AlarmPage { alarms, next } = if device_id.is_empty() {
             let limit = convert::page_size(page_size).map_err(status::of)?;
             let shards = super::shard_count(&self.cluster)?;
             let from = devices::page_start(&page_token, shards).map_err(status::of)?;
-            self.cluster.alarms(from, limit).await.map_err(status::of)?
+            match at {
+                Some(at) => self.moments.at(at).await.map_err(status::of)?.alarms(from, limit),
+                None => self.cluster.alarms(from, limit).await.map_err(status::of)?,
+            }
         } else {
             let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
-            self.cluster.alarms_of(&device).await.map_err(status::of)?
+            if let Some(at) = at {
+                let then = self.cluster.past(&device, at).await.map_err(status::of)?;
+                let open = then.alarms.iter().map(|open| (device.clone(), (*open.alarm).clone()));
+                AlarmPage { alarms: open.collect(), next: None }
+            } else {
+                self.cluster.alarms_of(&device).await.map_err(status::of)?
+            }
         };
         let wanted = alarms.into_iter().filter(|(_, alarm)| include_cleared || alarm.is_open());
         Ok(Response::new(ListAlarmsResponse {
@@ -100,19 +119,27 @@ impl Alarms for AlarmsService {
 async fn next(live: &mut LiveReader, guard: &Guard) -> Result<Option<WatchAlarmsResponse>, Status> {
     loop {
         match guard.next(live.next()).await? {
-            Some(Some(Live::Event(Happened {
-                device,
-                at,
-                event: Event::AlarmChanged { step, alarm },
-            }))) => {
-                let change = alarms::change(&device, at, step, (*alarm).clone());
-                return Ok(Some(WatchAlarmsResponse { changes: vec![change], missed: 0 }));
-            }
-            Some(Some(Live::Missed(missed))) if missed > 0 => {
-                return Ok(Some(WatchAlarmsResponse { changes: Vec::new(), missed }));
+            Some(Some(live)) => {
+                if let Some(response) = response(live) {
+                    return Ok(Some(response));
+                }
             }
             Some(None) => return Ok(None),
-            Some(Some(Live::Event(_) | Live::Missed(_) | Live::Messages(_))) | None => {}
+            None => {}
         }
+    }
+}
+
+/// `None`: it says nothing about alarms.
+pub(super) fn response(live: Live) -> Option<WatchAlarmsResponse> {
+    match live {
+        Live::Event(Happened { device, at, event: Event::AlarmChanged { step, alarm } }) => {
+            let change = alarms::change(&device, at, step, (*alarm).clone());
+            Some(WatchAlarmsResponse { changes: vec![change], missed: 0 })
+        }
+        Live::Missed(missed) if missed > 0 => {
+            Some(WatchAlarmsResponse { changes: Vec::new(), missed })
+        }
+        Live::Event(_) | Live::Missed(_) | Live::Messages(_) => None,
     }
 }

@@ -1,6 +1,7 @@
 //! The gRPC service `drover.admin.v1.Definitions`: routes and other definitions, and the progress of their followers.
 
 use drover_cluster::Cluster;
+use drover_cluster::core::access::Permission;
 use drover_cluster::core::definitions::{self, Health, Kind};
 use drover_cluster::wire::json;
 use drover_proto::admin;
@@ -12,8 +13,10 @@ use drover_proto::admin::{
 };
 use tonic::{Request, Response, Status};
 
+use super::auth::caller;
 use super::convert::{condition, documents, page_size, timestamp};
 use super::status::{self, Invalid};
+use crate::desk::rights::{Caller, denied};
 
 #[derive(Debug, Clone)]
 pub(crate) struct DefinitionsService {
@@ -26,6 +29,7 @@ impl Definitions for DefinitionsService {
         &self,
         request: Request<PutDefinitionRequest>,
     ) -> Result<Response<Definition>, Status> {
+        check_right(caller(&request), &request.get_ref().kind)?;
         let PutDefinitionRequest { kind, name, document, if_match } = request.into_inner();
         let kind = self::kind(&kind)?;
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
@@ -40,6 +44,7 @@ impl Definitions for DefinitionsService {
         &self,
         request: Request<GetDefinitionRequest>,
     ) -> Result<Response<Definition>, Status> {
+        check_right(caller(&request), &request.get_ref().kind)?;
         let GetDefinitionRequest { kind, name } = request.into_inner();
         let found = self.cluster.definition(self::kind(&kind)?, &name).map_err(status::of)?;
         Ok(Response::new(definition(&found)))
@@ -49,6 +54,7 @@ impl Definitions for DefinitionsService {
         &self,
         request: Request<ListDefinitionsRequest>,
     ) -> Result<Response<ListDefinitionsResponse>, Status> {
+        check_right(caller(&request), &request.get_ref().kind)?;
         let ListDefinitionsRequest { kind, page_size: limit, page_token } = request.into_inner();
         let limit = page_size(limit).map_err(status::of)?;
         let after = Some(page_token.as_str()).filter(|token| !token.is_empty());
@@ -66,6 +72,7 @@ impl Definitions for DefinitionsService {
         &self,
         request: Request<DeleteDefinitionRequest>,
     ) -> Result<Response<DeleteDefinitionResponse>, Status> {
+        check_right(caller(&request), &request.get_ref().kind)?;
         let DeleteDefinitionRequest { kind, name, if_match } = request.into_inner();
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let deleted = self.cluster.delete_definition(self::kind(&kind)?, &name, if_match).await;
@@ -91,6 +98,16 @@ impl Definitions for DefinitionsService {
         });
         Ok(Response::new(GetProgressResponse { shards: shards.collect() }))
     }
+}
+
+/// Only boards, rules and their halt are open to callers who do not manage the cluster.
+fn check_right(caller: &Caller, kind: &str) -> Result<(), Status> {
+    let is_open = matches!(Kind::from_name(kind), Some(Kind::Board | Kind::Rule | Kind::Halt));
+    if is_open || caller.may(Permission::ClusterAdmin) {
+        return Ok(());
+    }
+    let policy = caller.policy_name();
+    Err(denied(format!("policy {policy} lacks a permission: use one that has ClusterAdmin")).into())
 }
 
 fn kind(name: &str) -> Result<Kind, Status> {

@@ -82,6 +82,7 @@ pub use listener::Tls;
 use crate::analytics::Analytics;
 use crate::bus::Bus;
 use crate::desk::guard::Readers;
+use crate::desk::moments::Moments;
 use crate::desk::rights::Rights;
 use crate::desk::volume::Volume;
 
@@ -219,10 +220,16 @@ fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
     let commands = commands::CommandsService { cluster: cluster.clone(), readers: readers.clone() };
     let methods = methods::MethodsService { cluster: cluster.clone() };
     let backups = backups::BackupsService { cluster: cluster.clone(), readers: readers.clone() };
-    let queries = queries::QueriesService { cluster: cluster.clone(), readers: readers.clone() };
+    let moments = Moments::new(cluster.clone());
+    let queries = queries::QueriesService {
+        cluster: cluster.clone(),
+        readers: readers.clone(),
+        moments: moments.clone(),
+    };
     let readings = readings::ReadingsService { cluster: cluster.clone() };
     let past = past::PastService { cluster: cluster.clone() };
-    let alarms = alarms::AlarmsService { cluster: cluster.clone(), readers: readers.clone() };
+    let alarms =
+        alarms::AlarmsService { cluster: cluster.clone(), readers: readers.clone(), moments };
     let sql = sql::SqlService { analytics, readers: readers.clone() };
     let views = views::ViewsService {
         cluster: cluster.clone(),

@@ -28,6 +28,9 @@ const SERVICE: Rule = Rule::Policy(&[ServiceConnect]);
 /// All back ends need the hub's host names, and readers of streams need the number of shards.
 const READ_HUB: Rule = Rule::Policy(&[ClusterAdmin, ServiceRead, RegistryRead]);
 const ADMIN: Rule = Rule::Policy(&[ClusterAdmin]);
+/// The service checks the kind besides: all but boards and rules need `ClusterAdmin`, because they may contain secrets of other systems.
+const READ_DEFINITIONS: Rule = Rule::Policy(&[ClusterAdmin, ServiceRead]);
+const DEFINE: Rule = Rule::Policy(&[ClusterAdmin, ServiceConnect]);
 
 const RULES: &[(&str, Rule)] = &[
     ("/drover.admin.v1.Devices/CreateDevice", WRITE_REGISTRY),
@@ -72,11 +75,10 @@ const RULES: &[(&str, Rule)] = &[
     ("/drover.admin.v1.Authorities/VerifyAuthority", WRITE_REGISTRY),
     ("/drover.admin.v1.Authorities/SetAuthorityStatus", WRITE_REGISTRY),
     ("/drover.admin.v1.Authorities/DeleteAuthority", WRITE_REGISTRY),
-    // Definitions may contain secrets of other systems.
-    ("/drover.admin.v1.Definitions/PutDefinition", ADMIN),
-    ("/drover.admin.v1.Definitions/GetDefinition", ADMIN),
-    ("/drover.admin.v1.Definitions/ListDefinitions", ADMIN),
-    ("/drover.admin.v1.Definitions/DeleteDefinition", ADMIN),
+    ("/drover.admin.v1.Definitions/PutDefinition", DEFINE),
+    ("/drover.admin.v1.Definitions/GetDefinition", READ_DEFINITIONS),
+    ("/drover.admin.v1.Definitions/ListDefinitions", READ_DEFINITIONS),
+    ("/drover.admin.v1.Definitions/DeleteDefinition", DEFINE),
     ("/drover.admin.v1.Definitions/GetProgress", READ_HUB),
     ("/drover.admin.v1.Readings/GetNewestReadings", READ),
     ("/drover.admin.v1.Readings/ListReadings", READ),

@@ -23,6 +23,7 @@ use super::auth::caller;
 use super::convert;
 use super::status::{self, Invalid};
 use crate::desk::guard::Readers;
+use crate::desk::moments::Moments;
 
 /// Changes of a live query that wait for a slow caller. Then the query waits, too.
 const CHANGES_MAX: usize = 256;
@@ -31,6 +32,7 @@ const CHANGES_MAX: usize = 256;
 pub(super) struct QueriesService {
     pub(super) cluster: Cluster,
     pub(super) readers: Readers,
+    pub(super) moments: Moments,
 }
 
 #[tonic::async_trait]
@@ -41,18 +43,26 @@ impl Queries for QueriesService {
         &self,
         request: Request<QueryDevicesRequest>,
     ) -> Result<Response<QueryDevicesResponse>, Status> {
-        let QueryDevicesRequest { query, page_size, page_token, saved_query } =
+        let QueryDevicesRequest { query, page_size, page_token, saved_query, time } =
             request.into_inner();
         let query = if saved_query.is_empty() { query } else { self.saved(&saved_query)? };
         let limit = convert::page_size(page_size).map_err(status::of)?;
         let from = place(&page_token, super::shard_count(&self.cluster)?).map_err(status::of)?;
-        let found = self.cluster.query(&query, from, limit).await.map_err(status::of)?;
+        let (found, incomplete) = if let Some(time) = time {
+            let at = convert::log_time("time", &time).map_err(status::of)?;
+            let moment = self.moments.at(at).await.map_err(status::of)?;
+            (moment.query(&query, from, limit).await, moment.incomplete)
+        } else {
+            (self.cluster.query(&query, from, limit).await, 0)
+        };
+        let found = found.map_err(status::of)?;
         Ok(Response::new(QueryDevicesResponse {
             columns: found.columns,
             rows: found.rows,
             next_page_token: found.next.as_ref().map(token).unwrap_or_default(),
             scanned: found.scanned,
             indexed: found.is_indexed,
+            incomplete,
         }))
     }
 
@@ -97,7 +107,7 @@ async fn follow(mut query: LiveQuery, changes: mpsc::Sender<Result<Change, Error
     }
 }
 
-fn response(change: Change) -> WatchQueryResponse {
+pub(super) fn response(change: Change) -> WatchQueryResponse {
     let name = |device: &DeviceId| {
         let (device_id, module_id) = convert::names(device);
         DeviceName { device_id, module_id }

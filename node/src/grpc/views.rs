@@ -6,18 +6,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_cluster::Cluster;
 use drover_cluster::core::message::{Live, Source, Sources};
+use drover_cluster::hub::queries::LiveQuery;
+use drover_cluster::{Cluster, Error};
 use drover_proto::admin::views_server::Views;
 use drover_proto::admin::{
     ClusterStatus, CountMessagesRequest, CountMessagesResponse, FollowRequest, FollowResponse,
-    TailRequest,
+    TailRequest, WatchAlarmsResponse, WatchQueryResponse,
 };
 use futures::stream::{BoxStream, SelectAll};
 use futures::{StreamExt as _, stream};
 use prost::Message as _;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, interval, timeout_at};
+use tokio::time::{Instant, interval, sleep_until, timeout_at};
 use tonic::{Request, Response, Status};
 
 use super::auth::caller;
@@ -32,10 +33,12 @@ use crate::desk::volume::{Buckets, Volume};
 const PAUSE: Duration = Duration::from_millis(100);
 /// How often the status of the cluster is looked at. It asks every node.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-const FILTERS_MAX: usize = 16;
+const FILTERS_MAX: usize = 64;
 const MESSAGES_MAX: usize = 200;
 /// With it, a response stays below the 4 MB that clients accept by default.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
+/// Alarms and matches of one response. Further ones wait for the next.
+const CHANGE_BYTES_MAX: usize = 256 << 10;
 const SENDERS_MAX: usize = 5_000;
 const EVENTS_MAX: usize = 5_000;
 const BUCKETS_MAX: usize = 400;
@@ -130,6 +133,9 @@ enum News {
     Senders(drover_proto::admin::TailResponse),
     Live(Live),
     Cluster(Arc<ClusterStatus>),
+    Alarms(WatchAlarmsResponse),
+    Match(WatchQueryResponse),
+    QueryProblem(String),
 }
 
 /// What one view follows.
@@ -140,11 +146,13 @@ struct Follow {
     shown: Option<Arc<ClusterStatus>>,
     /// When the last response was made; `None` before the first one.
     answered: Option<Instant>,
+    /// The size of the alarms and matches in the next response.
+    change_bytes: usize,
 }
 
 impl ViewsService {
     async fn open(&self, request: FollowRequest) -> Result<Follow, Invalid> {
-        let FollowRequest { messages, senders, devices, cluster } = request;
+        let FollowRequest { messages, senders, devices, cluster, alarms, query } = request;
         if messages.len() > FILTERS_MAX {
             return Err(Invalid::new("messages", format!("give at most {FILTERS_MAX} filters")));
         }
@@ -166,10 +174,31 @@ impl ViewsService {
         if cluster {
             news.push(self.latest.clone().follow().boxed());
         }
+        if alarms {
+            let live = self.cluster.live(Sources::of(Source::Alarms)).await;
+            let changes = live.flat_map(|live| stream::iter(super::alarms::response(live)));
+            news.push(changes.map(News::Alarms).boxed());
+        }
+        if !query.is_empty() {
+            news.push(matches(self.cluster.watch_query(&query).await));
+        }
         // A view that follows nothing still learns that the node is there.
         news.push(stream::pending().boxed());
-        Ok(Follow { news, wanted, shown: None, answered: None })
+        Ok(Follow { news, wanted, shown: None, answered: None, change_bytes: 0 })
     }
+}
+
+/// The changes of a live query, up to its first error.
+fn matches(query: Result<LiveQuery, Error>) -> BoxStream<'static, News> {
+    let changes = stream::try_unfold(query, |query| async move {
+        let mut query = query?;
+        Ok::<_, Error>(query.next().await?.map(|change| (change, Ok(query))))
+    });
+    let news = changes.map(|change| match change {
+        Ok(change) => News::Match(super::queries::response(change)),
+        Err(error) => News::QueryProblem(error.to_string()),
+    });
+    news.boxed()
 }
 
 fn feed(
@@ -202,11 +231,15 @@ impl Follow {
                 Some(None) => return Ok(None),
                 None => {}
             }
-            while let Ok(Some(news)) = timeout_at(answered + PAUSE, self.news.next()).await {
+            while self.change_bytes < CHANGE_BYTES_MAX
+                && let Ok(Some(news)) = timeout_at(answered + PAUSE, self.news.next()).await
+            {
                 self.add(&mut response, news);
             }
+            sleep_until(answered + PAUSE).await;
         }
         self.answered = Some(Instant::now());
+        self.change_bytes = 0;
         limit(&mut response);
         Ok(Some(response))
     }
@@ -231,6 +264,17 @@ impl Follow {
             }
             News::Live(Live::Missed(missed)) => response.missed += missed,
             News::Live(Live::Messages(_)) => {}
+            News::Alarms(mut new) => {
+                self.change_bytes += new.encoded_len();
+                let alarms = response.alarms.get_or_insert_default();
+                alarms.missed += new.missed;
+                alarms.changes.append(&mut new.changes);
+            }
+            News::Match(change) => {
+                self.change_bytes += change.encoded_len();
+                response.matches.push(change);
+            }
+            News::QueryProblem(problem) => response.query_problem = problem,
             News::Cluster(status) => {
                 if self.shown.as_ref() != Some(&status) {
                     response.cluster = Some((*status).clone());

@@ -9,14 +9,14 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use drover_proto::admin::{BulkCreateDevicesRequest, CreateDeviceRequest, UpdateTwinRequest};
 use drover_tests::balancer::Balancer;
+use drover_tests::certificates::Authority;
 use drover_tests::clients::{Device, HOST};
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs::{self, Running};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 use tokio::process::Command;
 
-/// Pages and states that the scenario `pages` looks at.
-const PAGES: usize = 20;
 const READING: &str = r#"{"temperature":21.5,"unit":"C"}"#;
 
 /// What a person needs to sign in at a node.
@@ -24,7 +24,9 @@ fn given(nodes: &Nodes) -> Result<Value> {
     let url = format!("https://{HOST}:{}", nodes.https(0).port());
     let admin = nodes.admin_key()?;
     let (policy, key) = admin.split_once(' ').context("a name and a key")?;
-    Ok(json!({ "url": url, "policy": policy, "key": key, "shots": shots()? }))
+    Ok(
+        json!({ "url": url, "policy": policy, "key": key, "shots": shots()?, "program": program()?, "hub": nodes.cli_arguments(0)? }),
+    )
 }
 
 fn shots() -> Result<PathBuf> {
@@ -37,6 +39,12 @@ fn shots() -> Result<PathBuf> {
 
 fn person(scenario: &str, given: &Value) -> Result<Running> {
     Running::start(programs::node("console.js").arg(scenario).arg(given.to_string()))
+}
+
+/// Waits while a person looks at one page after the other.
+async fn looks_at_all(person: &mut Running) -> Result<()> {
+    while person.says("seen").await? != "all" {}
+    Ok(())
 }
 
 /// A connected device that has sent a reading.
@@ -70,15 +78,9 @@ async fn every_page_of_the_console_is_accessible_in_light_and_dark() -> Result<(
     put_rule(&nodes).await?;
     raise(&nodes, &mut pump, READING).await?;
     nodes.admin(0)?.send_command("pump-1", "restart").await?;
-    let mut given = given(&nodes)?;
-    for theme in ["light", "dark"] {
-        given["theme"] = json!(theme);
-        let mut person = person("pages", &given)?;
-        for _ in 0..PAGES {
-            person.says("seen").await?;
-        }
-        person.says("done").await?;
-    }
+    let mut person = person("pages", &given(&nodes)?)?;
+    looks_at_all(&mut person).await?;
+    person.says("done").await?;
     Ok(())
 }
 
@@ -196,6 +198,7 @@ async fn a_page_goes_on_at_another_node_after_its_own_was_killed() -> Result<()>
     })
     .await;
     person.says("gone on").await?;
+    looks_at_all(&mut person).await?;
     person.says("done").await?;
     Ok(())
 }
@@ -241,7 +244,9 @@ async fn markup_and_very_long_texts_of_a_device_are_shown_as_text() -> Result<()
     raise(&nodes, &mut device, &body.to_string()).await?;
     let mut given = given(&nodes)?;
     given["device"] = json!(id);
-    person("hostile", &given)?.says("done").await?;
+    let mut person = person("hostile", &given)?;
+    looks_at_all(&mut person).await?;
+    person.says("done").await?;
     Ok(())
 }
 
@@ -265,4 +270,87 @@ async fn the_console_of_an_empty_hub_shows_a_line_that_works() -> Result<()> {
     programs::run(Command::new("bash").args(["-c", &line])).await?;
     person.says("done").await?;
     Ok(())
+}
+
+#[tokio::test]
+async fn every_page_answers_in_an_empty_hub_and_when_its_calls_fail() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let mut person = person("states", &given(&nodes)?)?;
+    looks_at_all(&mut person).await?;
+    person.says("done").await.map(drop)
+}
+
+#[tokio::test]
+async fn the_console_shows_the_past_compares_it_and_restores_a_twin() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let mut pump = pump(&nodes).await?;
+    put_rule(&nodes).await?;
+    raise(&nodes, &mut pump, READING).await?;
+    let mut person = person("past", &given(&nodes)?)?;
+    person.says("changed").await?;
+    pump.send(r#"{"temperature":17,"unit":"C"}"#).await?;
+    pump.subscribe_twin().await?;
+    person.says("listed").await?;
+    person.says("restored").await?;
+    assert_eq!(pump.desired().await?.1["rate"], 1);
+    person.says("done").await.map(drop)
+}
+
+#[tokio::test]
+async fn a_board_is_put_together_follows_its_devices_and_loses_no_change() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let mut pump = pump(&nodes).await?;
+    let mut person = person("boards", &given(&nodes)?)?;
+    person.says("shown").await?;
+    pump.send(r#"{"temperature":22.5,"unit":"C"}"#).await?;
+    person.says("done").await.map(drop)
+}
+
+#[tokio::test]
+async fn the_console_traces_a_message_and_says_why_none_comes() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let mut pump = pump(&nodes).await?;
+    put_rule(&nodes).await?;
+    raise(&nodes, &mut pump, READING).await?;
+    let key = nodes.admin(0)?.create_device("pump-2").await?;
+    assert!(Device::connect(nodes.mqtt(0), "stranger", &key).await.is_err());
+    person("traces", &given(&nodes)?)?.says("done").await.map(drop)
+}
+
+#[tokio::test]
+async fn devices_keys_and_policies_are_managed_in_the_console() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let mut pump = pump(&nodes).await?;
+    pump.subscribe_commands(1).await?;
+    let mut person = person("manages", &given(&nodes)?)?;
+    person.says("sent").await?;
+    let command = pump.command().await?;
+    assert_eq!(command.text(), "flush");
+    pump.complete(&command).await?;
+    let key = person.says("key").await?;
+    pump.until_closed().await?;
+    let mut pump = Device::connect(nodes.mqtt(0), "pump-1", &key).await?;
+    person.says("disabled").await?;
+    pump.until_closed().await?;
+    person.says("done").await.map(drop)
+}
+
+#[tokio::test]
+async fn a_console_loads_little_keeps_one_stream_and_asks_nothing_at_rest() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let _pump = pump(&nodes).await?;
+    let mut person = person("rests", &given(&nodes)?)?;
+    looks_at_all(&mut person).await?;
+    person.says("done").await.map(drop)
+}
+
+#[tokio::test]
+async fn a_client_certificate_signs_in_to_the_console() -> Result<()> {
+    let (folder, authority) = (TempDir::new()?, Authority::new("clients")?);
+    let ca = folder.path().join("clients.pem");
+    fs::write(&ca, &authority.certificate)?;
+    let nodes = Nodes::start_with(1, &[("tls.client_ca", &ca.to_string_lossy())]).await?;
+    let mut given = given(&nodes)?;
+    given["files"] = json!(authority.sign("serviceRead")?.write(folder.path(), "reader")?);
+    person("certificate", &given)?.says("done").await.map(drop)
 }

@@ -80,6 +80,37 @@ async fn a_device_is_shown_as_it_was_and_its_twin_comes_back() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_query_of_the_past_gives_the_rows_that_it_gave_then() -> Result<()> {
+    let nodes = Nodes::start(3).await?;
+    let admin = nodes.admin(0)?;
+    let key = admin.create_device("leaves").await?;
+    let _connected = Device::connect(nodes.mqtt(1), "leaves", &key).await?;
+    for device in ["stays", "deleted", "changes"] {
+        admin.create_device(device).await?;
+        admin.patch_desired(device, &json!({ "rate": 1 })).await?;
+    }
+    let then = last_change(&nodes, "changes").await?;
+    let mut answers = Vec::new();
+    for query in [
+        "SELECT deviceId, connectionState, properties.desired.rate FROM devices",
+        "SELECT TOP 2 deviceId FROM devices WHERE properties.desired.rate = 1",
+        "SELECT connectionState, COUNT() FROM devices GROUP BY connectionState",
+    ] {
+        answers.push((query, lines(&nodes, 0, &["query", query]).await?));
+    }
+    admin.patch_desired("changes", &json!({ "rate": 2 })).await?;
+    admin.create_device("new").await?;
+    for device in ["deleted", "leaves"] {
+        nodes.drover(0, &["devices", "delete", device]).await?;
+    }
+    for (index, (query, rows)) in answers.iter().enumerate() {
+        assert_ne!(&lines(&nodes, index, &["query", query]).await?, rows, "{query}");
+        assert_eq!(&lines(&nodes, index, &["query", query, "--at", &then]).await?, rows, "{query}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_deleted_device_has_a_past_and_one_that_was_not_there_has_none() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     nodes.admin(0)?.create_device("valve").await?;

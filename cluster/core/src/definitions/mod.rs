@@ -4,6 +4,7 @@
 //! in a file of its own. Storing, listing and deleting are the same for all kinds.
 
 mod authority;
+mod board;
 mod enrichment;
 mod enrollment;
 mod halt;
@@ -20,6 +21,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 pub use authority::{AUTHORITIES_MAX, Authority, CERTIFICATE_BYTES_MAX, Possession};
+pub use board::Board;
 pub use enrichment::{ENRICHMENTS_MAX, Enrichment};
 pub use enrollment::{Enrollment, EnrollmentGroup, GROUPS_MAX, GroupAttestation, Terms};
 pub use halt::Halt;
@@ -126,6 +128,7 @@ kinds! {
     Policy = "policy",
     Route = "route",
     SavedQuery = "query",
+    Board = "board",
     Rule = "rule",
     Halt = "halt",
     Enrollment = "enrollment",

@@ -46,6 +46,8 @@ pub enum Feature {
     Segments,
     /// Rules, and the alarms that they raise.
     Rules,
+    /// Boards of the console.
+    Boards,
     /// Routes to databases and brokers, and routes that add properties.
     Receivers,
     /// Devices fetch commands and upload files with single requests.
@@ -61,6 +63,7 @@ impl Feature {
             Self::ClusterName
             | Self::Segments
             | Self::Rules
+            | Self::Boards
             | Self::Receivers
             | Self::SingleRequests
             | Self::Provisioning => FeatureLevel(2),

@@ -6,12 +6,14 @@
 
 mod comparison;
 mod partial;
+mod row;
 mod twin;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use comparison::{Comparison, Difference, compare};
+pub use row::RowThen;
 
 use crate::alarm::{Alarm, Alarms, Step};
 use crate::device::{Device, Status};

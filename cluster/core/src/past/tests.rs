@@ -14,6 +14,8 @@ use crate::operations::{
     Connect, Create, Decide, Delete, Disconnect, HandleAlarm, PatchReported, Raise, Update,
     UpdateTwin, Verdict,
 };
+use crate::query::Query;
+use crate::query::fleet::Row;
 use crate::shard::{Records, Stream};
 use crate::testing::{apply_all, object, patch, spec};
 
@@ -109,6 +111,27 @@ impl Story {
             later.take(at, event);
         }
         later.tell(&before)
+    }
+}
+
+#[test]
+fn a_query_of_the_past_finds_what_it_would_have_found_then() {
+    let text = "SELECT deviceId, status, connectionState, version, tags, properties.desired.rate, \
+                properties.reported.$version FROM devices WHERE tags.site = 'north'";
+    let query = Query::parse(text).expect("a statement");
+    let mut story = Story::new();
+    story.write(TwinUpdate::Merge, "{site:north}", "{rate:1}");
+    story.connect();
+    story.report("{fw:1}");
+    story.write(TwinUpdate::Replace, "{site:south}", "{rate:3}");
+    for (second, state) in (1..).zip(&story.states) {
+        let Now { device, twin, .. } = state.as_ref().expect("it existed");
+        let (live, then) = (Row { device, twin }, story.told(second, 0).expect("it existed"));
+        for row in [RowThen::told(&pump(), &then), RowThen::unchanged(live.document(), then.at)] {
+            assert_eq!(query.takes(&row), (2..=4).contains(&second));
+            assert_eq!(query.project(&row), query.project(&live), "second {second}");
+            assert!(!row.0.contains_key("etag"), "events do not tell it");
+        }
     }
 }
 

@@ -108,6 +108,22 @@ impl Attribute {
         last.unwrap_or_else(root).to_owned()
     }
 
+    /// Its value in a row of `SELECT *`.
+    pub(crate) fn find_in<'a>(&self, row: &'a Object) -> Option<&'a Value> {
+        let member = |names: &[(&str, Fact)], of: &'a Object| {
+            of.get(names.iter().find(|(_, fact)| *fact == self.fact)?.0)
+        };
+        let root = member(FACTS, row).or_else(|| {
+            let Value::Object(properties) = row.get("properties")? else { return None };
+            member(&SECTIONS, properties)
+        })?;
+        if self.rest.is_empty() {
+            return Some(root);
+        }
+        let Value::Object(members) = root else { return None };
+        Segment::find(members, &self.rest)
+    }
+
     /// The path below `tags`, if it leads there.
     pub(super) fn tag(&self) -> Option<&[Segment]> {
         (self.fact == Fact::Tags).then_some(&self.rest[..])

@@ -22,7 +22,7 @@ pub use datum::Datum;
 pub use expression::{Expression, Scope};
 pub use parser::{NESTING_MAX, Path, Segment, TEXT_CHARACTERS_MAX};
 pub use rows::{Found, Group, Groups, Page, Partial};
-pub use statement::{Collection, Column, Item, Query, Select};
+pub use statement::{Collection, Column, Item, Query, Select, Selectable};
 
 /// What is wrong with a text of the query language.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::fleet::Row;
-use super::statement::{Aggregate, Column, Item, Query, Select};
-use super::{Datum, Scope};
+use super::Datum;
+use super::statement::{Aggregate, Column, Item, Query, Select, Selectable};
 use crate::decimal::Decimal;
 use crate::document::{Object, Value, size_of_value};
 use crate::ids::DeviceId;
@@ -59,8 +58,8 @@ pub struct Groups {
 }
 
 impl Groups {
-    pub fn add(&mut self, query: &Query, row: &Row<'_>) {
-        let key = query.group_by.iter().map(|attribute| row.value(attribute).map(plain)).collect();
+    pub fn add(&mut self, query: &Query, row: &impl Selectable) {
+        let key = query.group_by.iter().map(|attribute| row.column(attribute).map(plain)).collect();
         let items = columns(query);
         let partials = self.partials(key, items.len());
         for (item, partial) in items.iter().zip(partials) {
@@ -185,6 +184,7 @@ mod tests {
     use super::*;
     use crate::device::Device;
     use crate::ids::{Etag, GenerationId, LogTime};
+    use crate::query::fleet::Row;
     use crate::testing::{object, spec};
     use crate::twin::Twin;
 

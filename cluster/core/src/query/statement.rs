@@ -2,8 +2,31 @@
 
 use super::fleet::{Attribute, Row};
 use super::parser::{Parser, Path};
-use super::{Expression, Name, Segment, Wrong};
+use super::{Expression, Name, Scope, Segment, Wrong};
 use crate::document::{Object, Value};
+
+/// A device or module that a query looks at: as it is, or as it was.
+pub trait Selectable: Scope<Attribute> {
+    fn is_module(&self) -> bool;
+    /// `None`: it is undefined.
+    fn column(&self, attribute: &Attribute) -> Option<Value>;
+    /// Its row of `SELECT *`.
+    fn whole(&self) -> Object;
+}
+
+impl Selectable for Row<'_> {
+    fn is_module(&self) -> bool {
+        self.device.id.is_module()
+    }
+
+    fn column(&self, attribute: &Attribute) -> Option<Value> {
+        self.value(attribute)
+    }
+
+    fn whole(&self) -> Object {
+        self.document()
+    }
+}
 
 #[derive(Debug)]
 pub struct Query {
@@ -129,9 +152,8 @@ impl Query {
     }
 
     /// Whether the result has a row for this device or module.
-    pub fn takes(&self, row: &Row<'_>) -> bool {
-        let is_module = row.device.id.is_module();
-        is_module == (self.collection == Collection::Modules) && self.condition.holds(row)
+    pub fn takes(&self, row: &impl Selectable) -> bool {
+        row.is_module() == (self.collection == Collection::Modules) && self.condition.holds(row)
     }
 
     /// Whether the condition asks for the last activity, which costs a look into the stream.
@@ -152,10 +174,10 @@ impl Query {
     }
 
     /// The row of a query that does not aggregate. Values that are not there are left out.
-    pub fn project(&self, row: &Row<'_>) -> Object {
-        let Select::Items(items) = &self.select else { return row.document() };
+    pub fn project(&self, row: &impl Selectable) -> Object {
+        let Select::Items(items) = &self.select else { return row.whole() };
         let value = |item: &Item| match &item.column {
-            Column::Attribute(attribute) => Some((item.name.clone(), row.value(attribute)?)),
+            Column::Attribute(attribute) => Some((item.name.clone(), row.column(attribute)?)),
             Column::Count | Column::Aggregate(..) => None,
         };
         items.iter().filter_map(value).collect()

@@ -78,12 +78,13 @@ impl NewHub {
         stream::iter(demo::DEVICES).map(register).buffered(AT_ONCE).try_collect().await
     }
 
-    /// Makes the rules of the factory. One that exists stays as people have changed it.
-    pub(super) async fn rules(&self) -> Result<()> {
+    /// Makes the rules and the board of the factory. One that exists stays as people have changed it.
+    pub(super) async fn definitions(&self) -> Result<()> {
         let token = policy_token(&self.admin)?;
         let mut client = DefinitionsClient::new(self.channel.clone());
-        for (name, document) in demo::rules() {
-            let (kind, name) = ("rule".to_owned(), name.to_owned());
+        let rules = demo::rules().map(|rule| ("rule", rule));
+        for (kind, (name, document)) in rules.into_iter().chain([("board", demo::board())]) {
+            let (kind, name) = (kind.to_owned(), name.to_owned());
             let get = GetDefinitionRequest { kind: kind.clone(), name: name.clone() };
             let found = client.get_definition(authorized(get, &token)?).await;
             if found.is_err_and(|status| status.code() == Code::NotFound) {

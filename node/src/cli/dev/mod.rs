@@ -1,7 +1,8 @@
 //! `drover dev`: runs a complete hub on this machine, for development.
 //!
 //! The first start makes a CA, certificates, keys and a first device; later starts use them again. One node runs in
-//! this process. Three or five run as child processes, so that one can be killed to try a failover.
+//! this process. Three or five run as child processes, so that one can be killed to try a failover. With `--demo` a single
+//! node is a child, too: the devices have this process for themselves.
 
 mod children;
 mod files;
@@ -26,7 +27,7 @@ use crate::{observe, run};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// How many nodes: 1 in this process, 3 or 5 as processes of their own.
+    /// How many nodes: 1, 3 or 5. Each is a process of its own.
     #[arg(long, value_name = "1|3|5", default_value_t = 1, value_parser = count)]
     nodes: u16,
     /// Connect a simulated factory: some forty devices that measure, report and obey.
@@ -101,7 +102,9 @@ async fn serve(
     stop: CancellationToken,
 ) -> Result<(), Failure> {
     let mut parts: JoinSet<Result<(), Failure>> = JoinSet::new();
-    if let [only] = layout.nodes.as_slice() {
+    if let [only] = layout.nodes.as_slice()
+        && !arguments.demo
+    {
         parts.spawn(run_here(only.config.clone(), stop.clone()));
     } else {
         for node in layout.nodes.clone() {
@@ -152,7 +155,7 @@ async fn greet(
         hub.device(&layout, DEVICE).await?;
         // The first device stays free: the lines that a user pastes connect as it.
         let devices = if arguments.demo {
-            hub.rules().await?;
+            hub.definitions().await?;
             hub.factory().await?
         } else {
             Vec::new()
