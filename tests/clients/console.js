@@ -1,72 +1,22 @@
-// People in front of the console: Debian's Chromium, driven by playwright-core. The arguments are the name of a scenario below and a JSON
-// object: `url`, `policy`, `key`, and `shots`, a folder for pictures. Some scenarios take more.
+// People in front of the console: Debian's Chromium, driven by playwright-core. The arguments are the name of a scenario, below or in
+// `console/`, and a JSON object: `url`, `policy`, `key`, `program` and `hub` for the command line, and `shots`, a folder for pictures.
+// Some scenarios take more.
 //
 // A scenario prints a line for each thing that a device has to answer. It fails with what was expected and what was on the page.
 'use strict';
 
 const assert = require('node:assert/strict');
 const fs = require('node:fs');
-const path = require('node:path');
 const { chromium } = require('playwright-core');
-const axe = fs.readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8');
+const { person, say, signIn } = require('./console/person');
 
 const CHROMIUM = ['/usr/bin/chromium', '/usr/bin/chromium-browser', '/usr/bin/google-chrome'].find(fs.existsSync);
-const PATIENCE = 30_000;
-
-const say = (what) => console.log(what);
-
-/** A person with a browser of their own. Whatever the page reports as an error fails the scenario. */
-async function person(browser, { url }, options = {}) {
-  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: { width: 1440, height: 900 }, reducedMotion: 'reduce', ...options });
-  context.setDefaultTimeout(PATIENCE);
-  const page = await context.newPage();
-  page.errors = [];
-  page.on('pageerror', (error) => page.errors.push(error.stack));
-  page.on('console', (message) => message.text().includes('Content Security Policy') && page.errors.push(message.text()));
-  page.at = (address) => page.goto(url + address);
-  page.answer = async (wanted) => {
-    await page.waitForFunction((text) => new RegExp(text).test(document.querySelector('h1')?.textContent ?? ''), wanted).catch(async () => {
-      assert.fail(`the page does not answer ${wanted}, but: ${await page.locator('body').innerText()}`);
-    });
-  };
-  return page;
-}
-
-async function signIn(page, { policy, key }) {
-  await page.at('/');
-  await page.getByLabel('Access policy').fill(policy);
-  await page.getByLabel('Key, or a whole connection string').fill(key);
-  await page.getByRole('button', { name: 'Sign in' }).click();
-  await page.getByRole('navigation', { name: 'Pages' }).waitFor();
-}
-
-async function violations(page) {
-  await page.evaluate(axe);
-  const { violations } = await page.evaluate(() => window.axe.run());
-  return violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html }) => html.slice(0, 200)).join('\n')}`);
-}
 
 const scenarios = {
-  /** Every page, in light or dark, with a picture of each. */
-  async pages(browser, given) {
-    const addresses = {
-      overview: '/', alarms: '/alarms', alarm: '/alarms/pump-1/too-warm', rules: '/rules', rule: '/rules/too-warm', 'new-rule': '/rules?new=1&when=temperature%20%3E', devices: '/devices', device: '/devices/pump-1', log: '/devices/pump-1/log', keys: '/devices/pump-1/keys', modules: '/devices/pump-1/modules',
-      mailbox: '/devices/pump-1/commands', commands: '/commands', query: '/query', messages: '/messages', cluster: '/cluster', access: '/access',
-      missing: '/devices/nothing', nowhere: '/nowhere', past: '/devices/pump-1?from=2026-01-01T00:00:00Z&to=2026-01-01T01:00:00Z',
-    };
-    // axe is a script from elsewhere, which the policy of the page forbids.
-    const page = await person(browser, given, { colorScheme: given.theme, bypassCSP: true });
-    await signIn(page, given);
-    for (const [name, address] of Object.entries(addresses)) {
-      await page.at(address);
-      await page.locator('h1').filter({ hasText: /\w/ }).waitFor();
-      await page.waitForLoadState('networkidle', { timeout: 1_500 }).catch(() => undefined);
-      await page.screenshot({ path: path.join(given.shots, `${name}-${given.theme}.png`) });
-      assert.deepEqual(await violations(page), [], `${address} in ${given.theme}`);
-      say(`seen ${name}`);
-    }
-    assert.deepEqual(page.errors, []);
-  },
+  ...require('./console/bench'),
+  ...require('./console/managing'),
+  ...require('./console/pages'),
+  ...require('./console/past'),
 
   /** From the click to the device and back: a command, a method, a twin. */
   async acts(browser, given) {
@@ -253,19 +203,6 @@ const scenarios = {
     await one.waitForFunction(() => document.querySelector('[aria-label="rate, desired"]')?.value === '20');
   },
 
-  /** The node of the page is killed while a chart runs. */
-  async failover(browser, given) {
-    const page = await person(browser, given);
-    await signIn(page, given);
-    await page.at('/devices/pump-1');
-    await page.answer('Temperature (is|was) 1 ');
-    say('shown');
-    // The device may have gone again by then: what counts is its reading.
-    await page.answer('Temperature (is|was) 2 ');
-    say('gone on');
-    await page.getByText('No node answers.').waitFor({ state: 'detached' });
-  },
-
   /** Whoever may only read sees everything, and each button says what it needs. */
   async reads(browser, given) {
     const page = await person(browser, given);
@@ -291,24 +228,6 @@ const scenarios = {
       await page.at(address);
       await page.answer('needs the right cluster-admin');
     }
-  },
-
-  /** Ids, tags and values with markup, and very long ones, are text and nothing else. */
-  async hostile(browser, given) {
-    const page = await person(browser, given);
-    await signIn(page, given);
-    for (const address of ['/', '/devices', `/devices/${encodeURIComponent(given.device)}`, `/devices/${encodeURIComponent(given.device)}/log`, '/alarms', '/rules', '/rules/hostile', '/messages', '/query', '/commands']) {
-      await page.at(address);
-      await page.locator('h1').filter({ hasText: /\w/ }).waitFor();
-      await page.waitForTimeout(500);
-      assert.equal(await page.evaluate(() => window.hacked), undefined, address);
-      // The editor has pictures of its own, without a source.
-      assert.equal(await page.locator('main img:not(.cm-widgetBuffer), main script, main iframe').count(), 0, address);
-      const [width, room] = await page.evaluate(() => [document.querySelector('main').scrollWidth, document.querySelector('main').clientWidth]);
-      assert.ok(width <= room + 1, `${address} is ${width} px wide in ${room} px`);
-      await page.screenshot({ path: path.join(given.shots, `hostile-${address.replace(/\W+/g, '-').slice(0, 24)}.png`) });
-    }
-    assert.deepEqual(page.errors, []);
   },
 
   /** The session: a link works once, the cookie is out of reach of scripts, and other pages cannot use it. */
@@ -341,6 +260,8 @@ const scenarios = {
     const line = await page.locator('pre').innerText();
     say(`paste ${JSON.stringify(line)}`);
     await page.answer('1 device is (connected|offline)');
+    await page.getByRole('img', { name: /^Temperature: 21.5/ }).waitFor();
+    await page.picture('first-device');
   },
 };
 

@@ -1,6 +1,6 @@
 <!-- The shell that all pages share: navigation, the ribbon of time, the palette, and the page itself. -->
 <script lang="ts">
-  import type { Component } from 'svelte';
+  import { untrack, type Component } from 'svelte';
 
   import { ALL_SEVERITIES, SEVERITIES } from './lib/alarm';
   import { alarms } from './lib/alarms.svelte';
@@ -11,7 +11,7 @@
   import { session } from './lib/session.svelte';
   import { theme } from './lib/theme.svelte';
   import { clock, MINUTE, range, time } from './lib/time.svelte';
-  import { GROUPS, pageOf, PAGES } from './pages';
+  import { GROUPS, pageOf, PAGES, WITH_PAST } from './pages';
   import Keys from './parts/Keys.svelte';
   import Logo from './parts/Logo.svelte';
   import Mark from './parts/Mark.svelte';
@@ -49,13 +49,16 @@
       () => (problem = 'This part of the console cannot be loaded: the node does not answer, or has another version now. Load the page again.'),
     );
   });
+  const mayRead = $derived(session.state === 'in' && session.may('service-read'));
+  $effect(() => (mayRead ? alarms.follow() : undefined));
   $effect(() => {
-    void live.opened;
-    if (session.state === 'in' && session.may('service-read') && !live.isHidden) return alarms.follow();
+    // Changes from before the stream began are in the list.
+    void live.began;
+    if (mayRead) untrack(() => void alarms.read());
   });
   $effect(() => {
-    // On a wall nobody presses keys: it goes back to the Overview by itself.
-    if (!isWall || route.path === '/') return;
+    // On a wall nobody presses keys: it goes back to the Overview by itself, except from a board.
+    if (!isWall || route.path === '/' || route.parts[0] === 'boards') return;
     const timer = setTimeout(() => route.go('/?wall'), WALL_PAUSE);
     return () => clearTimeout(timer);
   });
@@ -70,14 +73,14 @@
     if ((event.ctrlKey || event.metaKey) && event.key.toLowerCase() === 'k') {
       event.preventDefault();
       palette?.open();
-    } else if (event.timeStamp - chosen < 1_200 && /^[a-z]$/i.test(event.key)) {
+    } else if (chosen && event.timeStamp - chosen < 1_200 && /^[a-z]$/i.test(event.key)) {
       chosen = 0;
       event.preventDefault();
       go(event.key);
     } else keys.press(event);
   }
   $effect(() => keys.add(
-    { key: 'g', does: 'then O, A, D, R, C, Q, M, K or S: open a page', press: () => (chosen = performance.now()) },
+    { key: 'g', does: `then one of ${PAGES.map(({ letter }) => letter).join(' ')}: open a page`, press: () => (chosen = performance.now()) },
     { key: '[', does: 'earlier', press: () => range.move(-0.5) },
     { key: ']', does: 'later', press: () => range.move(0.5) },
     { key: 'l', does: 'live: back to now', press: () => range.live() },
@@ -126,6 +129,9 @@
           <b>No node answers.</b> What you see is from {time(Math.min(answered.silentSince || Infinity, live.brokenSince || Infinity), 'exact')}. Asking again.
         </p>
       {/if}
+      {#if !range.isLive && here.page && !WITH_PAST.includes(here.page.path)}
+        <p class="note broken"><b>This page shows the present.</b> The hub keeps no history of it; only charts follow the chosen time.</p>
+      {/if}
       {#if problem}
         <p class="note"><b>{problem}</b></p>
       {:else if !here.page}
@@ -167,7 +173,7 @@
   .broken { margin-bottom: 14px; }
   .menu { display: none; }
   .wall { zoom: 1.4; height: calc(100dvh / 1.4); grid-template-columns: minmax(0, 1fr); }
-  .wall aside, .wall :global(.ribbon select) { display: none; }
+  .wall aside, .wall :global(header .actions), .wall :global(.ribbon select) { display: none; }
   .wall :global(.ribbon) { padding-left: 24px; }
   @media (max-width: 760px) {
     .shell { grid: auto auto minmax(0, 1fr) / minmax(0, 1fr); }

@@ -18,6 +18,7 @@ export const GROUPS: Page[][] = [
     { name: 'Overview', path: '/', letter: 'O', needs: 'service-read', load: () => import('./pages/Overview.svelte') },
     { name: 'Alarms', path: '/alarms', letter: 'A', needs: 'service-read', load: () => import('./pages/Alarms.svelte') },
     { name: 'Devices', path: '/devices', letter: 'D', needs: 'service-read', load: () => import('./pages/Devices.svelte') },
+    { name: 'Boards', path: '/boards', letter: 'B', needs: 'service-read', load: () => import('./pages/Boards.svelte') },
   ],
   [
     { name: 'Rules', path: '/rules', letter: 'R', needs: 'cluster-admin', load: () => import('./pages/Rules.svelte') },
@@ -32,6 +33,9 @@ export const GROUPS: Page[][] = [
 ];
 
 export const PAGES = GROUPS.flat();
+
+/** The pages that the ribbon moves into the past. The others show what is not in the streams, and say so. */
+export const WITH_PAST = ['/', '/alarms', '/devices', '/boards', '/commands', '/query', '/messages'];
 
 /** The page of an address. `/devices/pump` belongs to Devices, and has a file of its own. */
 export function pageOf(parts: string[]): { page: Page | undefined; load: Page['load'] | undefined } {

@@ -288,8 +288,8 @@ async fn the_console_shows_the_past_compares_it_and_restores_a_twin() -> Result<
     raise(&nodes, &mut pump, READING).await?;
     let mut person = person("past", &given(&nodes)?)?;
     person.says("changed").await?;
-    pump.send(r#"{"temperature":17,"unit":"C"}"#).await?;
     pump.subscribe_twin().await?;
+    pump.send(r#"{"temperature":17,"unit":"C"}"#).await?;
     person.says("listed").await?;
     person.says("restored").await?;
     assert_eq!(pump.desired().await?.1["rate"], 1);

@@ -6,7 +6,7 @@
   import { rules } from '../lib/rules.svelte';
   import { Series } from '../lib/series.svelte';
   import { count, short } from '../lib/text';
-  import { clock, edge, length, range } from '../lib/time.svelte';
+  import { edge, length, range } from '../lib/time.svelte';
   import Mark from '../parts/Mark.svelte';
   import Spark from '../parts/Spark.svelte';
   import Acknowledge from './Acknowledge.svelte';
@@ -20,6 +20,7 @@
   const series = new Series(() => source, () => COURSE);
   $effect(() => (range.isLive && source ? series.follow(source) : undefined));
   const until = $derived(edge(range, COURSE));
+  const value = $derived(range.isLive ? measured.main?.value : series.buckets.at(-1)?.last.toString());
   const limit = $derived(rule ? limits(rule.when, reading, alarm.severity)[0]?.value : undefined);
 </script>
 
@@ -29,9 +30,9 @@
     <a class="cut" href={address(alarm)}>{title(alarm)}</a>
     <p class="cut"><span class="mono">{short(alarm.device, 60)}{alarm.module && `/${alarm.module}`}</span>{#if others.length}{' '}and {count(others.length)} more{/if}&ensp;{rule ? short(reasonOf(rule.when), 80) : name}</p>
   </div>
-  <div class="num">{#if measured.main}<b class="big">{short(measured.main.value, 8)}</b> <span class="mid">{short(measured.main.unit, 8)}</span>{/if}</div>
+  <div class="num">{#if measured.main && value}<b class="big">{short(value, 8)}</b> <span class="mid">{short(measured.main.unit, 8)}</span>{/if}</div>
   <div class="course">{#if series.buckets.length}<Spark buckets={series.buckets.filter(({ start }) => start >= until - range.span)} from={until - range.span} {until} {limit} />{/if}</div>
-  <span class="num mid">{length(clock.now - Math.min(alarm.raised, ...others.map(({ raised }) => raised)))}</span>
+  <span class="num mid">{length(range.end - Math.min(alarm.raised, ...others.map(({ raised }) => raised)))}</span>
   <Acknowledge all={[alarm, ...others]} {failed} />
 </li>
 

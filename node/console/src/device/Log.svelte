@@ -9,6 +9,7 @@
   import { clock, MINUTE, range, SECOND, stamp, time } from '../lib/time.svelte';
   import MessageRow from '../parts/MessageRow.svelte';
   import Problem from '../parts/Problem.svelte';
+  import Refusals from '../parts/Refusals.svelte';
 
   let { subject, sources }: { subject: Subject; sources: string[] } = $props();
   const PAGE = 1_000, SHOWN = 200;
@@ -20,7 +21,7 @@
     const names = { deviceId: subject.id, moduleId: subject.module, sources, pageSize: PAGE };
     for (let length = MINUTE; ; length *= 6) {
       const from = Math.max(earliest, until - length);
-      const request = { ...names, from: stamp(from), until: stamp(until + SECOND) };
+      const request = { ...names, from: stamp(from), until: stamp(until) };
       const pages: Message[][] = [];
       for (let pageToken = ''; pages.length < 8; ) {
         const page = await hub.messages.readHistory({ ...request, pageToken }, { signal });
@@ -33,7 +34,7 @@
     }
   }
   const asked = loaded((signal) => {
-    const end = range.isLive ? clock.read() : range.end, { span } = range;
+    const end = range.at || clock.read() + SECOND, { span } = range;
     fresh = [];
     return newest(end, end - span, signal);
   });
@@ -51,6 +52,7 @@
 </script>
 
 <Problem error={asked.error} />
+<Refusals device={subject.id} module={subject.module} />
 <div class="log">
   {#each items as item (item.key)}<MessageRow {item} />{/each}
   {#if asked.value}

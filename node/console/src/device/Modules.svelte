@@ -1,15 +1,21 @@
 <!-- Parts of the device that connect by themselves. Each has the same page as a device. -->
 <script lang="ts">
   import type { Module } from '../gen/drover/admin/v1/modules_pb';
+  import { ask } from '../lib/ask';
   import { hub, reason } from '../lib/hub.svelte';
+  import { loaded } from '../lib/loaded.svelte';
+  import { quoted } from '../lib/query';
   import { device } from '../lib/route.svelte';
-  import { ms } from '../lib/time.svelte';
+  import { ms, range } from '../lib/time.svelte';
   import Act from '../parts/Act.svelte';
   import Age from '../parts/Age.svelte';
+  import Problem from '../parts/Problem.svelte';
 
-  let { id, modules, changed }: { id: string; modules: Module[] | undefined; changed: () => void } = $props();
+  let { id, modules: present, changed }: { id: string; modules: Module[] | undefined; changed: () => void } = $props();
   let name = $state('');
   let failure = $state('');
+  const earlier = loaded((signal) => range.moment && ask<{ moduleId: string; connectionState?: string }>(`SELECT moduleId, connectionState FROM devices.modules WHERE deviceId = ${quoted(id)}`, signal));
+  const modules = $derived(range.at ? earlier.value?.rows.map(({ moduleId, connectionState }) => ({ moduleId, connected: connectionState === 'Connected', lastActivity: undefined })) : present);
 
   async function add() {
     try {
@@ -22,6 +28,7 @@
   }
 </script>
 
+<Problem error={range.at && earlier.error} />
 {#if modules?.length}
   <div class="scroll">
     <table>
@@ -31,7 +38,7 @@
           <tr>
             <td><a class="mono" href="{device(id)}?module={encodeURIComponent(module.moduleId)}">{module.moduleId}</a></td>
             <td><span class={module.connected ? 'on' : 'off'}></span> {module.connected ? 'connected' : 'not connected'}</td>
-            <td class="num"><Age at={ms(module.lastActivity)} /></td>
+            <td class="num">{#if range.isLive}<Age at={ms(module.lastActivity)} />{/if}</td>
           </tr>
         {/each}
       </tbody>

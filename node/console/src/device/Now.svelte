@@ -1,5 +1,6 @@
 <!-- Readings with everything else that happened, on one axis; the twin; the newest commands. -->
 <script lang="ts">
+  import Watch from '../boards/Watch.svelte';
   import type { Reading } from '../gen/drover/admin/v1/readings_pb';
   import { lane, step } from '../lib/alarm';
   import type { Subject } from '../lib/device.svelte';
@@ -12,7 +13,6 @@
   import { Series } from '../lib/series.svelte';
   import { count } from '../lib/text';
   import { ms, range } from '../lib/time.svelte';
-  import { watched } from '../lib/watched.svelte';
   import Chart from '../parts/Chart.svelte';
   import Problem from '../parts/Problem.svelte';
   import CommandRow from './CommandRow.svelte';
@@ -27,13 +27,14 @@
   let { subject, reading, values, numbers }: Props = $props();
   const SHOWN = 12, COMMANDS = 5;
 
+  let isWatching = $state(false);
   let width = $state(0);
   const name = $derived(reading?.name ?? '');
   const unit = $derived(unitOf(name, values));
   const series = new Series(() => (name ? { device: subject.id, module: subject.module, name } : undefined), () => Math.max(200, Math.round(width / 1.5)));
   const until = $derived(range.end);
   const happened = $derived(lanes(subject.log ?? [], subject.identity?.connected ?? false, ms(subject.identity?.connectionStateUpdated) ?? Infinity, until));
-  const alarmLane = $derived({ name: 'Alarms', marks: lane((subject.log ?? []).filter(({ source }) => source === 'alarms').map(({ message }) => step(message)), range.isLive ? subject.alarms : [], until) });
+  const alarmLane = $derived({ name: 'Alarms', marks: lane((subject.log ?? []).filter(({ source }) => source === 'alarms').map(({ message }) => step(message)), subject.alarms, until) });
   const limits = new Limits(() => (name && !subject.module ? { device: subject.id, name } : undefined));
   const others = $derived(numbers.filter(({ value }) => !/^(true|false)$/.test(value)));
 
@@ -63,9 +64,10 @@
     <span class="grow"></span>
     {#if reading && !subject.module}
       {#if session.may('cluster-admin')}<a class="btn bare" href="/rules?new=1&when={encodeURIComponent(`${name} > ${reading.value}`)}&for={encodeURIComponent(`deviceId = ${quoted(subject.id)}`)}">Make a rule</a>{/if}
-      <button type="button" class="btn bare" onclick={() => watched.toggle({ device: subject.id, name, unit })}>{watched.has(subject.id, name) ? 'Watched on the Overview' : 'Watch on the Overview'}</button>
     {/if}
+    <button type="button" class="btn bare" aria-expanded={isWatching} onclick={() => (isWatching = !isWatching)}>Watch</button>
   </div>
+  {#if isWatching}<Watch tile={{ device: subject.id, module: subject.module || undefined, reading: name }} {unit} />{/if}
 {/if}
 <Problem error={series.error} />
 <div class="chart">

@@ -20,6 +20,7 @@
   import Head from '../parts/Head.svelte';
   import Problem from '../parts/Problem.svelte';
   import Call from './Call.svelte';
+  import Compare from './Compare.svelte';
   import Keys from './Keys.svelte';
   import Log from './Log.svelte';
   import Modules from './Modules.svelte';
@@ -42,36 +43,37 @@
   const waiting = $derived(subject.commands?.filter(({ state }) => state === CommandState.QUEUED || state === CommandState.LOCKED).length ?? 0);
 
   // In the past, the answer is that of the chosen time.
+  const mainName = $derived(main?.name);
   const earlier = loaded(async (signal) => {
-    if (range.isLive || !main) return undefined;
+    if (range.isLive || !mainName) return undefined;
     const { start, end, span } = range, every = { seconds: BigInt(Math.ceil(span / 50 / SECOND)), nanos: 0 };
-    const request = { deviceId: id, moduleId: module, name: main.name, from: stamp(start), until: stamp(end), every };
+    const request = { deviceId: id, moduleId: module, name: mainName, from: stamp(start), until: stamp(end), every };
     return (await hub.readings.summarizeReadings(request, { signal })).buckets.findLast(({ count }) => count > 0n)?.last;
   });
 
   const answer = $derived.by(() => {
     const { identity } = subject;
-    if (!range.isLive && identity && main) {
+    if (isMissing(subject.error)) return range.at ? `There was no device ${short(id, 60)} at ${time(range.at)}.` : `There is no device ${short(id, 60)}.`;
+    if (!identity) return subject.error ? `${short(id, 60)} cannot be read.` : '';
+    const [worst, another] = subject.alarms;
+    const alarm = worst ? `${short(alarmTitle(worst), 80)}, since ${time(worst.raised)}${another ? `, and ${counted(subject.alarms.length - 1, 'other alarm')}` : ''}.` : '';
+    if (range.at) {
       const place = `at ${short(name, 80)}`, value = earlier.value;
-      return value === undefined ? `No reading of ${title(main.name).toLowerCase()} ${place} in this time.` : `${title(main.name)} was ${`${value} ${unitOf(main.name, values)}`.trim()} ${place}.`;
+      return `${main && value ? `${title(main.name)} was ${`${value} ${unitOf(main.name, values)}`.trim()} ${place}` : `No reading ${place} in this time`}. ${alarm}`.trim();
     }
-    if (isMissing(subject.error)) return `There is no device ${short(id, 60)}.`;
-    if (!identity) return '';
     const since = ms(identity.connectionStateUpdated);
     const state =
       identity.status === DeviceStatus.DISABLED ? 'It is disabled.'
       : identity.connected ? (main ? '' : 'It is connected, and has sent no reading yet.')
       : since === undefined ? 'It has never connected.'
       : `It has been offline since ${time(since)}.`;
-    const [worst, another] = subject.alarms;
-    const alarm = worst && identity.connected ? `${short(alarmTitle(worst), 80)}, since ${time(worst.raised)}${another ? `, and ${counted(subject.alarms.length - 1, 'other alarm')}` : ''}.` : '';
     const reading = main && `${main.value} ${unitOf(main.name, values)}`.trim();
     return main ? `${title(main.name)} ${identity.connected ? 'is' : 'was'} ${reading} at ${short(name, 80)}. ${state || alarm}`.trim() : `${short(name, 80)}: ${state.charAt(0).toLowerCase()}${state.slice(1)}`;
   });
   const heard = $derived(subject.lastHeard ?? ms(subject.identity?.lastActivity));
   const parts = $derived([
-    ['', 'Now', ''], ['messages', 'Messages', ''], ['commands', 'Commands', waiting ? `${waiting} wait` : ''], ['log', 'Log', ''], ['keys', 'Keys', ''],
-    ...(module ? [] : [['modules', 'Modules', String(modules.value?.modules.length || '')]]),
+    ['', range.isLive ? 'Now' : 'Then', ''], ['messages', 'Messages', ''], ['commands', 'Commands', waiting ? `${waiting} wait` : ''], ['log', 'Log', ''], ['compare', 'Compare', ''], ['keys', 'Keys', ''],
+    ...(module ? [] : [['modules', 'Modules', String((range.isLive && modules.value?.modules.length) || '')]]),
   ]);
   const query = $derived(module && `?module=${encodeURIComponent(module)}`);
 
@@ -93,9 +95,9 @@
   {#snippet detail()}
     {#if subject.identity}
       <span class="mono">{short(module ? `${id}/${module}` : id, 130)}</span>&nbsp;
-      {#if !range.isLive}at {time(range.end)}
+      {#if !range.isLive}{subject.earlier?.connected === undefined ? 'as it was' : subject.earlier.connected ? 'was connected' : 'was not connected'} at {time(range.end, 'exact')}
       {:else if subject.identity.connected}has been connected to node {subject.identity.connectedNode.split('.')[0]} since {time(ms(subject.identity.connectionStateUpdated) ?? 0)}{:else}is not connected{/if}{#if heard !== undefined && range.isLive}{' '}and was heard <Age at={heard} ago />{/if}
-    {:else if isMissing(subject.error)}
+    {:else if isMissing(subject.error) && range.isLive}
       Somebody may have deleted it. <a class="btn bare" href="/devices?q={encodeURIComponent(id)}">Look for a similar name</a>
     {/if}
   {/snippet}
@@ -120,10 +122,12 @@
   {:else if part === 'messages'}<Log {subject} sources={['telemetry']} />
   {:else if part === 'commands'}<Mailbox {subject} />
   {:else if part === 'log'}<Log {subject} sources={['telemetry', 'twin-changes', 'lifecycle', 'connections', 'commands', 'alarms']} />
+  {:else if part === 'compare'}<Compare {subject} />
   {:else if part === 'keys'}<Keys {subject} />
   {:else if part === 'modules'}<Modules {id} modules={modules.value?.modules} changed={() => modules.again()} />{/if}
 {/if}
-{#if !range.isLive}<p class="note past">Readings, events and messages are those of the chosen time. Twin and keys are those of now.</p>{/if}
+{#if range.at && part === 'keys'}<p class="note past">Keys are those of now: the hub keeps no earlier ones.</p>
+{:else if subject.earlier?.unknown.length}<p class="note past">Not known any more: {short(subject.earlier.unknown.join(', '))}.</p>{/if}
 
 <style>
   .past { margin-top: 20px; }

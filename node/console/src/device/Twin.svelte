@@ -9,10 +9,11 @@
   import { keys } from '../lib/keys.svelte';
   import { session } from '../lib/session.svelte';
   import { count, counted, short } from '../lib/text';
-  import { clock, length, range } from '../lib/time.svelte';
+  import { clock, length, range, time } from '../lib/time.svelte';
   import { get, isObject, keyOf, lines, parse, patch, same, show, type Document, type Edits, type Path } from '../lib/twin';
   import Act from '../parts/Act.svelte';
   import Whole from './Document.svelte';
+  import Restore from './Restore.svelte';
 
   let { subject }: { subject: Subject } = $props();
   const LINES_MAX = 200, SHOWN_MAX = 400;
@@ -30,6 +31,7 @@
   let failure = $state('');
   let sent = $state('');
   let isAdding = $state(false);
+  let isRestoring = $state(false);
   let editing = $state<'' | 'desired' | 'tags'>('');
   let table = $state<HTMLElement>();
 
@@ -75,8 +77,8 @@
 
   /** Since when a value was set that the device has not taken. */
   function since(path: Path): string {
-    const at = get(metadata, path), time = isObject(at) ? Date.parse(String(at.$lastUpdated)) : NaN;
-    return Number.isNaN(time) ? 'not taken' : `set ${length(clock.now - time)} ago, not taken`;
+    const at = get(metadata, path), set = isObject(at) ? Date.parse(String(at.$lastUpdated)) : NaN;
+    return Number.isNaN(set) ? 'not taken' : `set ${length(clock.now - set)} ago, not taken`;
   }
   const shown = (path: Path) => edits.get(keyOf(path))?.text ?? show(get(desired, path));
   const added = $derived([...edits.values()].filter(({ path }) => !all.some((line) => line.path && keyOf(line.path) === keyOf(path))));
@@ -130,7 +132,10 @@
     {/each}
     {#if failure}<p class="note" role="alert">{failure}</p>{/if}
     <div class="send">
-      {#if edits.size}
+      {#if !range.isLive}
+        <span class="grow dim">As it was at {time(range.at, 'exact')}.</span>
+        <Act needs="service-connect" past press={() => (isRestoring = !isRestoring)}>Restore this twin</Act>
+      {:else if edits.size}
         <span class="grow cut">Not sent: <code>{short(patch(edits), 120)}</code></span>
         <button type="button" class="btn" onclick={discard}>Discard</button>
         <Act needs="service-connect" go press={send}>Send {counted(edits.size, 'change')}</Act>
@@ -146,6 +151,7 @@
         {#if canEdit}<button type="button" class="btn bare" onclick={() => (isAdding = true)}>Add a value</button>{/if}
       {/if}
     </div>
+    {#if isRestoring && subject.earlier}<Restore earlier={subject.earlier} close={() => (isRestoring = false)} />{/if}
   {/if}
 </section>
 

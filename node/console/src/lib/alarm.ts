@@ -55,7 +55,7 @@ export const isShelved = ({ shelvedUntil }: Alarm, now: number): boolean => (she
 export const isWaiting = (alarm: Alarm, now: number): boolean => !alarm.cleared && !alarm.acknowledged && !isShelved(alarm, now);
 
 /** What is wrong, in the words of the rule, or else its name. */
-export const title = ({ text, rule }: Pick<Alarm, 'text' | 'rule'>): string => text || capital(rule.replace(/[-_.]+/g, ' '));
+export const title = ({ text, rule }: Pick<Alarm, 'text' | 'rule'>): string => capital(text || rule.replace(/[-_.]+/g, ' '));
 
 /** What needs somebody most comes first, then what is newest. */
 export const byUrgency = (one: Alarm, other: Alarm): number => one.severity - other.severity || other.raised - one.raised;
@@ -120,13 +120,6 @@ export function step(message: Message): Step {
 }
 
 const said = (document: Document, name: string): string => (typeof document[name] === 'string' ? document[name] : '');
-
-/** An alarm as it was at a time, as far as it tells; nothing if it was raised later. */
-export function asOf(alarm: Alarm, at: number): Alarm | undefined {
-  if (alarm.raised > at) return undefined;
-  const then = (note: Note | undefined) => (note && note.at <= at ? note : undefined);
-  return { ...alarm, cleared: then(alarm.cleared), acknowledged: then(alarm.acknowledged), comments: alarm.comments.filter((comment) => then(comment)) };
-}
 
 /** When a device had alarms: from the items of its log, and what is known of those that are open. */
 export function lane(steps: Step[], open: Alarm[], until: number): Mark[] {

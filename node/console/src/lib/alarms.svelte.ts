@@ -1,24 +1,30 @@
 // The alarms of the hub, live, for all pages. Open ones are always known; those that have ended, while a page shows them.
-//
-// The hub sends changes of alarms in a stream of its own. A browser has only six connections to a node, for all windows together, so
-// one window reads that stream and tells the others.
 import type { MessageInitShape } from '@bufbuild/protobuf';
 
-import type { HandleAlarmRequestSchema } from '../gen/drover/admin/v1/alarms_pb';
+import type { HandleAlarmRequestSchema, ListAlarmsRequestSchema } from '../gen/drover/admin/v1/alarms_pb';
 import { alarm, byUrgency, isWaiting, type Alarm } from './alarm';
 import { hub } from './hub.svelte';
 import { live } from './live.svelte';
+import { loaded } from './loaded.svelte';
 import { session } from './session.svelte';
-import { clock, SECOND } from './time.svelte';
+import { clock, range } from './time.svelte';
 
-/** What one window tells the others: alarms that have changed, or that some changes are not known. */
-type News = Alarm[] | 'missed';
 type Handling = MessageInitShape<typeof HandleAlarmRequestSchema>['handling'];
 
 const PAGE = 1_000;
 /** More open alarms than this are not loaded. */
 export const KNOWN_MAX = 10_000;
-const PAUSE = 2 * SECOND;
+
+async function list(request: Pick<MessageInitShape<typeof ListAlarmsRequestSchema>, 'includeCleared' | 'time'>, signal: AbortSignal): Promise<{ found: Alarm[]; isWhole: boolean }> {
+  const found: Alarm[] = [];
+  let pageToken = '';
+  do {
+    const page = await hub.alarms.listAlarms({ ...request, pageSize: PAGE, pageToken }, { signal });
+    found.push(...page.alarms.map(alarm));
+    pageToken = page.nextPageToken;
+  } while (pageToken && found.length < KNOWN_MAX);
+  return { found, isWhole: !pageToken };
+}
 
 class Alarms {
   #known = $state.raw(new Map<string, Alarm>());
@@ -43,24 +49,10 @@ class Alarms {
 
   /** Follows the alarms until the returned function is called. */
   follow(): () => void {
-    const stop = new AbortController(), { signal } = stop;
-    const others = new BroadcastChannel(`alarms of ${session.policy}`);
-    const take = (news: News) => (news === 'missed' ? void this.read() : this.#take(news));
-    others.onmessage = ({ data }: MessageEvent<News>) => take(data);
-    const tell = (news: News) => {
-      take(news);
-      others.postMessage(news);
-    };
-    // The stream of the page is open all the time, and shows whether a node still answers.
-    const end = live.follow({}, () => undefined);
-    void this.read();
-    navigator.locks.request(others.name, { signal }, () => this.#watch(tell, signal)).catch(() => undefined);
-    return () => {
-      stop.abort();
-      this.#reading?.abort();
-      end();
-      others.close();
-    };
+    return live.follow({ alarms: true }, ({ alarms }) => {
+      if (alarms) this.#take(alarms.changes.flatMap((change) => (change.alarm ? [alarm(change.alarm)] : [])));
+      if (alarms?.missed) void this.read();
+    });
   }
 
   /** Also reads alarms that have ended in the last seven days, until the returned function is called. */
@@ -81,21 +73,14 @@ class Alarms {
     this.#reading?.abort();
     const { signal } = (this.#reading = new AbortController());
     this.#news.clear();
-    const found = new Map<string, Alarm>();
-    let pageToken = '';
     try {
-      do {
-        const page = await hub.alarms.listAlarms({ includeCleared: this.#showEnded > 0, pageSize: PAGE, pageToken }, { signal });
-        for (const listed of page.alarms.map(alarm)) found.set(listed.key, listed);
-        pageToken = page.nextPageToken;
-      } while (pageToken && found.size < KNOWN_MAX);
+      const { found, isWhole } = await list({ includeCleared: this.#showEnded > 0 }, signal);
+      if (signal.aborted) return;
+      this.#known = new Map([...found.map((each) => [each.key, each] as const), ...this.#news]);
+      [this.isRead, this.isWhole, this.error] = [true, isWhole, undefined];
     } catch (error) {
       if (!signal.aborted) this.error = error;
-      return;
     }
-    if (signal.aborted) return;
-    this.#known = new Map([...found, ...this.#news]);
-    [this.isRead, this.isWhole, this.error] = [true, !pageToken, undefined];
   }
 
   #take(news: Alarm[]): void {
@@ -103,21 +88,22 @@ class Alarms {
     this.#news = new Map([...this.#news, ...changed]);
     this.#known = new Map([...this.#known, ...changed]);
   }
-
-  async #watch(tell: (news: News) => void, signal: AbortSignal): Promise<void> {
-    while (!signal.aborted) {
-      try {
-        // Changes from before the stream are in the list.
-        for await (const { changes, missed } of hub.alarms.watchAlarms({}, { signal, onHeader: () => tell('missed') })) {
-          tell(changes.flatMap((change) => (change.alarm ? [alarm(change.alarm)] : [])));
-          if (missed) tell('missed');
-        }
-      } catch {
-        // The page says when no node answers.
-      }
-      if (!signal.aborted) await new Promise((done) => setTimeout(done, PAUSE));
-    }
-  }
 }
 
 export const alarms = new Alarms();
+
+/** The alarms that are open at the time that the ribbon shows. */
+export class Open {
+  #earlier = loaded(async (signal) => {
+    const { at, moment: time } = range;
+    return { at, found: at ? (await list({ time }, signal)).found.sort(byUrgency) : [] };
+  });
+
+  isRead = $derived(range.at ? this.#earlier.value?.at === range.at : alarms.isRead);
+  error = $derived(range.at ? this.#earlier.error : alarms.error);
+  /** The most urgent first. */
+  all = $derived(range.at ? (this.isRead && this.#earlier.value?.found) || [] : alarms.open);
+  waiting = $derived(range.at ? this.all.filter((each) => isWaiting(each, range.at)) : alarms.waiting);
+  /** The most urgent one of each device. */
+  worst = $derived(new Map([...this.all].reverse().map((each) => [each.device, each])));
+}

@@ -40,7 +40,7 @@ export class Calls {
   #range = '';
   #settling: ReturnType<typeof setTimeout> | undefined;
   #asked = loaded(async (signal) => {
-    void this.#news;
+    void this.#news, void live.began;
     const { isLive, span } = range, until = isLive ? clock.read() : range.end, asked = `${isLive ? '' : until} ${span}`;
     if (asked !== this.#range) [this.#range, this.#streams, this.#entries] = [asked, new Streams(), []];
     const reading = { sources: ['commands'], from: until - span, until: isLive ? Infinity : until, limit: LIMIT, patience: PATIENCE };

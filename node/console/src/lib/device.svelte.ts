@@ -1,11 +1,13 @@
-// One device, or one of its modules, live: identity, twin, newest readings, commands, and what happened to it.
+// One device, or one of its modules, live or at the time of the ribbon: identity, twin, newest readings, commands, and what happened to it.
 import { create } from '@bufbuild/protobuf';
+import { untrack } from 'svelte';
 
-import type { Command } from '../gen/drover/admin/v1/commands_pb';
+import { CommandState, type Command } from '../gen/drover/admin/v1/commands_pb';
 import { DeviceEventKind, type Device, type Twin } from '../gen/drover/admin/v1/devices_pb';
 import type { Message } from '../gen/drover/admin/v1/messages_pb';
+import type { DeviceThen } from '../gen/drover/admin/v1/past_pb';
 import { ReadingSchema, type Reading } from '../gen/drover/admin/v1/readings_pb';
-import type { Alarm } from './alarm';
+import { alarm, byUrgency, type Alarm } from './alarm';
 import { alarms } from './alarms.svelte';
 import { commandName, entry, type Entry } from './events';
 import { hub } from './hub.svelte';
@@ -21,6 +23,14 @@ const { TWIN_CHANGED, COMMAND_QUEUED, COMMAND_ENDED } = DeviceEventKind;
 /** What a device and a module have in common. */
 export type Identity = Pick<Device, 'connected' | 'connectionStateUpdated' | 'connectedNode' | 'lastActivity' | 'authentication' | 'etag'> & { status?: Device['status']; statusReason?: string };
 
+/** A command as it was at a time; nothing if it was sent later. */
+function asOf(command: Command, at: number): Command[] {
+  if ((ms(command.queued) ?? 0) > at) return [];
+  if ((ms(command.ended) ?? Infinity) <= at) return [command];
+  const deliveryCount = command.deliveries.filter(({ time }) => (ms(time) ?? 0) <= at).length;
+  return [{ ...command, ended: undefined, deliveryCount, state: deliveryCount ? CommandState.LOCKED : CommandState.QUEUED }];
+}
+
 export class Subject {
   id: string;
   module: string;
@@ -31,15 +41,16 @@ export class Subject {
   #events = $state(0);
   #twinChanges = $state(0);
   #commandChanges = $state(0);
+  #earlier = loaded((signal) => range.moment && hub.past.getDeviceThen({ deviceId: this.id, moduleId: this.module, time: range.moment }, { signal }));
   #alarmChanges = $derived(this.alarms.map(({ key, raised, acknowledged }) => `${key} ${raised} ${acknowledged?.at}`).join());
   #identity = loaded((signal) => (void this.#events, void live.began, this.#askIdentity(signal)));
   #twin = loaded((signal) => (void this.#twinChanges, void live.began, hub.twins.getTwin({ deviceId: this.id, moduleId: this.module }, { signal })));
   #commands = loaded((signal) => (void this.#commandChanges, void live.began, this.#askCommands(signal)));
-  #newest = loaded((signal) => hub.readings.getNewestReadings({ deviceId: this.id, moduleId: this.module }, { signal }));
+  #newest = loaded((signal) => (void live.began, hub.readings.getNewestReadings({ deviceId: this.id, moduleId: this.module }, { signal })));
   #log = loaded((signal) => {
     void this.#events, void this.#twinChanges, void this.#commandChanges, void this.#alarmChanges;
     // While the range is live, its beginning moves with each event; nothing else can have changed.
-    const end = range.isLive ? clock.read() : range.end;
+    const end = range.at || clock.read() + SECOND;
     return this.#askLog(end - range.span, end, signal);
   });
 
@@ -57,21 +68,31 @@ export class Subject {
       });
     });
     $effect(() => {
-      if (this.#newest.value) this.readings = this.#newest.value.readings;
+      const answer = this.#newest.value;
+      if (answer) untrack(() => this.#merge(answer.readings));
     });
   }
 
   /** Its open alarms, the most urgent first. */
-  get alarms(): Alarm[] { return alarms.open.filter(({ device, module }) => device === this.id && module === this.module); }
-  get identity(): Identity | undefined { return this.#identity.value; }
-  get twin(): Twin | undefined { return this.#twin.value; }
-  get commands(): Command[] | undefined { return this.#commands.value; }
+  get alarms(): Alarm[] {
+    if (range.at) return (this.earlier?.alarms ?? []).flatMap((open) => (open.alarm ? [alarm(open.alarm)] : [])).sort(byUrgency);
+    return alarms.open.filter(({ device, module }) => device === this.id && module === this.module);
+  }
+  /** How it was, while the ribbon shows the past. */
+  get earlier(): DeviceThen | undefined { return range.at && !this.#earlier.error ? this.#earlier.value : undefined; }
+  /** Keys are always those of now. */
+  get identity(): Identity | undefined {
+    const now = this.#identity.value, { earlier } = this;
+    return range.at ? earlier && { ...earlier, connected: earlier.connected ?? false, etag: '', authentication: now?.authentication } : now;
+  }
+  get twin(): Twin | undefined { return range.at ? this.earlier?.twin : this.#twin.value; }
+  get commands(): Command[] | undefined { return range.at ? this.#commands.value?.flatMap((command) => asOf(command, range.at)) : this.#commands.value; }
   get log(): Entry[] | undefined { return this.#log.value; }
   /** Commands by their ids: the mailbox forgets the content of those that have ended, the log does not. */
   get names(): Map<string, string> {
     return new Map((this.log ?? []).filter(({ kind }) => kind === 'queueCommand').map(({ document }) => [String(document.commandId), commandName(document.body)]));
   }
-  get error(): unknown { return this.#identity.error ?? this.#twin.error; }
+  get error(): unknown { return range.at ? this.#earlier.error : (this.#identity.error ?? this.#twin.error); }
 
   /** Reads everything anew that an action of this page has changed. */
   changed(): void {
@@ -83,11 +104,14 @@ export class Subject {
   #take(message: Message): void {
     this.lastHeard = ms(message.enqueued);
     const found = [...readingsOf(message)].map(([name, value]) => create(ReadingSchema, { name, value: JSON.stringify(value), time: message.enqueued, offset: message.offset }));
-    if (found.length) {
-      const names = new Set(found.map(({ name }) => name));
-      this.readings = [...this.readings.filter(({ name }) => !names.has(name)), ...found].sort((a, b) => (a.name < b.name ? -1 : 1));
-    }
+    this.#merge(found);
     for (const take of this.onMessage) take(message);
+  }
+
+  /** Keeps the newest reading of each name: an answer may be older than what the stream has brought meanwhile. */
+  #merge(found: Reading[]): void {
+    const all = [...this.readings, ...found].sort((a, b) => Number(a.offset - b.offset));
+    this.readings = [...new Map(all.map((reading) => [reading.name, reading])).values()].sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 
   async #askIdentity(signal: AbortSignal): Promise<Identity> {
@@ -104,7 +128,7 @@ export class Subject {
   async #askLog(from: number, until: number, signal: AbortSignal): Promise<Entry[]> {
     const found: Entry[] = [];
     for (let pageToken = ''; found.length < EVENTS_MAX; ) {
-      const request = { deviceId: this.id, moduleId: this.module, sources: EVENTS, from: stamp(from), until: stamp(until + SECOND), pageSize: PAGE, pageToken };
+      const request = { deviceId: this.id, moduleId: this.module, sources: EVENTS, from: stamp(from), until: stamp(until), pageSize: PAGE, pageToken };
       const page = await hub.messages.readHistory(request, { signal });
       found.push(...page.messages.map(entry));
       pageToken = page.nextPageToken;

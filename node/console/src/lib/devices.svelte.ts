@@ -1,8 +1,8 @@
 // What people call the devices of a list, and which of them match a search.
 import { untrack } from 'svelte';
 
-import type { Row, Tags } from './fleet';
-import { hub } from './hub.svelte';
+import { ask } from './ask';
+import type { Tags } from './fleet';
 import { loaded } from './loaded.svelte';
 import { both, condition, quoted, statement } from './query';
 
@@ -21,8 +21,8 @@ export class Devices {
       const all = JSON.parse(wanted) as string[], where = condition(search()), found = new Map<string, Tags>();
       for (let first = 0; first < all.length; first += CHUNK) {
         const query = statement('deviceId, tags', both(`deviceId IN [${all.slice(first, first + CHUNK).map(quoted).join(', ')}]`, where));
-        const { rows } = await hub.queries.queryDevices({ query, pageSize: CHUNK }, { signal });
-        for (const { deviceId, tags } of rows.map((row) => JSON.parse(row) as Row)) found.set(deviceId, tags ?? {});
+        const { rows } = await ask(query, signal, CHUNK);
+        for (const { deviceId, tags } of rows) found.set(deviceId, tags ?? {});
       }
       return found;
     });

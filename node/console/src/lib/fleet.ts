@@ -4,15 +4,17 @@ export type Tags = Record<string, unknown>;
 
 export interface Row {
   deviceId: string;
-  connectionState: string;
+  /** Absent if the past does not tell. */
+  connectionState?: string;
+  firmware?: unknown;
   lastActivityTime?: string;
   tags?: Tags;
 }
 
 /** The last activity of a device that has never been active. */
 export const NEVER = '0001-01-01T00:00:00Z';
-export const OFFLINE = `connectionState = 'Disconnected' AND lastActivityTime != '${NEVER}'`;
-export const isOffline = ({ connectionState, lastActivityTime }: Row): boolean => connectionState === 'Disconnected' && lastActivityTime !== NEVER;
+export const OFFLINE = `connectionState = 'Disconnected' AND IS_DEFINED(lastActivityTime) AND lastActivityTime != '${NEVER}'`;
+export const isOffline = ({ connectionState, lastActivityTime }: Row): boolean => connectionState === 'Disconnected' && (lastActivityTime ?? NEVER) !== NEVER;
 
 /** Tags that name a device, best first. */
 const NAMES = ['name', 'displayName', 'title', 'description', 'label'];

@@ -1,9 +1,13 @@
 // What a row of the list shows besides what the query says: the newest reading with its course, and whether the twin was taken. It is asked
 // only for rows that can be seen, a few at a time.
+import { untrack } from 'svelte';
+import { SvelteMap } from 'svelte/reactivity';
+
 import { hub } from './hub.svelte';
+import { live } from './live.svelte';
 import { unitOf, valuesOf } from './readings';
 import type { Bucket } from './series.svelte';
-import { MINUTE, ms, SECOND, stamp, step } from './time.svelte';
+import { clock, ms, range, SECOND, stamp, step } from './time.svelte';
 import { notTaken, parse } from './twin';
 
 export interface Glance {
@@ -11,34 +15,50 @@ export interface Glance {
   /** With the digits that the device has sent. */
   value: string;
   unit: string;
-  at: number;
   course: Bucket[];
   notTaken: number;
 }
 
-const AT_ONCE = 3, KEPT = 1_000, FRESH = MINUTE, POINTS = 48;
+const AT_ONCE = 3, KEPT = 1_000, FRESH = 10 * SECOND, POINTS = 48;
 
 export class Glances {
   all = $state.raw(new Map<string, Partial<Glance> & { asked: number }>());
+  /** When devices have sent something while their rows were seen. */
+  heard = new SvelteMap<string, number>();
   #waiting: string[] = [];
   #asking = 0;
   #range = '';
 
-  /** Asks for these devices, unless that was done a moment ago. Others that wait are forgotten: they were scrolled away. */
-  want(ids: string[], from: number, until: number): void {
-    const range = `${Math.round((until - from) / SECOND)}`, now = performance.now();
-    if (range !== this.#range) this.all = new Map();
-    this.#range = range;
-    this.#waiting = ids.filter((id) => now - (this.all.get(id)?.asked ?? -FRESH) >= FRESH);
-    while (this.#asking < AT_ONCE && this.#waiting.length) void this.#next(from, until);
+  /** `seen`: the ids of the rows. One is asked for again only after its device has sent something. */
+  constructor(seen: () => string[]) {
+    $effect(() => (range.at ? undefined : live.follow({ senders: true }, ({ senders }) => {
+      for (const id of seen()) if (senders.includes(id)) this.heard.set(id, clock.read());
+    })));
+    $effect(() => {
+      const ids = seen(), shown = `${range.at} ${range.span} ${live.opened}`, { now } = clock;
+      untrack(() => this.#want(ids, shown, now));
+    });
+    $effect(() => () => (this.#waiting = []));
   }
 
-  async #next(from: number, until: number): Promise<void> {
+  /** Other devices that wait are forgotten: they were scrolled away. */
+  #want(ids: string[], shown: string, now: number): void {
+    if (shown !== this.#range) [this.all, this.#range] = [new Map(), shown];
+    this.#waiting = ids.filter((id) => {
+      const asked = this.all.get(id)?.asked;
+      return asked === undefined || ((this.heard.get(id) ?? 0) > asked && now - asked >= FRESH);
+    });
+    while (this.#asking < AT_ONCE && this.#waiting.length) void this.#next();
+  }
+
+  async #next(): Promise<void> {
     this.#asking++;
     for (let id = this.#waiting.shift(); id !== undefined; id = this.#waiting.shift()) {
-      this.#keep(id, this.all.get(id) ?? {});
+      const shown = this.#range, asked = clock.read();
+      this.#keep(id, this.all.get(id) ?? {}, asked);
       try {
-        this.#keep(id, await glance(id, from, until));
+        const found = await glance(id);
+        if (shown === this.#range) this.#keep(id, found, asked);
       } catch {
         // The cell stays empty: the list itself says when no node answers.
       }
@@ -46,19 +66,21 @@ export class Glances {
     this.#asking--;
   }
 
-  #keep(id: string, found: Partial<Glance>): void {
+  #keep(id: string, found: Partial<Glance>, asked: number): void {
     const kept = this.all.size > KEPT ? [...this.all].slice(-KEPT / 2) : this.all;
-    this.all = new Map([...kept, [id, { ...found, asked: performance.now() }]]);
+    this.all = new Map([...kept, [id, { ...found, asked }]]);
   }
 }
 
-async function glance(deviceId: string, from: number, until: number): Promise<Partial<Glance>> {
-  const [{ readings }, twin] = await Promise.all([hub.readings.getNewestReadings({ deviceId }), hub.twins.getTwin({ deviceId })]);
-  const behind = notTaken(parse(twin.desired?.properties), parse(twin.reported?.properties)).length;
+async function glance(deviceId: string): Promise<Partial<Glance>> {
+  const { moment: time } = range, until = range.at || clock.read(), from = until - range.span;
+  const asked = time ? hub.past.getDeviceThen({ deviceId, time }).then(({ twin }) => twin) : hub.twins.getTwin({ deviceId });
+  const [{ readings }, twin] = await Promise.all([hub.readings.getNewestReadings({ deviceId }), asked]);
+  const behind = notTaken(parse(twin?.desired?.properties), parse(twin?.reported?.properties)).length;
   const first = readings.find(({ value }) => /^-?\d/.test(value));
   if (!first) return { notTaken: behind };
   const every = { seconds: BigInt(step(until - from, POINTS) / SECOND), nanos: 0 };
   const { buckets } = await hub.readings.summarizeReadings({ deviceId, name: first.name, from: stamp(from), until: stamp(until), every });
   const course = buckets.flatMap(({ start, mean }) => (mean === undefined ? [] : [{ start: ms(start) ?? 0, count: 1, mean, least: mean, greatest: mean, last: mean }]));
-  return { name: first.name, value: first.value, unit: unitOf(first.name, valuesOf(readings)), at: ms(first.time) ?? 0, course, notTaken: behind };
+  return { name: first.name, value: time ? buckets.findLast(({ last }) => last)?.last : first.value, unit: unitOf(first.name, valuesOf(readings)), course, notTaken: behind };
 }

@@ -13,6 +13,7 @@ import { Members } from '../gen/drover/admin/v1/members_pb';
 import { Messages } from '../gen/drover/admin/v1/messages_pb';
 import { Methods } from '../gen/drover/admin/v1/methods_pb';
 import { Modules } from '../gen/drover/admin/v1/modules_pb';
+import { Past } from '../gen/drover/admin/v1/past_pb';
 import { Queries } from '../gen/drover/admin/v1/queries_pb';
 import { Readings } from '../gen/drover/admin/v1/readings_pb';
 import { Views } from '../gen/drover/admin/v1/views_pb';
@@ -61,6 +62,7 @@ export const hub = {
   messages: createClient(Messages, transport),
   methods: createClient(Methods, transport),
   modules: createClient(Modules, transport),
+  past: createClient(Past, transport),
   queries: createClient(Queries, transport),
   readings: createClient(Readings, transport),
   twins: createClient(Twins, transport),

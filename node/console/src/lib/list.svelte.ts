@@ -1,19 +1,28 @@
 // A list of devices of any length: the hub filters and counts, and pages come as somebody scrolls. What needs somebody comes first.
+import { untrack } from 'svelte';
+
 import { DeviceEventKind } from '../gen/drover/admin/v1/devices_pb';
+import type { Open } from './alarms.svelte';
+import { ask, countOf } from './ask';
 import { OFFLINE, type Row } from './fleet';
-import { hub } from './hub.svelte';
 import { live } from './live.svelte';
-import { both, statement } from './query';
-import { clock } from './time.svelte';
+import { both, quoted, statement } from './query';
+import { clock, range } from './time.svelte';
 
 const PAGE = 200;
-const COLUMNS = 'deviceId, connectionState, lastActivityTime, status, tags';
+const COLUMNS = 'deviceId, connectionState, lastActivityTime, tags, properties.reported.firmware';
+/** Devices with alarms that come first. So many long ids fit into a query. */
+const URGENT_MAX = 40;
+const byName = new Intl.Collator('en', { numeric: true }).compare;
 
 export class List {
   rows = $state.raw<Row[]>([]);
   /** How many match, and how many of those are offline. */
   count = $state<number>();
   offline = $state(0);
+  total = $state(0);
+  /** In the past: of so many devices something is not known any more. */
+  incomplete = $state(0);
   /** How many devices changed since the list was read. */
   changed = $state.raw(new Set<string>());
   error = $state.raw<unknown>();
@@ -21,22 +30,28 @@ export class List {
   at = $state(0);
   isWhole = $state(false);
   #where = '';
-  /** Offline devices are read first, then all others. */
-  #phase = 0;
+  #alarms: Open;
+  /** The conditions that are still to be read: devices with alarms, offline ones, all others. */
+  #parts: string[] = [];
+  /** The time of the rows, as `range.at`. */
+  #time = 0;
   #token = '';
   #stop = new AbortController();
   #isReading = false;
 
-  constructor(where: () => string) {
+  constructor(where: () => string, alarms: Open) {
+    this.#alarms = alarms;
+    const isReady = $derived(alarms.isRead || Boolean(alarms.error));
     $effect(() => {
       this.#where = where();
       void live.opened;
-      this.read();
+      if (range.at !== this.#time) [this.#time, this.count, this.rows] = [range.at, undefined, []];
+      if (isReady) untrack(() => this.read());
       return () => this.#stop.abort();
     });
     $effect(() => live.follow({ devices: {} }, ({ events }) => {
       for (const { kind, deviceId, moduleId } of events) {
-        if (moduleId || kind === DeviceEventKind.COMMAND_QUEUED || kind === DeviceEventKind.COMMAND_ENDED) continue;
+        if (range.at || moduleId || kind === DeviceEventKind.COMMAND_QUEUED || kind === DeviceEventKind.COMMAND_ENDED) continue;
         const state = { [DeviceEventKind.CONNECTED]: 'Connected', [DeviceEventKind.DISCONNECTED]: 'Disconnected' }[kind as number];
         if (state) this.#update(deviceId, state);
         if (kind !== DeviceEventKind.TWIN_CHANGED && !this.changed.has(deviceId)) this.changed = new Set([...this.changed, deviceId]);
@@ -48,19 +63,20 @@ export class List {
   read(): void {
     this.#stop.abort();
     this.#stop = new AbortController();
-    [this.#phase, this.#token, this.#isReading] = [0, '', false];
-    void this.#begin(this.#stop.signal);
+    const urgent = [...new Set(this.#alarms.all.map(({ device }) => device))].slice(0, URGENT_MAX), ids = urgent.map(quoted).join(', ');
+    const others = [OFFLINE, `NOT (${OFFLINE})`].map((part) => both(part, ids && `deviceId NIN [${ids}]`));
+    [this.#parts, this.#token, this.#isReading] = [ids ? [`deviceId IN [${ids}]`, ...others] : others, '', true];
+    void this.#begin(urgent, this.#stop.signal);
   }
 
-  async #begin(signal: AbortSignal): Promise<void> {
-    const begun = performance.now();
-    const ask = async (where: string) => {
-      const { rows } = await hub.queries.queryDevices({ query: statement('COUNT() AS n', where) }, { signal });
-      return (JSON.parse(rows[0] ?? '{}') as { n?: number }).n ?? 0;
-    };
+  async #begin(urgent: string[], signal: AbortSignal): Promise<void> {
+    const begun = performance.now(), where = this.#where;
+    const rank = ({ deviceId }: Row) => (urgent.includes(deviceId) ? urgent.indexOf(deviceId) : URGENT_MAX);
     try {
-      const [count, offline, rows] = await Promise.all([ask(this.#where), ask(both(this.#where, OFFLINE)), this.#page(signal)]);
-      Object.assign(this, { count, offline, rows, error: undefined, changed: new Set(), took: performance.now() - begun, at: clock.read() });
+      const [count, offline, total, rows] = await Promise.all([countOf(where, signal), countOf(both(where, OFFLINE), signal), where ? countOf('', signal) : 0, this.#page(signal)]);
+      rows.sort((a, b) => rank(a) - rank(b));
+      this.#isReading = false;
+      Object.assign(this, { count, offline, total: total || count, rows, error: undefined, changed: new Set(), took: performance.now() - begun, at: clock.read() });
     } catch (error) {
       if (!signal.aborted) this.error = error;
     }
@@ -82,14 +98,14 @@ export class List {
 
   async #page(signal: AbortSignal): Promise<Row[]> {
     const rows: Row[] = [];
-    while (rows.length < PAGE && this.#phase < 2) {
-      const where = both(this.#where, this.#phase ? `NOT (${OFFLINE})` : OFFLINE);
-      const page = await hub.queries.queryDevices({ query: statement(COLUMNS, where), pageSize: PAGE, pageToken: this.#token }, { signal });
-      rows.push(...page.rows.map((row) => JSON.parse(row) as Row));
-      this.#token = page.nextPageToken;
-      if (!this.#token) this.#phase++;
+    while (rows.length < PAGE && this.#parts[0]) {
+      const page = await ask(statement(COLUMNS, both(this.#where, this.#parts[0])), signal, PAGE, this.#token);
+      // The hub lists shard by shard. A page is easier to read in the order of its ids.
+      rows.push(...page.rows.sort((a, b) => byName(a.deviceId, b.deviceId)));
+      [this.#token, this.incomplete] = [page.nextPageToken, Number(page.incomplete)];
+      if (!this.#token) this.#parts.shift();
     }
-    this.isWhole = this.#phase > 1;
+    this.isWhole = !this.#parts.length;
     return rows;
   }
 

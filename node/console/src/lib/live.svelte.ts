@@ -14,7 +14,7 @@ type Wanted = MessageInitShape<typeof FollowRequestSchema>;
 /** The hub sends something every ten seconds. After this long without it, the connection is dead. */
 const SILENCE_MAX = 25 * SECOND;
 /** The hub refuses more. What is left out is not live, and shows how old it is. */
-const FILTERS_MAX = 16;
+const FILTERS_MAX = 64;
 const PAUSES = [0.3, 1, 2, 4, 8].map((pause) => pause * SECOND);
 
 class Live {
@@ -96,10 +96,14 @@ class Live {
   /** Everything that the parts of the page want, as one request. */
   #request(): Wanted {
     const all = [...this.#wanted.values()].map(({ wants }) => wants);
+    const filters = new Map(all.flatMap(({ messages }) => messages ?? []).map((filter) => [JSON.stringify(filter), filter]));
     return {
-      messages: [...new Map(all.flatMap(({ messages }) => messages ?? []).map((filter) => [JSON.stringify(filter), filter])).values()].slice(0, FILTERS_MAX),
+      // Sorted, so that the same filters in another order keep the stream.
+      messages: [...filters].slice(0, FILTERS_MAX).sort(([a], [b]) => (a < b ? -1 : 1)).map(([, filter]) => filter),
       senders: all.some(({ senders }) => senders),
       cluster: all.some(({ cluster }) => cluster),
+      alarms: all.some(({ alarms }) => alarms),
+      query: all.find(({ query }) => query)?.query,
       devices: all.map(({ devices }) => devices).reduce((one, other) => (one && other ? {} : (one ?? other)), undefined),
     };
   }

@@ -1,6 +1,7 @@
-// Alarms as they were at the end of a range in the past. The streams tell what changed within the range; alarms that were open all the
-// time are among those that the hub still knows.
-import { asOf, byUrgency, step, type Alarm } from './alarm';
+// Alarms as they were at the end of a range in the past. The hub lists those that were open; the streams have those that ended
+// within the range.
+import { byUrgency, step, type Alarm } from './alarm';
+import { Open } from './alarms.svelte';
 import { loaded } from './loaded.svelte';
 import { Streams } from './streams.svelte';
 import { range, SECOND } from './time.svelte';
@@ -8,6 +9,7 @@ import { range, SECOND } from './time.svelte';
 const LIMIT = 2_000, PATIENCE = 6 * SECOND;
 
 export class Past {
+  #open = new Open();
   #changes = loaded(async (signal) => {
     if (range.isLive) return new Map<string, Alarm>();
     const reading = { sources: ['alarms'], from: range.start, until: range.end, limit: LIMIT, patience: PATIENCE };
@@ -16,11 +18,11 @@ export class Past {
     return new Map(steps.map(({ alarm }) => [alarm.key, alarm]));
   });
 
-  get error(): unknown { return this.#changes.error; }
+  get error(): unknown { return this.#open.error ?? this.#changes.error; }
+  get isRead(): boolean { return this.#open.isRead; }
 
-  /** `known`: alarms as they are now. */
-  alarms(known: Alarm[]): Alarm[] {
-    const before = known.flatMap((alarm) => asOf(alarm, range.end) ?? []);
-    return [...new Map([...before.map((alarm): [string, Alarm] => [alarm.key, alarm]), ...(this.#changes.value ?? [])]).values()].sort(byUrgency);
+  get alarms(): Alarm[] {
+    const ended = [...(this.#changes.value?.values() ?? [])].filter(({ cleared }) => cleared);
+    return [...new Map([...ended, ...this.#open.all].map((alarm) => [alarm.key, alarm])).values()].sort(byUrgency);
   }
 }

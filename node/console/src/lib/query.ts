@@ -37,3 +37,6 @@ export const statement = (columns: string, where: string, rest = ''): string => 
 
 /** A command line that says the same as the page. */
 export const shell = (word: string): string => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replace(/'/g, `'\\''`)}'`);
+
+/** The option of a command line for a time of the past; nothing for 0. */
+export const atOption = (at: number): string => (at ? ` --at ${new Date(at).toISOString()}` : '');

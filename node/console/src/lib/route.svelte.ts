@@ -25,6 +25,7 @@ class Route {
         if (value) target.searchParams.set(name, value);
       }
     }
+    if (this.query.has('wall')) target.searchParams.set('wall', '');
     history.pushState(null, '', target);
     this.read();
     document.querySelector('main')?.scrollTo(0, 0);

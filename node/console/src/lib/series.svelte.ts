@@ -1,5 +1,7 @@
 // The readings of one name, in buckets. The node makes the buckets; messages that come afterwards are added here, so that a live
 // chart asks only once.
+import { untrack } from 'svelte';
+
 import { hub } from './hub.svelte';
 import { live } from './live.svelte';
 import { loaded, type Loaded } from './loaded.svelte';
@@ -27,19 +29,26 @@ export class Series {
   buckets = $state.raw<Bucket[]>([]);
   every = $state(SECOND);
   #loaded: Loaded<Bucket[]>;
+  #times: () => Times;
+  /** The newest reading since the buckets were asked for. The answer may be older. */
+  #fresh: [at: number, value: number] | [] = [];
 
   /** `points`: how many buckets fit into the width of the chart. */
   constructor(source: () => Source | undefined, points: () => number, times: () => Times = () => range) {
     // The range of a live chart moves with the clock. What is new comes by messages, so only a new length asks again.
-    const asked = $derived({ span: times().span, end: times().isLive ? 0 : times().end });
+    const span = $derived(times().span), end = $derived(times().isLive ? 0 : times().end), every = $derived(step(span, points()));
+    this.#times = times;
     this.#loaded = loaded((signal) => {
-      const from = source(), { span, end } = asked, until = end || clock.read();
-      if (!from?.name) return undefined;
-      const every = step(span, points());
-      return this.#ask(from, until - span, until, every, signal);
+      // What came before the stream began does not come by it.
+      if (!end) void live.began;
+      const from = source(), until = end || clock.read() + SECOND;
+      this.#fresh = [];
+      return from?.name ? this.#ask(from, until - span, until, every, signal) : undefined;
     });
     $effect(() => {
-      if (this.#loaded.value) this.buckets = this.#loaded.value;
+      const buckets = this.#loaded.value, [at, value] = this.#fresh;
+      if (buckets) this.buckets = buckets;
+      if (at !== undefined && value !== undefined && buckets?.at(-1)?.last !== value) untrack(() => this.add(at, value));
     });
   }
 
@@ -54,14 +63,14 @@ export class Series {
   async #ask(source: Source, from: number, until: number, every: number, signal: AbortSignal): Promise<Bucket[]> {
     const request = {
       deviceId: source.device, moduleId: source.module ?? '', name: source.name,
-      from: stamp(from), until: stamp(until + SECOND), every: { seconds: BigInt(every / SECOND), nanos: 0 },
+      from: stamp(from), until: stamp(until), every: { seconds: BigInt(every / SECOND), nanos: 0 },
     };
     const { buckets } = await hub.readings.summarizeReadings(request, { signal });
     this.every = every;
     return buckets
       .filter(({ mean }) => mean !== undefined)
       .map(({ start, count, mean = 0, least = mean, greatest = mean, last }) => {
-        return { start: ms(start) ?? 0, count: Number(count), mean, least, greatest, last: Number(last) || mean };
+        return { start: ms(start) ?? 0, count: Number(count), mean, least, greatest, last: last.startsWith('"') ? mean : Number(JSON.parse(last)) };
       });
   }
 
@@ -77,6 +86,8 @@ export class Series {
 
   /** Adds a reading that has just come. */
   add(at: number, value: number): void {
+    if (!this.#times().isLive) return;
+    this.#fresh = [at, value];
     const start = Math.floor(at / this.every) * this.every, last = this.buckets.at(-1);
     const kept = this.buckets.length > 2_000 ? this.buckets.slice(-1_500) : this.buckets;
     if (!last || start > last.start) this.buckets = [...kept, { start, count: 1, mean: value, least: value, greatest: value, last: value }];

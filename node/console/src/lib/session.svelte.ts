@@ -1,6 +1,6 @@
 // Who is signed in, and what they may do. The session itself is a cookie that no script can read.
 import { onSignedOut } from './hub.svelte';
-import { clock } from './time.svelte';
+import { clock, HOUR } from './time.svelte';
 
 /** What `GET /console/session` answers. */
 interface Signed {
@@ -84,6 +84,9 @@ class Session {
 }
 
 export const session = new Session();
+
+// Asking who is signed in renews the cookie, so a screen on a wall stays signed in.
+setInterval(() => session.state === 'in' && void fetch('/console/session').catch(() => undefined), HOUR);
 
 onSignedOut(() => {
   if (session.state !== 'in') return;

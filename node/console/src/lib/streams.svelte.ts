@@ -2,7 +2,7 @@
 import type { Message } from '../gen/drover/admin/v1/messages_pb';
 import { shardsOf } from './health';
 import { hub } from './hub.svelte';
-import { SECOND, stamp } from './time.svelte';
+import { ms, stamp } from './time.svelte';
 
 /** More shards than this are not read by a browser. */
 export const SHARDS_MAX = 64;
@@ -26,14 +26,16 @@ export class Streams {
   async read({ sources, from, until, limit, patience }: Reading, signal: AbortSignal): Promise<{ messages: Message[]; isWhole: boolean }> {
     const shards = shardsOf(await hub.cluster.getStatus({}, { signal })).map(({ shard = 0 }) => shard).slice(0, SHARDS_MAX);
     const deadline = performance.now() + patience, messages: Message[] = [];
+    // Positions move only when the caller gets the messages: a read that is aborted loses none.
+    const next = new Map(this.#next);
     let isWhole = true;
     const readShard = async (shard: number) => {
-      const offset = this.#next.get(shard);
+      const offset = next.get(shard);
       const start = offset === undefined ? ({ case: 'time', value: stamp(from) } as const) : ({ case: 'offset', value: offset } as const);
       let count = 0;
       for await (const page of hub.messages.readStream({ shard, from: start, sources }, { signal })) {
-        this.#next.set(shard, page.nextOffset);
-        const wanted = page.messages.filter(({ enqueued }) => Number(enqueued?.seconds ?? 0) * SECOND <= until);
+        next.set(shard, page.nextOffset);
+        const wanted = page.messages.filter(({ enqueued }) => (ms(enqueued) ?? 0) <= until);
         messages.push(...wanted);
         count += wanted.length;
         if (wanted.length < page.messages.length) break;
@@ -48,6 +50,8 @@ export class Streams {
       for (let shard = waiting.shift(); shard !== undefined; shard = waiting.shift()) await readShard(shard);
     };
     await Promise.all(Array.from({ length: AT_ONCE }, work));
+    signal.throwIfAborted();
+    this.#next = next;
     return { messages, isWhole };
   }
 }

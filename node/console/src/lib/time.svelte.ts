@@ -68,17 +68,21 @@ export interface Times {
 class Range implements Times {
   /** The length that is used if the address has none. */
   usual = $state(localStorage.getItem('span') ?? '24h');
+  /** The moment of the past that lists and twins show; 0 while the range is live. It does not follow the clock. */
+  at = $derived(this.isLive ? 0 : Date.parse(route.get('to')));
+  /** The same for a request. */
+  moment = $derived(this.at ? stamp(this.at) : undefined);
 
   get name(): string {
     return route.get('span') || (this.isFixed ? '' : this.usual);
   }
 
   get isFixed(): boolean {
-    return Boolean(route.get('from') && route.get('to'));
+    return Boolean(route.get('from')) && !this.isLive;
   }
 
   get isLive(): boolean {
-    return !route.get('to');
+    return !(Date.parse(route.get('to')) > 0);
   }
 
   get span(): number {
@@ -140,6 +144,9 @@ class Range implements Times {
 }
 
 export const range = new Range();
+
+/** `is`, `are`, `was` or `were`: the word that fits the number and the time that is shown. */
+export const be = (value: number): string => (range.isLive ? (value === 1 ? 'is' : 'are') : value === 1 ? 'was' : 'were');
 
 const iso = (at: number): string => new Date(Math.round(at / SECOND) * SECOND).toISOString().replace('.000', '');
 const parse = (text: string): number => Date.parse(text) || clock.now;

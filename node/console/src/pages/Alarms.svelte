@@ -42,7 +42,7 @@
   const until = $derived(edge(range, width));
   const from = $derived(until - range.span);
 
-  const known = $derived(range.isLive ? alarms.all : past.alarms(alarms.all));
+  const known = $derived(range.isLive ? alarms.all : past.alarms);
   const devices = new Devices(() => known.map(({ device }) => device), () => route.get('q'));
   const severities = $derived(route.get('severity').split(',').filter(Boolean));
   const matching = $derived(known.filter(({ severity, device }) => (!severities.length || severities.includes(SEVERITIES[severity])) && devices.has(device)));
@@ -72,7 +72,7 @@
   });
 
   const answer = $derived.by(() => {
-    if (!alarms.isRead) return alarms.error ? 'The alarms cannot be read.' : '';
+    if (!past.isRead) return past.error ? 'The alarms cannot be read.' : '';
     if (!range.isLive) return `${counted(waiting.length + had.length + shelved.length, 'alarm')} ${verb(waiting.length + had.length + shelved.length, 'was', 'were')} open at ${time(range.end)}.`;
     if (waiting.length) {
       const oldest = Math.min(...waiting.map(({ raised }) => raised));
@@ -121,10 +121,10 @@
   {#snippet detail()}{pace}{/snippet}
   {#snippet actions()}{#if known.length}<button type="button" class="btn" aria-expanded={isFiltering} onclick={() => (isFiltering = !isFiltering)}>Filter</button>{/if}{/snippet}
 </Head>
-<Problem error={alarms.error ?? past.error ?? devices.error} again={() => void alarms.read()} />
+<Problem error={past.error ?? devices.error} again={() => void alarms.read()} />
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 
-{#if alarms.isRead && !known.length}
+{#if range.isLive && alarms.isRead && !known.length}
   <div class="empty">
     {#if session.may('cluster-admin') && rules.all?.length}
       <p>{counted(rules.all.length, 'rule')} {verb(rules.all.length, 'watches', 'watch')} the devices. {#if rules.all.every(({ isOn }) => !isOn)}All are off: <a href="/rules">switch one on</a>.{:else}An alarm appears here by itself.{/if}</p>
@@ -133,7 +133,7 @@
       <Paste text={EXAMPLE} />
     {/if}
   </div>
-{:else if alarms.isRead}
+{:else if past.isRead}
   {#if isFiltering}<div class="filter row">
     {#each ALL_SEVERITIES as severity (severity)}
       <button type="button" class="pick" aria-pressed={severities.includes(SEVERITIES[severity])} onclick={() => toggle(SEVERITIES[severity])}><Mark {severity} size={12} label={false} />{SEVERITIES[severity]}</button>

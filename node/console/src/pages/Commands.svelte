@@ -1,6 +1,7 @@
 <!-- What was asked of devices, and how it ended; and one command to many devices. -->
 <script lang="ts">
   import { Calls, type Call } from '../lib/calls.svelte';
+  import { quoted } from '../lib/query';
   import { device, route } from '../lib/route.svelte';
   import { count, counted, verb } from '../lib/text';
   import { length, time } from '../lib/time.svelte';
@@ -13,7 +14,7 @@
   const calls = new Calls();
   const chosen = $derived(route.parts[1] ?? '');
   const call = $derived(chosen ? calls.all.find(({ id }) => id === chosen) : undefined);
-  let isSending = $state(route.query.has('to'));
+  let isSending = $derived(route.query.has('devices'));
 
   const waiting = $derived(calls.all.reduce((sum, each) => sum + each.waiting, 0));
   const failed = $derived(calls.all.reduce((sum, each) => sum + each.failed, 0));
@@ -39,10 +40,10 @@
   {#snippet actions()}<button type="button" class="btn go" aria-expanded={isSending} onclick={() => (isSending = !isSending)}>Send to many</button>{/snippet}
 </Head>
 <Problem error={calls.error} />
-{#if isSending}<SendMany to={route.get('to')} close={() => (isSending = false)} />{/if}
+{#if isSending}<SendMany to={route.get('devices')} close={() => (isSending = false)} />{/if}
 
 {#if call}
-  {#if stuck.length}<p class="note retry">{counted(stuck.length, 'device')} did not complete it. <a class="btn" href="/commands?to={encodeURIComponent(`deviceId IN [${stuck.slice(0, 100).map((id) => `'${id}'`).join(', ')}]`)}">Send to {verb(stuck.length, 'it', 'them')} again</a></p>{/if}
+  {#if stuck.length}<p class="note retry">{counted(stuck.length, 'device')} did not complete it. <a class="btn" href="/commands?devices={encodeURIComponent(`deviceId IN [${stuck.slice(0, 100).map(quoted).join(', ')}]`)}">Send to {verb(stuck.length, 'it', 'them')} again</a></p>{/if}
   <div class="scroll"><table>
     <thead><tr><th>Device</th><th>Ended</th><th class="num">After</th></tr></thead>
     <tbody>{#each rows as { id, device: to, module, at, ended } (`${to}/${module}/${id}`)}

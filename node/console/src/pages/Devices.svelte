@@ -1,17 +1,20 @@
 <!-- All devices, or those that match a search. The hub filters and counts; rows exist only while they can be seen. -->
 <script lang="ts">
+  import { stateOf, title as alarmTitle } from '../lib/alarm';
+  import { Open } from '../lib/alarms.svelte';
   import { groupings, isOffline, nameOf, NEVER, type Row } from '../lib/fleet';
   import { Glances } from '../lib/glance.svelte';
   import { keys } from '../lib/keys.svelte';
   import { List } from '../lib/list.svelte';
-  import { condition, shell, statement } from '../lib/query';
+  import { atOption, both, condition, segment, shell, statement } from '../lib/query';
   import { device, route } from '../lib/route.svelte';
   import { capital, count, counted, short, verb } from '../lib/text';
-  import { clock, MINUTE, range } from '../lib/time.svelte';
+  import { be, edge, range, time } from '../lib/time.svelte';
   import { title } from '../lib/readings';
   import AddDevices from '../parts/AddDevices.svelte';
   import Age from '../parts/Age.svelte';
   import Head from '../parts/Head.svelte';
+  import Mark from '../parts/Mark.svelte';
   import Mix from '../parts/Mix.svelte';
   import Paste from '../parts/Paste.svelte';
   import Problem from '../parts/Problem.svelte';
@@ -23,23 +26,25 @@
   let input = $state<HTMLInputElement>();
   let top = $state(0);
   let height = $state(400);
-  let isAdding = $state(false);
+  let isAdding = $state(route.query.has('add'));
   let search = $state(route.get('q'));
   const where = $derived(condition(route.get('q')));
-  const list = new List(() => where);
-  const glances = new Glances();
-  let total = $state(0);
+  const alarms = new Open();
+  const list = new List(() => where, alarms);
+  const glances = new Glances(() => seen.map(({ deviceId }) => deviceId));
   let tags = $state.raw<string[]>([]);
 
   const first = $derived(Math.max(0, Math.floor(top / ROW)));
   const seen = $derived(list.rows.slice(first, first + Math.ceil(height / ROW) + 1));
-  const until = $derived(range.isLive ? Math.ceil(clock.now / MINUTE) * MINUTE : range.end);
+  const until = $derived(edge(range, 0));
+  const hasFirmware = $derived(list.rows.some(({ firmware }) => firmware !== undefined));
 
   const answer = $derived.by(() => {
-    if (list.count === undefined) return '';
-    if (!list.count) return where ? 'No device matches.' : 'There is no device yet.';
-    const begin = where ? `${count(list.count)} of ${counted(Math.max(total, list.count), 'device')} ${verb(list.count, 'matches', 'match')}.` : `${counted(list.count, 'device')}.`;
-    return `${begin} ${list.offline ? `${count(list.offline)} ${verb(list.offline, 'is', 'are')} offline.` : 'None is offline.'}`;
+    if (list.count === undefined) return list.error ? 'The devices cannot be listed.' : '';
+    const when = range.isLive ? '' : ` at ${time(range.at)}`, match = when ? 'matched' : verb(list.count || 1, 'matches', 'match');
+    if (!list.count) return where ? `No device ${match}${when}.` : `There ${be(1)} no device${when || ' yet'}.`;
+    const begin = where ? `${count(list.count)} of ${counted(list.total, 'device')} ${match}` : counted(list.count, 'device');
+    return `${begin}${when}. ${list.offline ? count(list.offline) : 'None'} ${be(list.offline || 1)} offline.`;
   });
 
   // The search follows the address, and the address follows what was typed when the typing pauses.
@@ -52,17 +57,11 @@
     pause = setTimeout(() => route.set({ q: search.trim() }), 150);
   }
   const find = (text: string) => route.set({ q: text }, true);
-  const narrow = (more: string) => find(route.get('q').trim() && where ? `${route.get('q').trim()} AND ${more}` : more);
+  const narrow = (more: string) => find(both(where, more));
 
-  $effect(() => {
-    if (!where && list.count !== undefined) total = list.count;
-  });
   $effect(() => {
     const found = groupings(list.rows).slice(0, 3);
     if (found.length && found.join() !== tags.join()) tags = found;
-  });
-  $effect(() => {
-    if (seen.length) glances.want(seen.map(({ deviceId }) => deviceId), until - range.span, until);
   });
   $effect(() => {
     if (first + height / ROW + AHEAD > list.rows.length) void list.more();
@@ -82,9 +81,9 @@
 
 <div class="page">
   <Head {answer}>
-    {#snippet detail()}Those that need somebody come first.{/snippet}
+    {#snippet detail()}Those that need somebody come first.{#if list.incomplete}{' '}Of {counted(list.incomplete, 'device')}, some values are not known any more.{/if}{/snippet}
     {#snippet actions()}
-      {#if list.count && where}<a class="btn" href="/commands?to={encodeURIComponent(route.get('q'))}">Send them a command</a>{/if}
+      {#if list.count && where && range.isLive}<a class="btn" href="/commands?devices={encodeURIComponent(route.get('q'))}">Send them a command</a>{/if}
       <button type="button" class="btn go" aria-expanded={isAdding} onclick={() => (isAdding = !isAdding)}>Add devices</button>
     {/snippet}
   </Head>
@@ -96,12 +95,13 @@
     <kbd aria-hidden="true">/</kbd>
   </label>
   <Problem error={list.error} again={() => list.read()} />
-  <SavedSearches {find} {total} />
+  <SavedSearches {find} total={list.total} version={list.at} />
 
   {#if list.count}
     <section class="profile" aria-label="What these devices are">
-      {#each tags as tag (tag)}<Mix title={capital(tag)} path="tags.{tag}" name={tag} {where} version={list.at} choose={narrow} />{/each}
-      <Mix title="Connection" path="connectionState" name="connectionState" {where} version={list.at} choose={narrow} />
+      {#each tags as tag (tag)}<Mix title={capital(tag)} path="tags.{segment(tag)}" name={segment(tag) === tag ? tag : undefined} {where} version={list.at} choose={narrow} />{/each}
+      {#if hasFirmware}<Mix title="Firmware" path="properties.reported.firmware" {where} version={list.at} choose={narrow} />{/if}
+      <Mix title="Connection" path="connectionState" {where} version={list.at} choose={narrow} />
     </section>
   {/if}
 
@@ -114,25 +114,30 @@
   {:else}
     <div class="grid" role="grid" aria-label="Devices" aria-rowcount={(list.count ?? 0) + 1}>
       <div class="r head" role="row" aria-rowindex={1}>
-        {#each ['State', 'Device', 'What it is', capital(tags[0] ?? 'group'), 'Reading', range.name.replace(/(\d+)/, '$1 '), 'Twin', 'Heard'] as column, i (i)}
-          <span role="columnheader" class:num={i === 4 || i === 7}>{#if i}{column}{:else}<span class="hide">State</span>{/if}</span>
+        {#each ['State', 'Device', 'What it is', capital(tags[0] ?? 'group'), 'Reading', range.name.replace(/(\d+)/, '$1 ') || 'Course', 'Twin', 'Firmware', 'Heard'] as column, i (i)}
+          <span role="columnheader" class:num={i === 4 || i === 8}>{#if i}{column}{:else}<span class="hide">State</span>{/if}</span>
         {/each}
       </div>
       <div class="rows" role="rowgroup" bind:this={box} bind:clientHeight={height} onscroll={() => (top = box?.scrollTop ?? 0)}>
         <div class="all" role="presentation" style:height="{list.rows.length * ROW}px"></div>
         {#each seen as row, i (row.deviceId)}
           {@const glance = value(row)}
+          {@const alarm = alarms.worst.get(row.deviceId)}
           <div class="r" role="row" aria-rowindex={first + i + 2} style:top="{(first + i) * ROW}px">
-            <span role="gridcell"><span class={isOffline(row) ? 'off' : row.connectionState === 'Connected' ? 'on' : 'new'}></span><span class="hide">{row.connectionState === 'Connected' ? 'connected' : isOffline(row) ? 'offline' : 'never connected'}</span></span>
+            <span role="gridcell">
+              {#if alarm}<Mark severity={alarm.severity} state={stateOf(alarm)} size={14} />{:else}<span class={isOffline(row) ? 'off' : row.connectionState === 'Connected' ? 'on' : 'new'}></span>{/if}
+              <span class="hide">{row.connectionState === 'Connected' ? 'connected' : isOffline(row) ? 'offline' : row.connectionState ? 'not connected' : 'unknown'}</span>
+            </span>
             <span role="gridcell" class="cut"><a class="id mono" href={device(row.deviceId)}>{row.deviceId}</a></span>
-            <span role="gridcell" class="cut">{nameOf(row.tags) || (glance?.name ? title(glance.name) : '')}</span>
+            <span role="gridcell" class="cut">{#if alarm}<b>{short(alarmTitle(alarm))}</b>{:else}{nameOf(row.tags) || (glance?.name ? title(glance.name) : '')}{/if}</span>
             <span role="gridcell" class="cut mid">{tags[0] ? String(row.tags?.[tags[0]] ?? '') : ''}</span>
-            <span role="gridcell" class="num" class:dim={isOffline(row)}>
+            <span role="gridcell" class="num cut" class:dim={isOffline(row)}>
               {#if glance?.value !== undefined}{short(glance.value, 12)} <span class="dim">{glance.unit}</span>{/if}
             </span>
             <span role="gridcell">{#if glance?.course?.length}<Spark buckets={glance.course} from={until - range.span} {until} />{/if}</span>
             <span role="gridcell">{#if glance?.notTaken}{glance.notTaken} not taken{/if}</span>
-            <span role="gridcell" class="num" class:dim={!isOffline(row)}>{#if row.lastActivityTime === NEVER}<span class="dim">never</span>{:else}<Age at={Date.parse(row.lastActivityTime ?? '')} />{/if}</span>
+            <span role="gridcell" class="cut mid">{typeof row.firmware === 'object' ? '' : row.firmware}</span>
+            <span role="gridcell" class="num" class:dim={!isOffline(row)}>{#if row.lastActivityTime === NEVER}<span class="dim">never</span>{:else if row.lastActivityTime && range.at}{time(Date.parse(row.lastActivityTime))}{:else if row.lastActivityTime}<Age at={Math.max(Date.parse(row.lastActivityTime), glances.heard.get(row.deviceId) ?? 0)} />{/if}</span>
           </div>
         {/each}
       </div>
@@ -140,8 +145,8 @@
   {/if}
   <footer>
     <span class="grow">{#if list.count}Rows {count(first + 1)} to {count(Math.min(first + Math.ceil(height / ROW), list.count))} of {count(list.count)}{/if}</span>
-    {#if list.at}<span>Complete up to <Age at={list.at} ago /></span>{/if}
-    <Paste line label="Copy as command" text="drover query {shell(statement('*', where))}" />
+    {#if list.at && range.isLive}<span>Complete up to <Age at={list.at} ago /></span>{/if}
+    <Paste line label="Copy as command" text="drover query {shell(statement('*', where))}{atOption(range.at)}" />
   </footer>
 </div>
 
@@ -154,7 +159,9 @@
   .profile { display: grid; flex: none; grid-template-columns: repeat(auto-fit, minmax(180px, 1fr)); gap: 12px 32px; margin: 14px 0 10px; }
   .changed { align-self: flex-start; flex: none; }
   .grid { flex: 1; min-height: 0; display: flex; flex-direction: column; }
-  .r { display: grid; grid-template-columns: 14px minmax(104px, 1fr) minmax(0, 1.5fr) minmax(0, 1fr) 104px 110px 92px 74px; gap: 14px; align-items: center; height: 32px; }
+  .r { display: grid; grid-template-columns: 14px minmax(104px, 1fr) minmax(0, 1.5fr) minmax(0, 1fr) 104px 110px 80px 64px 74px; gap: 14px; align-items: center; height: 32px; }
+  .r b { font-weight: 600; }
+  .r :is(.on, .off, .new) { margin-left: 3px; }
   .head { flex: none; color: var(--ink3); font-size: 12px; font-weight: 500; border-bottom: 1px solid var(--line); }
   .rows { flex: 1; overflow: auto; margin: 0 -24px; position: relative; }
   .rows .r { position: absolute; left: 24px; right: 24px; border-bottom: 1px solid var(--line); }
@@ -162,8 +169,8 @@
   footer { flex: none; min-height: 36px; display: flex; gap: 16px; align-items: center; border-top: 1px solid var(--line); margin: 0 -24px; padding: 0 24px; color: var(--ink3); font-size: 12px; }
   footer > .grow { white-space: nowrap; }
   @media (max-width: 760px) { .page { height: auto; } .rows { flex: none; height: 60dvh; margin: 0 -16px; } .rows .r { left: 16px; right: 16px; } footer { margin: 0 -16px; padding: 0 16px; } footer > :nth-child(2) { display: none; } }
-  @media (max-width: 1000px) {
-    .r { grid-template-columns: 14px minmax(0, 1fr) 90px 70px; }
-    .r > :is(:nth-child(3), :nth-child(4), :nth-child(6), :nth-child(7)) { display: none; }
+  @media (max-width: 1100px) {
+    .r { grid-template-columns: 14px minmax(0, 1fr) 80px 48px; gap: 8px; }
+    .r > :is(:nth-child(3), :nth-child(4), :nth-child(6), :nth-child(7), :nth-child(8)) { display: none; }
   }
 </style>

@@ -6,17 +6,20 @@
   import { keys } from '../lib/keys.svelte';
   import { route } from '../lib/route.svelte';
   import { Streams } from '../lib/streams.svelte';
-  import { count } from '../lib/text';
+  import { count, counted } from '../lib/text';
   import { clock, MINUTE, range, SECOND, time } from '../lib/time.svelte';
   import Head from '../parts/Head.svelte';
   import MessageRow from '../parts/MessageRow.svelte';
   import OneMessage from '../parts/OneMessage.svelte';
   import Problem from '../parts/Problem.svelte';
+  import Refusals from '../parts/Refusals.svelte';
 
   const SHOWN = 300, BEFORE = 2 * MINUTE, WINDOW = 10 * SECOND;
   const place = $derived(/^(\d+):(\d+)$/.exec(route.parts[1] ?? ''));
   const device = $derived(route.get('device').trim());
   let isPaused = $state(false);
+  let list = $state<HTMLElement>();
+  let since = $state(clock.read());
   let waiting = $state.raw<Entry[]>([]);
   let fresh = $state.raw<Entry[]>([]);
   let missed = $state(0);
@@ -38,43 +41,48 @@
 
   $effect(() => {
     if (place || !range.isLive) return;
-    fresh = [];
+    [fresh, waiting, arrivals, since] = [[], [], [], clock.read()];
     return live.follow({ messages: [{ deviceId: device }] }, (news) => {
       const now = clock.read(), come = news.messages.map(entry).reverse(), lost = Number(news.missed);
       arrivals = [...arrivals.filter(({ at }) => at > now - WINDOW), { at: now, n: come.length + lost }];
       missed += lost;
-      if (isPaused) waiting = [...come, ...waiting].slice(0, SHOWN);
-      else fresh = [...come, ...fresh].slice(0, SHOWN);
+      waiting = [...come, ...waiting].slice(0, SHOWN);
+      // Rows never move under the pointer or the focus.
+      if (!list?.matches(':hover, :focus-within')) show();
     });
   });
   function pause() {
     isPaused = !isPaused;
-    if (isPaused) return;
+    show();
+  }
+  function show() {
+    if (isPaused || !waiting.length) return;
     fresh = [...waiting, ...fresh].slice(0, SHOWN);
     waiting = [];
   }
   $effect(() => keys.add({ key: 'p', does: 'pause the list', press: pause }));
 
-  const rate = $derived(arrivals.filter(({ at }) => at > clock.now - WINDOW).reduce((sum, { n }) => sum + n, 0) / (WINDOW / SECOND));
+  const rate = $derived(arrivals.filter(({ at }) => at > clock.now - WINDOW).reduce((sum, { n }) => sum + n, 0) / (Math.max(SECOND, Math.min(WINDOW, clock.now - since)) / SECOND));
   const from = $derived(device ? `from ${device}` : 'from all devices');
   const answer = $derived.by(() => {
     if (!before.value && !fresh.length) return before.error ? 'The messages cannot be read.' : '';
-    if (!range.isLive) return items.length ? `${count(items.length)} messages ${from} came up to ${time(range.end)}.` : `No message ${from} came in the two minutes before ${time(range.end)}.`;
-    if (!rate) return items[0] ? `Nothing comes in now. The last message came at ${time(items[0].at, 'exact')}.` : 'Nothing comes in now.';
+    if (!range.isLive) return items.length ? `${counted(items.length, 'message')} ${from} came up to ${time(range.end)}.` : `No message ${from} came in the two minutes before ${time(range.end)}.`;
+    if (!rate) return items[0] ? `The last message ${from} came at ${time(items[0].at, 'exact')}.` : 'Nothing comes in now.';
     return `${rate < 10 ? rate.toFixed(1) : count(Math.round(rate))} messages a second come in ${from}.`;
   });
 </script>
 
 {#if place}
-  <OneMessage shard={Number(place[1])} offset={BigInt(place[2] ?? 0)} />
+  {#key place[0]}<OneMessage shard={Number(place[1])} offset={BigInt(place[2] ?? 0)} />{/key}
 {:else}
   <Head {answer}>
-    {#snippet detail()}{missed ? `${count(missed)} more came than can be shown. The streams have them all: drover messages read.` : 'Each is on the disks of a majority of its replicas before the device is told so.'}{/snippet}
+    {#snippet detail()}{missed ? `${count(missed)} more came than can be shown. The streams have them all: drover messages read.` : 'The time of a message opens its trace. The id of a device also shows what was refused.'}{/snippet}
     {#snippet actions()}{#if range.isLive}<button type="button" class="btn" aria-pressed={isPaused} onclick={pause}>{isPaused ? `Go on${waiting.length ? `, ${waiting.length} new` : ''}` : 'Pause'}</button>{/if}{/snippet}
   </Head>
   <label class="search"><span class="hide">Device</span><input class="input mono" value={route.get('device')} onchange={(event) => route.set({ device: event.currentTarget.value.trim() }, true)} spellcheck="false" placeholder="All devices. An id, or its beginning and *"></label>
   <Problem error={before.error} again={() => before.again()} />
-  {#each items as item (item.key)}<MessageRow {item} named />{/each}
+  {#if device && !device.endsWith('*')}{#key device}<Refusals {device} />{/key}{/if}
+  <section aria-label="Messages" bind:this={list} onpointerleave={show}>{#each items as item (item.key)}<MessageRow {item} named />{/each}</section>
 {/if}
 
 <style>

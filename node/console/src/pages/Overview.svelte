@@ -2,15 +2,17 @@
 <script lang="ts">
   import Urgent from '../alarms/Urgent.svelte';
   import { byRule, title as alarmTitle } from '../lib/alarm';
-  import { alarms } from '../lib/alarms.svelte';
-  import { nameOf, NEVER, isOffline } from '../lib/fleet';
+  import { Open } from '../lib/alarms.svelte';
+  import { squares } from '../lib/census';
+  import { Devices } from '../lib/devices.svelte';
+  import { nameOf, isOffline, OFFLINE } from '../lib/fleet';
   import { health } from '../lib/health';
-  import { DRAWN_MAX, Overview } from '../lib/overview.svelte';
+  import { Overview } from '../lib/overview.svelte';
   import { quoted, segment } from '../lib/query';
   import { device } from '../lib/route.svelte';
   import { rules } from '../lib/rules.svelte';
   import { bytes, count, counted, short, verb } from '../lib/text';
-  import { time } from '../lib/time.svelte';
+  import { be, range, time } from '../lib/time.svelte';
   import { watched } from '../lib/watched.svelte';
   import Age from '../parts/Age.svelte';
   import FirstStep from '../parts/FirstStep.svelte';
@@ -19,30 +21,39 @@
   import Problem from '../parts/Problem.svelte';
   import Trend from '../parts/Trend.svelte';
 
-  const LISTED = 4;
+  const LISTED = 4, MARKED = 200;
   const view = new Overview();
+  const alarms = new Open();
+  const fleet = $derived(view.census);
   let failure = $state('');
   const causes = $derived(byRule(alarms.waiting));
   $effect(() => rules.use());
-  const cluster = $derived(view.status && health(view.status));
-  const away = $derived((view.rows ?? []).filter(isOffline).sort((a, b) => ((a.lastActivityTime ?? '') < (b.lastActivityTime ?? '') ? 1 : -1)));
+  const cluster = $derived(range.isLive && view.status ? health(view.status) : undefined);
+  const away = $derived((fleet?.rows ?? []).filter(isOffline).sort((a, b) => ((a.lastActivityTime ?? '') < (b.lastActivityTime ?? '') ? 1 : -1)));
   const trends = $derived(watched.all ?? view.trends ?? []);
-  const names = $derived(new Map((view.rows ?? []).map(({ deviceId, tags }) => [deviceId, nameOf(tags)])));
-  /** A device has never said anything: then the page is the first step. */
-  const isNew = $derived(view.rows !== undefined && view.rows.every(({ lastActivityTime }) => !lastActivityTime || lastActivityTime === NEVER));
-  const pitch = $derived((view.rows?.length ?? 0) > 1_500 ? 5 : (view.rows?.length ?? 0) > 300 ? 9 : (view.rows?.length ?? 0) > 80 ? 16 : 22);
+  // Of a large fleet, the devices with alarms are asked for by name.
+  const urgent = $derived(fleet && fleet.per > 1 ? alarms.all.slice(0, MARKED).map(({ device }) => device) : []);
+  const named = new Devices(() => urgent, () => '');
+  const alarmed = $derived(urgent.map((deviceId) => ({ deviceId, tags: named.tags(deviceId) })));
+  const names = $derived(new Map([...alarmed, ...(fleet?.rows ?? [])].map(({ deviceId, tags }) => [deviceId, nameOf(tags)])));
+  /** Devices that have ever been heard. Before the first one, the page is the first step. */
+  const active = $derived(fleet && fleet.connected + fleet.offline);
+  const isNew = $derived(range.isLive && active === 0);
+  const drawn = $derived(fleet ? fleet.total / fleet.per : 0);
+  const pitch = $derived(drawn > 1_500 ? 5 : drawn > 300 ? 9 : drawn > 80 ? 16 : 22);
 
   const answer = $derived.by(() => {
-    const { counts } = view;
-    if (!counts) return '';
     if (cluster && !cluster.isWell) return cluster.answer;
-    const [worst] = alarms.waiting;
-    if (worst) return `${short(alarmTitle(worst), 80)} at ${short(names.get(worst.device) || worst.device, 60)}, since ${time(worst.raised)}. Nobody has acknowledged it.`;
+    const [worst] = alarms.waiting, when = range.isLive ? '' : ` at ${time(range.at)}`;
+    if (worst) return `${short(alarmTitle(worst), 80)} at ${short(names.get(worst.device) || worst.device, 60)}, since ${time(worst.raised)}. Nobody ${when ? 'had' : 'has'} acknowledged it${when}.`;
+    if (!fleet || !alarms.isRead) return view.error || alarms.error ? 'The fleet cannot be read.' : '';
     if (isNew) return 'The hub is ready. No device has sent anything yet.';
-    const { connected, offline } = counts;
-    if (!offline) return `All is well. ${counted(connected, 'device')} ${verb(connected, 'is', 'are')} connected.`;
-    return `${counted(offline, 'device')} ${verb(offline, 'is', 'are')} offline, ${count(connected)} ${verb(connected, 'is', 'are')} connected.`;
+    const { connected, offline } = fleet, open = alarms.all.length;
+    if (!active) return `No device was connected${when}.`;
+    if (offline) return `${counted(offline, 'device')} ${be(offline)} offline${when}, ${count(connected)} ${be(connected)} connected.`;
+    return `${open ? `${counted(open, 'alarm')} ${be(open)} in hand` : `All ${be(1)} well`}${when}. ${counted(connected, 'device')} ${be(connected)} connected.`;
   });
+  const search = (name: string) => (!fleet?.tag ? '' : name ? `${segment(fleet.tag)} = ${quoted(name)}` : `NOT IS_DEFINED(tags.${segment(fleet.tag)})`);
   const on = $derived((rules.all ?? []).filter(({ isOn }) => isOn));
   const tried = $derived(on.filter(({ share }) => share < 100).length);
   const free = $derived(Math.min(...(view.status?.nodes ?? []).filter(({ reachable }) => reachable).map(({ diskFreeBytes }) => Number(diskFreeBytes))));
@@ -50,13 +61,13 @@
 
 <Head {answer}>
   {#snippet detail()}
-    {#if alarms.waiting.length && view.counts}{alarms.waiting.length > 1 ? `${counted(alarms.waiting.length - 1, 'more alarm')} ${verb(alarms.waiting.length - 1, 'waits', 'wait')}. ` : ''}{count(view.counts.connected)} of {count(view.counts.connected + view.counts.offline)} devices {verb(view.counts.connected, 'is', 'are')} connected.{' '}{/if}{cluster?.isWell ? (alarms.waiting.length ? 'The cluster is well.' : cluster.answer) : (cluster?.detail ?? '')}
+    {#if alarms.waiting.length && fleet}{alarms.waiting.length > 1 ? `${counted(alarms.waiting.length - 1, 'more alarm')} ${range.isLive ? verb(alarms.waiting.length - 1, 'waits', 'wait') : 'waited'}. ` : ''}{count(fleet.connected)} of {counted(fleet.total, 'device')} {be(fleet.connected)} connected.{' '}{/if}{cluster?.isWell ? (alarms.waiting.length ? 'The cluster is well.' : cluster.answer) : (cluster?.detail ?? '')}
   {/snippet}
 </Head>
-<Problem error={view.error} />
+<Problem error={view.error ?? alarms.error} />
 
 {#if isNew}
-  <FirstStep device={view.rows?.[0]?.deviceId} heard={() => view.changed()} />
+  <FirstStep device={fleet?.rows[0]?.deviceId} heard={() => view.changed()} />
 {:else}
   <div class="split">
     <section>
@@ -75,33 +86,43 @@
             <li>
               <span class="off"></span>
               <div class="cut"><a href={device(row.deviceId)}>{nameOf(row.tags) || row.deviceId}</a><p class="mono mid cut">{row.deviceId}</p></div>
-              <span class="mid">offline, last heard <Age at={Date.parse(row.lastActivityTime ?? '')} ago /></span>
+              <span class="mid">offline, last heard {#if range.isLive}<Age at={Date.parse(row.lastActivityTime ?? '')} ago />{:else}at {time(Date.parse(row.lastActivityTime ?? ''))}{/if}</span>
             </li>
           {/each}
         </ul>
-        {#if away.length > LISTED}<p class="more"><a class="btn bare" href="/devices?q={encodeURIComponent("connectionState = 'Disconnected'")}">All {count(view.counts?.offline ?? away.length)}</a></p>{/if}
+        {#if away.length > LISTED}<p class="more"><a class="btn bare" href="/devices?q={encodeURIComponent(OFFLINE)}">All {count(fleet?.offline ?? away.length)}</a></p>{/if}
       {/if}
       <h2 class="hide">Watched readings</h2>
       <div class="trends">
         {#each trends as { device: id, name, unit } (`${id} ${name}`)}<Trend device={id} {name} {unit} label={names.get(id)} />{/each}
       </div>
+      {#if active === 1 && trends[0] && range.isLive && !rules.all?.length}
+        <p class="row next">
+          <span class="mid">The first device is here. Next:</span>
+          <a class="btn" href="/rules?new=1">Make a rule</a><a class="btn" href={device(trends[0].device, 'commands')}>Send it a command</a><a class="btn" href="/devices?add=1">Add more devices</a>
+        </p>
+      {/if}
     </section>
     <section>
       <h2 class="hide">All devices</h2>
-      {#if (view.rows?.length ?? 0) > DRAWN_MAX}
-        <p class="mid">More than {count(DRAWN_MAX)} devices are too many to draw one by one. <a class="btn bare" href="/devices">Find some</a></p>
-      {:else}
+      {#if fleet}
         <div class="plant">
-          {#each view.groups as { title, tag, rows } (title)}
-            <Plant {title} {rows} {pitch} href={tag ? `/devices?q=${encodeURIComponent(`${segment(tag)} = ${quoted(title)}`)}` : '/devices'} />
+          {#each fleet.areas as area (area.name)}
+            <Plant
+              title={area.name || (fleet.tag ? `Without ${fleet.tag}` : 'All devices')} href="/devices?q={encodeURIComponent(search(area.name))}"
+              {area} {pitch} rows={squares(fleet, area, alarmed)} worst={alarms.worst} isLive={range.isLive && fleet.per === 1}
+            />
           {/each}
         </div>
+        {#if fleet.per > 1}<p class="dim num">A square stands for {fleet.per} devices, and shows the worst.</p>{/if}
       {/if}
       <dl>
         <dt>Received</dt><dd>{view.rate === undefined ? '' : `${view.rate < 10 ? view.rate.toFixed(1) : count(Math.round(view.rate))} messages and events a second`}</dd>
-        <dt>Commands</dt><dd>{#if view.counts}{view.counts.waiting ? `${count(view.counts.waiting)} wait for ${counted(view.counts.holding, 'device')}` : 'none waits'}{/if}</dd>
-        {#if rules.all?.length}<dt>Rules</dt><dd>{rules.halt ? 'automatic commands are stopped' : `${count(on.length)} ${verb(on.length, 'is', 'are')} on${tried ? `, ${count(tried)} for a part of the devices` : ''}`}</dd>{/if}
-        <dt>Cluster</dt><dd>{#if view.status}{counted(view.status.nodes.length, 'node')}{Number.isFinite(free) ? `, ${bytes(free)} free` : ''}{/if}</dd>
+        {#if range.isLive}
+          <dt>Commands</dt><dd>{#if fleet}{fleet.commands ? `${count(fleet.commands)} ${verb(fleet.commands, 'waits for its device', 'wait for their devices')}` : 'none waits'}{/if}</dd>
+          {#if rules.all?.length}<dt>Rules</dt><dd>{rules.halt ? 'automatic commands are stopped' : `${count(on.length)} ${verb(on.length, 'is', 'are')} on${tried ? `, ${count(tried)} for a part of the devices` : ''}`}</dd>{/if}
+          <dt>Cluster</dt><dd>{#if view.status}{counted(view.status.nodes.length, 'node')}{Number.isFinite(free) ? `, ${bytes(free)} free` : ''}{/if}</dd>
+        {/if}
       </dl>
     </section>
   </div>
@@ -114,6 +135,7 @@
   .away li { display: grid; grid-template-columns: 14px minmax(0, 1fr) auto; gap: 10px; align-items: center; min-height: 52px; border-top: 1px solid var(--line); }
   .away li:first-child { border: 0; }
   .away li a { font-size: 14px; font-weight: 600; }
+  .next { flex-wrap: wrap; margin-top: 24px; }
   .more { margin: -4px 0 8px 20px; }
   .trends { display: grid; grid-template-columns: repeat(2, minmax(0, 1fr)); gap: 18px 32px; }
   .plant { display: grid; grid-template-columns: 108px minmax(0, 1fr); gap: 14px 12px; }

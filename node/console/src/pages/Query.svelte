@@ -1,11 +1,15 @@
 <!-- Asks which devices match a statement, once or live. -->
 <script lang="ts">
+  import { untrack } from 'svelte';
+
+  import type { WatchQueryResponse } from '../gen/drover/admin/v1/queries_pb';
   import { hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { live } from '../lib/live.svelte';
-  import { shell } from '../lib/query';
+  import { atOption, shell } from '../lib/query';
   import { device, route } from '../lib/route.svelte';
-  import { count, counted, short } from '../lib/text';
+  import { capital, count, counted, short } from '../lib/text';
+  import { range, time } from '../lib/time.svelte';
   import { show, type Document, type Json } from '../lib/twin';
   import Editor from '../parts/Editor.svelte';
   import Head from '../parts/Head.svelte';
@@ -13,8 +17,10 @@
 
   const EXAMPLE = 'SELECT deviceId, connectionState, lastActivityTime, tags FROM devices';
   const PAGE = 200, FACTS = ['deviceId', 'connectionState', 'lastActivityTime', 'status', 'cloudToDeviceMessageCount', 'tags', 'properties.desired', 'properties.reported'];
-  let text = $state(route.get('q') || EXAMPLE);
-  const isLive = $derived(route.get('live') === '1');
+  let text = $state('');
+  const isLive = $derived(route.get('live') === '1' && range.isLive);
+  const query = $derived(route.get('q') || EXAMPLE);
+  let running = new AbortController();
   let rows = $state.raw<{ key: string; row: Document }[]>([]);
   let columns = $state.raw<string[]>([]);
   let answer = $state('');
@@ -38,53 +44,61 @@
   });
 
   function ask() {
-    route.set({ q: text.trim() }, true);
-    void run();
+    if (text.trim() !== query) route.set({ q: text.trim() }, true);
+    else if (!isLive) void run();
   }
   async function run(pageToken = '') {
-    const begun = performance.now(), query = text.trim();
+    running.abort();
+    const begun = performance.now(), { signal } = (running = new AbortController());
     try {
-      const page = await hub.queries.queryDevices({ query, pageSize: PAGE, pageToken });
+      const page = await hub.queries.queryDevices({ query, pageSize: PAGE, pageToken, time: range.moment }, { signal });
       const found = page.rows.map((row, i) => ({ key: `${pageToken}/${i}`, row: JSON.parse(row) as Document }));
       rows = pageToken ? [...rows, ...found] : found;
       columns = page.columns.length ? page.columns : [...new Set(rows.flatMap(({ row }) => Object.keys(row)))];
       next = page.nextPageToken;
       const took = Math.max(1, Math.round(performance.now() - begun)), more = next ? 'The first ' : '';
-      answer = `${more}${counted(rows.length, 'row')} in ${took} ms${page.indexed ? ', found by the index' : `, ${count(page.scanned)} devices looked at`}.`;
+      answer = `${more}${counted(rows.length, 'row')} in ${took} ms${page.indexed ? ', found by the index' : `, ${counted(Number(page.scanned), 'device')} looked at`}.`;
       failure = '';
+      news = range.at ? `The devices as they were at ${time(range.at, 'exact')}.${page.incomplete ? ` Of ${count(page.incomplete)}, some values are not known any more.` : ''}` : '';
     } catch (error) {
-      [failure, answer] = [reason(error), 'This cannot be asked.'];
+      if (!signal.aborted) [rows, failure, answer] = [[], reason(error), 'This cannot be asked.'];
     }
   }
 
-  // Live: each device enters once, and leaves once.
-  $effect(() => {
-    if (!isLive) return;
-    void live.opened;
-    const stop = new AbortController(), query = route.get('q') || text;
+  /** Each device enters once, and leaves once. */
+  function take(matching: Map<string, Document>, { change }: WatchQueryResponse) {
+    if (change.case === 'entered' && change.value.device) {
+      const { deviceId, moduleId } = change.value.device;
+      matching.set(`${deviceId}/${moduleId}`, JSON.parse(change.value.row) as Document);
+      news = `${deviceId} matches now.`;
+    } else if (change.case === 'left') {
+      matching.delete(`${change.value.deviceId}/${change.value.moduleId}`);
+      news = `${change.value.deviceId} matches no longer.`;
+    } else news = '';
+  }
+  function follow() {
+    let matching = new Map<string, Document>(), stream = 0;
     [rows, next, failure, answer, news] = [[], '', '', 'Looking.', ''];
-    void (async () => {
-      try {
-        for await (const { change } of hub.queries.watchQuery({ query }, { signal: stop.signal })) {
-          if (change.case === 'entered' && change.value.device) {
-            const key = `${change.value.device.deviceId}/${change.value.device.moduleId}`, row = JSON.parse(change.value.row) as Document;
-            rows = [{ key, row }, ...rows.filter((each) => each.key !== key)];
-            if (!columns.length || rows.length === 1) columns = Object.keys(row);
-            news = `${change.value.device.deviceId} matches now.`;
-          } else if (change.case === 'left') {
-            const { deviceId, moduleId } = change.value;
-            rows = rows.filter(({ key }) => key !== `${deviceId}/${moduleId}`);
-            news = `${deviceId} matches no longer.`;
-          } else news = '';
-          answer = `${counted(rows.length, 'device')} ${rows.length === 1 ? 'matches' : 'match'} now.`;
-        }
-      } catch (error) {
-        if (!stop.signal.aborted) [failure, answer] = [reason(error), 'This cannot be followed.'];
-      }
-    })();
-    return () => stop.abort();
+    return live.follow({ query }, ({ matches, queryProblem }) => {
+      // A new stream names all devices again.
+      if (stream !== live.began) [matching, stream] = [new Map(), live.began];
+      if (queryProblem) [failure, answer] = [`${capital(queryProblem)}.`, 'This cannot be followed.'];
+      if (queryProblem || !matches.length) return;
+      for (const change of matches) take(matching, change);
+      rows = [...matching].slice(-PAGE).reverse().map(([key, row]) => ({ key, row }));
+      columns = [...new Set(rows.flatMap(({ row }) => Object.keys(row)))];
+      [failure, answer] = ['', `${counted(matching.size, 'device')} ${matching.size === 1 ? 'matches' : 'match'} now.${matching.size > PAGE ? ` The newest ${PAGE} are shown.` : ''}`];
+    });
+  }
+  $effect(() => {
+    text = query;
   });
-  if (!route.get('live')) void run();
+  $effect(() => {
+    void query, void range.at;
+    if (isLive) return untrack(follow);
+    untrack(() => void run());
+    return () => running.abort();
+  });
 
   const cell = (value: Json | undefined) => (value === undefined ? '' : typeof value === 'string' ? short(value) : typeof value === 'number' ? String(value) : short(show(value)));
 </script>
@@ -92,12 +106,12 @@
 <Head {answer}>
   {#snippet detail()}{news || 'A query sees every change that was acknowledged before it began.'}{/snippet}
   {#snippet actions()}
-    <button type="button" class="btn" aria-pressed={isLive} onclick={() => { const on = !isLive; route.set({ q: text.trim(), live: on ? '1' : '' }); if (!on) void run(); }}>{isLive ? 'Stop following' : 'Follow live'}</button>
+    {#if range.isLive}<button type="button" class="btn" aria-pressed={isLive} onclick={() => route.set({ q: text.trim(), live: isLive ? '' : '1' })}>{isLive ? 'Stop following' : 'Follow live'}</button>{/if}
     <button type="button" class="btn go" onclick={ask}>Ask</button>
   {/snippet}
 </Head>
 <Editor bind:text language="query" label="Query" names={names.value ?? FACTS} run={ask} />
-<p class="row hint"><span class="grow dim">Ctrl Enter asks. Names are completed as you type.</span><Paste line label="Copy as command" text="drover query {shell(text.trim())}{isLive ? ' --watch' : ''}" /></p>
+<p class="row hint"><span class="grow dim">Ctrl Enter asks. Names are completed as you type.</span><Paste line label="Copy as command" text="drover query {shell(text.trim())}{isLive ? ' --watch' : atOption(range.at)}" /></p>
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 {#if rows.length}
   <!-- svelte-ignore a11y_no_noninteractive_tabindex: it scrolls, so the keyboard must reach it -->

@@ -10,14 +10,16 @@
     press: () => unknown;
     go?: boolean;
     bare?: boolean;
+    /** It also works while the past is shown. */
+    past?: boolean;
     /** Why it cannot be pressed now. */
     off?: string;
     children: Snippet;
   }
-  let { needs, press, go = false, bare = false, off = '', children }: Props = $props();
+  let { needs, press, go = false, bare = false, past = false, off = '', children }: Props = $props();
 
   let isBusy = $state(false);
-  const lacks = $derived(session.lacks(needs) || (range.isLive ? '' : 'The past cannot be changed. Press L for now.') || off);
+  const lacks = $derived(session.lacks(needs) || (range.isLive || past ? '' : 'The past cannot be changed. Press L for now.') || off);
   const id = $props.id();
 
   async function run() {

@@ -32,8 +32,8 @@
   let at = $state<number | null>(null);
   let plot: Plot | undefined;
 
-  // The picture changes when it moves by a pixel, and not on a timer.
-  const until = $derived(edge(times, width));
+  // The picture changes when it moves by a pixel, and not on a timer. A new reading does not wait for the next tick of the clock.
+  const until = $derived(Math.max(edge(times, width), times.isLive ? (buckets.at(-1)?.start ?? 0) : 0));
   const from = $derived(until - times.span);
   const left = $derived(summary && width > 560 ? 116 : 0);
   const places = $derived(digits(buckets.slice(-200).map(({ last }) => last)));
@@ -78,7 +78,8 @@
   {/if}
 </figure>
 {#if tables.shown}
-  <div class="scroll figures">
+  <!-- svelte-ignore a11y_no_noninteractive_tabindex: it scrolls, so the keyboard must reach it -->
+  <div class="scroll figures" tabindex="0">
     <table>
       <caption class="hide">{name}</caption>
       <thead><tr><th>Time</th><th class="num">Lowest</th><th class="num">Mean</th><th class="num">Highest</th><th class="num">Readings</th></tr></thead>

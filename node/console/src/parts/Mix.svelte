@@ -1,8 +1,8 @@
 <!-- What the devices of a search are made of, by one attribute. A part can be pressed: the search then has only that. -->
 <script lang="ts">
-  import { hub } from '../lib/hub.svelte';
+  import { ask } from '../lib/ask';
   import { loaded } from '../lib/loaded.svelte';
-  import { quoted, segment, statement } from '../lib/query';
+  import { quoted, statement } from '../lib/query';
   import { count } from '../lib/text';
 
   interface Props {
@@ -10,35 +10,33 @@
     /** The path in a query, such as `tags.area`. */
     path: string;
     /** What a search calls it. */
-    name: string;
+    name?: string;
     where: string;
     /** Grows when the devices have changed. */
     version: number;
     choose: (condition: string) => void;
   }
-  let { title, path, name, where, version, choose }: Props = $props();
+  let { title, path, name = path, where, version, choose }: Props = $props();
   const SHOWN = 12;
 
   const groups = loaded(async (signal) => {
     void version;
-    const { rows, columns } = await hub.queries.queryDevices({ query: statement(`${path}, COUNT() AS n`, where, `GROUP BY ${path}`) }, { signal });
-    const column = columns.find((each) => each !== 'n') ?? '';
-    const all = rows.map((row) => JSON.parse(row) as Record<string, unknown>).map((row) => ({ value: row[column], n: Number(row.n) }));
-    return all.sort((a, b) => b.n - a.n);
+    const { rows } = await ask<{ value?: unknown; n: number }>(statement(`${path} AS value, COUNT() AS n`, where, `GROUP BY ${path}`), signal);
+    return rows.sort((a, b) => b.n - a.n);
   });
   const shown = $derived((groups.value ?? []).slice(0, SHOWN));
   const say = (value: unknown) => (value === undefined ? 'none' : ({ Connected: 'connected', Disconnected: 'not connected' }[String(value)] ?? String(value)));
-  const only = (value: unknown) => (value === undefined ? `NOT IS_DEFINED(${path})` : `${segment(name)} = ${typeof value === 'string' ? quoted(value) : String(value)}`);
+  const only = (value: unknown) => (value === undefined ? `NOT IS_DEFINED(${path})` : `${name} = ${typeof value === 'string' ? quoted(value) : String(value)}`);
 </script>
 
 <div class="mix">
   <h2>{title}</h2>
   <div class="parts">
-    {#each shown as { value, n } (String(value))}
+    {#each shown as { value, n } (JSON.stringify([value]))}
       <button type="button" class:odd={value === 'Disconnected'} style:flex-grow={n} title="{say(value)}: {count(n)}" aria-label="Only {title} {say(value)}, {count(n)}" onclick={() => choose(only(value))}></button>
     {/each}
   </div>
-  <p class="cut">{#each shown.slice(0, 3) as { value, n } (String(value))}<span>{say(value)} <span class="dim">{count(n)}</span></span>{/each}</p>
+  <p class="cut">{#each shown.slice(0, 3) as { value, n } (JSON.stringify([value]))}<span>{say(value)} <span class="dim">{count(n)}</span></span>{/each}</p>
 </div>
 
 <style>

@@ -1,30 +1,22 @@
-<!-- One message, by its place in the stream of its shard. -->
+<!-- One message, by its place in the stream of its shard, and what became of it. -->
 <script lang="ts">
+  import { Code } from '@connectrpc/connect';
+
+  import { MessageReader_Kind as Kind, MessageReader_State as State } from '../gen/drover/admin/v1/past_pb';
   import { entry } from '../lib/events';
-  import { hub } from '../lib/hub.svelte';
+  import { codeOf, hub } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { device } from '../lib/route.svelte';
-  import { body, bytes, short } from '../lib/text';
+  import { body, bytes, counted, short } from '../lib/text';
   import { time } from '../lib/time.svelte';
   import Head from './Head.svelte';
   import Paste from './Paste.svelte';
   import Problem from './Problem.svelte';
+  import Trace from './Trace.svelte';
 
   let { shard, offset }: { shard: number; offset: bigint } = $props();
-  const ALL = ['telemetry', 'twin-changes', 'lifecycle', 'connections', 'commands', 'alarms'];
-
-  const found = loaded(async (signal) => {
-    const [status, message] = await Promise.all([
-      hub.cluster.getStatus({}, { signal }),
-      (async () => {
-        for await (const { messages } of hub.messages.readStream({ shard, from: { case: 'offset', value: offset }, limit: 1n, sources: ALL }, { signal })) {
-          if (messages[0]) return messages[0];
-        }
-        return undefined;
-      })(),
-    ]);
-    return { replicas: status.shards.find((each) => each.shard === shard)?.replicas.length ?? 0, message: message?.offset === offset ? message : undefined };
-  });
+  const found = loaded((signal) => hub.past.traceMessage({ shard, offset }, { signal }));
+  const isMissing = $derived(codeOf(found.error) === Code.NotFound);
   const item = $derived(found.value?.message && entry(found.value.message));
   const pretty = $derived.by(() => {
     const text = item ? body(item.message.body) : '';
@@ -35,10 +27,12 @@
     }
   });
   const answer = $derived.by(() => {
-    if (!found.value) return found.error ? 'The message cannot be read.' : '';
-    if (!item) return 'This message is not kept any more, or never was.';
-    const what = item.source === 'telemetry' ? `This message of ${short(item.message.deviceId, 60)}` : `This event of ${short(item.message.deviceId, 60)}`;
-    return `${what} is in the stream of shard ${shard}, with ${found.value.replicas} ${found.value.replicas === 1 ? 'replica' : 'replicas'}.`;
+    if (isMissing) return 'This message is not kept any more, or never was.';
+    if (!found.value || !item) return found.error ? 'The message cannot be read.' : '';
+    const { replicas, readers, decisions: [decision] } = found.value, rules = readers.filter(({ kind, state }) => kind === Kind.RULE && state === State.TAKEN);
+    const who = rules.length === 1 ? `The rule ${rules[0]?.name}` : counted(rules.length, 'rule');
+    const outcome = decision ? ` The rule ${decision.alarm?.rule} ${decision.step} an alarm.` : rules.length ? ` ${who} read it and did nothing.` : '';
+    return `This ${item.source === 'telemetry' ? 'message' : 'event'} of ${short(item.message.deviceId, 60)} is kept on ${counted(replicas.length, 'disk')}.${outcome}`;
   });
   const properties = $derived(item ? [...item.message.systemProperties, ...item.message.applicationProperties] : []);
 </script>
@@ -46,18 +40,24 @@
 <Head {answer}>
   {#snippet detail()}
     {#if item}It came at {time(item.at, 'exact')}, {bytes(item.message.body.length)}. <a class="btn bare" href={device(item.message.deviceId)}>The device</a>
-    {:else}Retention deletes old messages; <code>drover cluster status --shards</code> shows from which offset on they are kept.{/if}
+    {:else if isMissing}Retention deletes old messages; <code>drover cluster status --shards</code> shows from which offset on they are kept.{/if}
   {/snippet}
+  {#snippet actions()}<Paste line label="Copy as command" text="drover messages trace {shard}/{offset}" /><button type="button" class="btn" onclick={() => found.again()}>Ask again</button>{/snippet}
 </Head>
-<Problem error={found.error} again={() => found.again()} />
-{#if item}
-  <Paste text={pretty} />
-  {#if properties.length}
-    <div class="scroll"><table>
-      <thead><tr><th>Property</th><th>Value</th></tr></thead>
-      <tbody>{#each properties as { key, value }, i (i)}<tr><td class="mono">{short(key, 100)}</td><td class="mono">{value === undefined ? 'null' : short(value)}</td></tr>{/each}</tbody>
-    </table></div>
-  {/if}
+{#if !isMissing}<Problem error={found.error} />{/if}
+{#if item && found.value}
+  <div class="two">
+    <Trace trace={found.value} />
+    <div>
+      <Paste text={pretty} />
+      {#if properties.length}
+        <table>
+          <thead><tr><th>Property</th><th>Value</th></tr></thead>
+          <tbody>{#each properties as { key, value }, i (i)}<tr><td class="mono">{short(key, 100)}</td><td class="mono">{value === undefined ? 'null' : short(value)}</td></tr>{/each}</tbody>
+        </table>
+      {/if}
+    </div>
+  </div>
   <p class="row near">
     {#if offset > 0n}<a class="btn" href="/messages/{shard}:{offset - 1n}">Before it</a>{/if}
     <a class="btn" href="/messages/{shard}:{offset + 1n}">After it</a>
@@ -66,6 +66,8 @@
 {/if}
 
 <style>
-  .scroll { margin-top: 16px; }
-  .near { margin-top: 16px; }
+  .two { display: grid; grid-template-columns: repeat(auto-fit, minmax(min(100%, 380px), 1fr)); gap: 8px 40px; margin-top: 24px; }
+  table { margin-top: 16px; table-layout: fixed; }
+  td { white-space: normal; overflow-wrap: anywhere; }
+  .near { flex-wrap: wrap; margin-top: 16px; }
 </style>

@@ -1,7 +1,7 @@
 <!-- Every device as a square at its own fixed place: fresh when it was just heard, a ring while it is offline. -->
 <script lang="ts">
   import { BANG, SHAPES, stateOf, title as alarmTitle, type Alarm } from '../lib/alarm';
-  import { alarms } from '../lib/alarms.svelte';
+  import type { Area } from '../lib/census';
   import { isOffline, nameOf, type Row } from '../lib/fleet';
   import { live } from '../lib/live.svelte';
   import { device, route } from '../lib/route.svelte';
@@ -12,12 +12,17 @@
   interface Props {
     title: string;
     href: string;
-    /** In the order of their ids. */
+    /** One for each square. */
     rows: Row[];
     /** The distance between two squares. */
     pitch: number;
+    area: Area;
+    /** The most urgent open alarm of each device. */
+    worst: Map<string, Alarm>;
+    /** Whether squares light up when their devices send. */
+    isLive: boolean;
   }
-  let { title, href, rows, pitch }: Props = $props();
+  let { title, href, rows, pitch, area, worst, isLive }: Props = $props();
 
   const FADES = 20 * SECOND;
   let canvas = $state<HTMLCanvasElement>();
@@ -25,17 +30,15 @@
   let heard = $state.raw(new Map<string, number>());
   let pointed = $state('');
   const across = $derived(Math.max(1, Math.floor(width / pitch)));
-  const offline = $derived(rows.filter(isOffline).length);
-  /** The most urgent open alarm of each device. */
-  const wrong = $derived.by(() => {
-    const found = new Map<string, Alarm>();
-    for (const alarm of alarms.open) if (places.has(alarm.device) && !found.has(alarm.device)) found.set(alarm.device, alarm);
-    return found;
-  });
+  const { total, offline } = $derived(area);
   const places = $derived(new Map(rows.map(({ deviceId }, i) => [deviceId, i])));
+  const wrong = $derived(new Map([...worst].filter(([id]) => places.has(id))));
+  const fadedAt = $derived(Math.max(0, ...heard.values()) + FADES);
+  // Squares fade once a second, and only while one is fresh.
+  const now = $derived(isLive ? Math.min(clock.now, fadedAt) : fadedAt);
   const height = $derived(Math.max(wrong.size ? 18 : 0, Math.ceil(rows.length / across) * pitch));
 
-  $effect(() => live.follow({ senders: true }, ({ senders }) => {
+  $effect(() => live.follow({ senders: isLive }, ({ senders }) => {
     const mine = senders.filter((id) => places.has(id));
     if (!mine.length) return;
     const now = clock.read(), next = new Map([...heard].filter(([, at]) => now - at < FADES));
@@ -47,8 +50,7 @@
     const context = canvas?.getContext('2d');
     if (!canvas || !context || !width) return;
     void theme.name;
-    // Squares fade once a second, and only while one is fresh.
-    const now = heard.size ? clock.now : 0, ratio = devicePixelRatio || 1;
+    const ratio = devicePixelRatio || 1;
     [canvas.width, canvas.height] = [width * ratio, height * ratio];
     context.scale(ratio, ratio);
     const place = (i: number): [x: number, y: number] => [(i % across) * pitch, Math.floor(i / across) * pitch];
@@ -109,13 +111,13 @@
 
 <div class="name">
   <h2 class="cut"><a {href}>{title}</a></h2>
-  <p class="dim">{count(rows.length)}{#if offline}, <span>{count(offline)} offline</span>{/if}</p>
+  <p class="dim">{count(total)}{#if offline}, <span>{count(offline)} offline</span>{/if}</p>
 </div>
 <!-- The list of devices has the same for the keyboard. -->
-<div class="squares" bind:clientWidth={width} role="img" aria-label="{title}: {rows.length} devices, {offline} offline, {wrong.size} with alarms">
+<div class="squares" bind:clientWidth={width} role="img" aria-label="{title}: {total} devices, {offline} offline, {wrong.size} with alarms">
   <canvas
     bind:this={canvas} style:height="{height}px" title={pointed}
-    onpointermove={point} onclick={(event) => { const row = under(event); if (row) route.go(device(row.deviceId)); }}
+    onpointermove={point} onclick={(event) => { const row = under(event); if (row) route.go(row.deviceId ? device(row.deviceId) : href); }}
   ></canvas>
 </div>
 

@@ -7,10 +7,15 @@
   import { colour, theme } from '../lib/theme.svelte';
   import { clock, DAY, range, SPANS, step, ticks, time } from '../lib/time.svelte';
   import { counts } from '../lib/volume.svelte';
+  import TimeField from './TimeField.svelte';
 
-  const HEIGHT = 60, FLOOR = 17, BUCKETS = 120;
+  const HEIGHT = 60, FLOOR = 17, BUCKETS = 120, REST = 120;
   let canvas = $state<HTMLCanvasElement>();
   let width = $state(0);
+  /** The end of the window while it is dragged. The page follows when the pointer rests, because each time costs the hub a read. */
+  let dragged = $state(0);
+  let resting: ReturnType<typeof setTimeout> | undefined;
+  let typed = $state<{ from: number; until: number }>();
 
   const whole = $derived(Math.min(range.span * 7, 365 * DAY));
   const every = $derived(step(whole, BUCKETS));
@@ -33,7 +38,8 @@
     const ratio = devicePixelRatio || 1;
     [canvas.width, canvas.height] = [width * ratio, HEIGHT * ratio];
     context.scale(ratio, ratio);
-    draw(context, x(range.start), Math.max(x(range.end), x(range.start) + 3));
+    const end = dragged || range.end, left = x(end - range.span);
+    draw(context, left, Math.max(x(end), left + 3));
   });
 
   function draw(context: CanvasRenderingContext2D, left: number, right: number) {
@@ -89,8 +95,25 @@
     if (!(event.buttons & 1)) return;
     (event.target as Element).setPointerCapture(event.pointerId);
     const middle = from + (event.offsetX / width) * (until - from), end = Math.max(middle + range.span / 2, from + range.span);
-    if (end >= clock.now - range.span * 0.04) range.live();
-    else range.show(end - range.span, end);
+    dragged = Math.min(end, clock.now);
+    clearTimeout(resting);
+    resting = setTimeout(() => {
+      dragged = 0;
+      if (end >= clock.now - range.span * 0.04) range.live();
+      else range.show(end - range.span, end);
+    }, REST);
+  }
+
+  function choose(select: HTMLSelectElement) {
+    if (select.value !== 'typed') return range.choose(select.value);
+    select.value = range.name;
+    typed = { from: range.start, until: range.end };
+  }
+
+  function show(event: SubmitEvent) {
+    event.preventDefault();
+    if (typed) range.show(Math.min(typed.from, typed.until), Math.max(typed.from, typed.until), true);
+    typed = undefined;
   }
 
   function press(event: KeyboardEvent) {
@@ -104,15 +127,23 @@
 <section class="ribbon" aria-label="Time">
   <label>
     <span class="hide">Range</span>
-    <select value={range.name} onchange={(event) => range.choose(event.currentTarget.value)}>
+    <select value={range.name} onchange={(event) => choose(event.currentTarget)}>
       {#if range.isFixed}<option value="">chosen</option>{/if}
       {#each SPANS as [name, label] (name)}<option value={name}>{label}</option>{/each}
+      <option value="typed">From, to…</option>
     </select>
   </label>
+  {#if typed}
+    <form class="panel" onsubmit={show}>
+      <TimeField label="From" at={typed.from} set={(at) => typed && (typed.from = at)} />
+      <TimeField label="To" at={typed.until} set={(at) => typed && (typed.until = at)} />
+      <div class="row"><button class="btn go">Show</button><button type="button" class="btn" onclick={() => (typed = undefined)}>Close</button></div>
+    </form>
+  {/if}
   <div class="line" bind:clientWidth={width}>
     <canvas
       bind:this={canvas} role="slider" tabindex="0" aria-label="Time shown" aria-valuemin={0} aria-valuemax={100}
-      aria-valuenow={Math.round(((range.end - from) / (until - from)) * 100)} aria-valuetext="{time(range.start)} to {range.isLive ? 'now' : time(range.end)}"
+      aria-valuenow={Math.max(0, Math.round(((range.end - from) / (until - from)) * 100))} aria-valuetext="{time(range.start)} to {range.isLive ? 'now' : time(range.end)}"
       onpointerdown={drag} onpointermove={drag} onkeydown={press}
     ></canvas>
   </div>
@@ -127,7 +158,8 @@
 </section>
 
 <style>
-  .ribbon { display: flex; align-items: center; gap: 14px; padding: 0 20px 0 4px; min-width: 0; }
+  form { position: absolute; top: 52px; z-index: 2; display: grid; gap: 12px; border-color: var(--edge); }
+  .ribbon { position: relative; display: flex; align-items: center; gap: 14px; padding: 0 20px 0 4px; min-width: 0; }
   .line { flex: 1; min-width: 0; height: 60px; }
   canvas { display: block; width: 100%; height: 60px; cursor: grab; touch-action: none; }
   select { border: 1px solid var(--edge); border-radius: 6px; font-weight: 600; height: 30px; padding: 0 24px 0 10px; }

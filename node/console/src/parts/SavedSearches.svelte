@@ -1,5 +1,6 @@
 <!-- Searches under a name. They are saved queries of the hub, so that everybody has them, and so has the command line. -->
 <script lang="ts">
+  import { countOf } from '../lib/ask';
   import { hub, reason } from '../lib/hub.svelte';
   import { OFFLINE } from '../lib/fleet';
   import { loaded } from '../lib/loaded.svelte';
@@ -9,7 +10,8 @@
   import { count } from '../lib/text';
   import Act from './Act.svelte';
 
-  let { find, total }: { find: (search: string) => void; total: number } = $props();
+  /** `version`: grows when the list was read; 0 before. */
+  let { find, total, version }: { find: (search: string) => void; total: number; version: number } = $props();
   let isNaming = $state(false);
   let name = $state('');
   let failure = $state('');
@@ -20,6 +22,7 @@
   const COUNTED_MAX = 8;
 
   const saved = loaded(async (signal): Promise<Saved[]> => {
+    if (!version) return [];
     const own: [string, string][] = [['Offline', OFFLINE]];
     if (session.may('cluster-admin')) {
       const { definitions } = await hub.definitions.listDefinitions({ kind: 'query' }, { signal });
@@ -28,10 +31,7 @@
         if (BEGINNING.test(query)) own.push([name, query.replace(BEGINNING, '')]);
       }
     }
-    return await Promise.all(own.slice(0, COUNTED_MAX).map(async ([name, search]) => {
-      const { rows } = await hub.queries.queryDevices({ query: statement('COUNT() AS n', search) }, { signal });
-      return { name, search, n: (JSON.parse(rows[0] ?? '{}') as { n?: number }).n ?? 0 };
-    }));
+    return await Promise.all(own.slice(0, COUNTED_MAX).map(async ([name, search]) => ({ name, search, n: await countOf(search, signal) })));
   });
 
   async function save(event: SubmitEvent) {

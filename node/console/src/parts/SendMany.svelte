@@ -2,6 +2,7 @@
 <script lang="ts">
   import { untrack } from 'svelte';
 
+  import { countOf } from '../lib/ask';
   import { newCall } from '../lib/calls.svelte';
   import { hub, reason, sendMany } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
@@ -20,12 +21,11 @@
   const where = $derived(condition(search));
 
   const target = loaded(async (signal) => {
-    const query = statement('COUNT() AS n', where);
+    const asked = where;
     // While somebody types, only the last text is asked.
     await new Promise((done) => setTimeout(done, 150));
     if (signal.aborted) return 0;
-    const { rows } = await hub.queries.queryDevices({ query }, { signal });
-    return (JSON.parse(rows[0] ?? '{}') as { n?: number }).n ?? 0;
+    return await countOf(asked, signal);
   });
   const off = $derived(!text ? 'Type a command first.' : !target.value ? 'No device matches.' : target.value > MOST ? `More than ${count(MOST)} devices: use drover commands send-many.` : '');
 

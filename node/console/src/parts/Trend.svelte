@@ -1,24 +1,55 @@
-<!-- One watched reading of one device, live. -->
+<!-- One watched reading of one device, live: as a chart, or as a figure. -->
 <script lang="ts">
   import { Limits } from '../lib/limits.svelte';
   import { title } from '../lib/readings';
   import { device as address } from '../lib/route.svelte';
   import { Series } from '../lib/series.svelte';
+  import { digits, number, short } from '../lib/text';
+  import { edge, MINUTE, range, time } from '../lib/time.svelte';
   import Chart from './Chart.svelte';
+  import Problem from './Problem.svelte';
+  import Spark from './Spark.svelte';
 
-  let { device, name, label = '', unit = '' }: { device: string; name: string; label?: string; unit?: string } = $props();
+  interface Props {
+    device: string;
+    module?: string;
+    name: string;
+    /** What people call the device. */
+    label?: string;
+    /** In place of the names of reading and device. */
+    heading?: string;
+    unit?: string;
+    figure?: boolean;
+  }
+  let { device, module = '', name, label = '', heading = '', unit = '', figure = false }: Props = $props();
   let width = $state(0);
-  const series = new Series(() => ({ device, name }), () => Math.max(120, Math.round(width / 3)));
+  const series = new Series(() => ({ device, module, name }), () => Math.max(120, Math.round(width / 3)));
+  const limits = new Limits(() => (module || figure ? undefined : { device, name }));
+  $effect(() => series.follow({ device, module, name }));
 
-  const limits = new Limits(() => ({ device, name }));
-  $effect(() => series.follow({ device, name }));
+  const last = $derived(series.buckets.at(-1));
+  const until = $derived(edge(range, 0));
+  const isOld = $derived(last !== undefined && last.start + series.every + MINUTE < range.end);
+  const href = $derived(`${address(device)}?${new URLSearchParams({ reading: name, ...(module && { module }) })}`);
 </script>
 
 <section>
-  <div class="row"><h2 class="grow cut"><a href="{address(device)}?reading={encodeURIComponent(name)}">{title(name)}, {label || device}</a></h2><span class="dim">{unit}</span></div>
-  <Chart name={title(name)} {unit} buckets={series.buckets} every={series.every} limits={limits.all} height={196} bind:width />
+  <div class="row"><h2 class="grow cut"><a {href}>{short(heading || `${title(name)}, ${label || device}`)}</a></h2>{#if !figure}<span class="dim">{short(unit, 12)}</span>{/if}</div>
+  <Problem error={series.error} />
+  {#if figure}
+    <div class="row figure">
+      {#if last}
+        <p><b class:dim={isOld}>{number(last.last, digits(series.buckets.map((bucket) => bucket.last)))}</b> <span class="dim">{short(unit, 12)}{isOld ? ` at ${time(last.start)}` : ''}</span></p>
+        <Spark buckets={series.buckets.filter(({ start }) => start >= until - range.span)} from={until - range.span} {until} />
+      {:else if series.isLoaded}<p class="dim">no reading in this time</p>{/if}
+    </div>
+  {:else}
+    <Chart name={title(name)} {unit} buckets={series.buckets} every={series.every} limits={limits.all} height={196} bind:width />
+  {/if}
 </section>
 
 <style>
   section { min-width: 0; }
+  .figure { flex-wrap: wrap; justify-content: space-between; min-height: 48px; padding-bottom: 10px; border-bottom: 1px solid var(--line); }
+  b { font-size: 26px; line-height: 32px; font-weight: 600; letter-spacing: -0.014em; }
 </style>

@@ -1,0 +1,90 @@
+// The fleet by area, for the Overview. A small one is read device by device; a large one is counted by the hub.
+import { ask } from './ask';
+import { groupings, isOffline, OFFLINE, type Row } from './fleet';
+import { segment, statement } from './query';
+import { range } from './time.svelte';
+
+/** Above this, a square stands for several devices. */
+export const DRAWN_MAX = 5_000;
+const PAGE = 1_000;
+const COLUMNS = 'deviceId, connectionState, lastActivityTime, tags, cloudToDeviceMessageCount AS commands';
+
+interface Counts {
+  total: number;
+  connected: number;
+  offline: number;
+  /** Commands that wait. The past does not know them. */
+  commands: number;
+}
+
+export interface Area extends Counts {
+  /** The value of the tag; empty for devices without it. */
+  name: string;
+}
+
+export interface Census extends Counts {
+  /** As `range.at`. */
+  at: number;
+  /** The tag that divides the devices best; empty if none does. */
+  tag: string;
+  areas: Area[];
+  /** By their ids. Of a large fleet only a page of any devices, and one of those that are offline. */
+  rows: Row[];
+  /** How many devices a square stands for. */
+  per: number;
+}
+
+type Counted = Row & { commands?: number };
+type Group = { name?: unknown; connectionState?: string; n: number; commands?: number };
+
+export const areaOf = ({ tags }: Row, tag: string): string => String(tags?.[tag] ?? '');
+
+export async function census(signal: AbortSignal): Promise<Census> {
+  const { at } = range;
+  let page = await ask<Counted>(statement(COLUMNS, ''), signal, PAGE);
+  const { rows } = page, tag = groupings(rows)[0] ?? '';
+  const parts = page.nextPageToken ? await countAtHub(tag, signal) : rows.map((row) => countOne(row, tag));
+  const all = sum(parts), isLarge = all.total > DRAWN_MAX;
+  while (!isLarge && page.nextPageToken) {
+    page = await ask<Counted>(statement(COLUMNS, ''), signal, PAGE, page.nextPageToken);
+    rows.push(...page.rows);
+  }
+  if (isLarge && all.offline) rows.push(...(await ask(statement(COLUMNS, OFFLINE), signal, Math.min(PAGE, all.offline))).rows);
+  const names = [...new Set(parts.map(({ name }) => name))].sort((a, b) => Number(!a) - Number(!b) || (a < b ? -1 : 1));
+  return {
+    ...all, at, tag, per: isLarge ? 25 * Math.ceil(all.total / (25 * DRAWN_MAX)) : 1,
+    areas: names.map((name) => ({ ...sum(parts.filter((part) => part.name === name)), name })),
+    rows: [...new Map(rows.map((row) => [row.deviceId, row])).values()].sort((a, b) => (a.deviceId < b.deviceId ? -1 : 1)),
+  };
+}
+
+const countOne = (row: Counted, tag: string): Area =>
+  ({ name: areaOf(row, tag), total: 1, connected: Number(row.connectionState === 'Connected'), offline: Number(isOffline(row)), commands: row.commands ?? 0 });
+
+async function countAtHub(tag: string, signal: AbortSignal): Promise<Area[]> {
+  const path = `tags.${segment(tag)}`, columns = `${tag && `${path} AS name, `}connectionState, COUNT() AS n, SUM(cloudToDeviceMessageCount) AS commands`;
+  const groups = (where: string) => ask<Group>(statement(columns, where, `GROUP BY ${tag && `${path}, `}connectionState`), signal);
+  const [all, away] = await Promise.all([groups(''), groups(OFFLINE)]);
+  return [
+    ...all.rows.map(({ name = '', connectionState, n, commands = 0 }) => ({ name: String(name), total: n, connected: connectionState === 'Connected' ? n : 0, offline: 0, commands })),
+    ...away.rows.map(({ name = '', n }) => ({ name: String(name), total: 0, connected: 0, offline: n, commands: 0 })),
+  ];
+}
+
+function sum(parts: Counts[]): Counts {
+  const of = (key: keyof Counts) => parts.reduce((all, part) => all + part[key], 0);
+  return { total: of('total'), connected: of('connected'), offline: of('offline'), commands: of('commands') };
+}
+
+/**
+ * The squares of an area. In a large fleet the hash of its id gives a device its square, and the worst device decides how that looks.
+ * `alarmed`: the devices with alarms, the most urgent first.
+ */
+export function squares({ rows, tag, per }: Census, area: Area, alarmed: Row[]): Row[] {
+  const isHere = (row: Row) => areaOf(row, tag) === area.name;
+  if (per === 1) return rows.filter(isHere);
+  const all = Array.from({ length: Math.ceil(area.total / per) }, (_, i): Row => ({ deviceId: '', connectionState: i * per < area.connected ? 'Connected' : undefined }));
+  const hash = (id: string) => [...id].reduce((sum, character) => Math.imul(sum ^ character.charCodeAt(0), 16_777_619) >>> 0, 2_166_136_261);
+  for (const row of [...alarmed, ...rows.filter(isOffline)].filter(isHere).reverse()) all[hash(row.deviceId) % all.length] = row;
+  return all;
+}

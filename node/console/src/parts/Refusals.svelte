@@ -1,0 +1,19 @@
+<!-- Why messages of a device never came: what the nodes have refused lately. The id need not exist. -->
+<script lang="ts">
+  import { hub } from '../lib/hub.svelte';
+  import { loaded } from '../lib/loaded.svelte';
+  import { counted, short } from '../lib/text';
+  import { ms, range, time } from '../lib/time.svelte';
+
+  let { device, module = '' }: { device: string; module?: string } = $props();
+  const found = loaded((signal) => hub.past.listDeviceProblems({ deviceId: device, moduleId: module }, { signal }));
+  const problems = $derived((found.value?.problems ?? []).filter(({ first, last }) => (ms(last) ?? 0) >= range.start && (ms(first) ?? 0) <= range.end));
+</script>
+
+{#each problems as { node, reason, count, last, address }, i (i)}
+  <p class="note"><b>Refused by node {node}: {short(reason, 400)}.</b> {counted(Number(count), 'time')}, last at {time(ms(last) ?? 0, 'exact')}, from {address}.</p>
+{/each}
+
+<style>
+  p { margin: 12px 0; overflow-wrap: anywhere; }
+</style>

@@ -1,0 +1,113 @@
+// Scenarios in which people arrange the hub: boards, devices, keys and policies.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { drover, person, say, signedIn } = require('./person');
+
+/** `given` for a policy that every new hub has. */
+function as(given, policy) {
+  const key = drover(given, 'policies', 'list').find(({ name }) => name === policy).primaryKey;
+  return { ...given, policy, key, hub: given.hub.map((word) => word.replace(/SharedAccessKeyName=.*/, `SharedAccessKeyName=${policy};SharedAccessKey=${key}`)) };
+}
+
+module.exports = {
+  /** An operator, who does not manage the hub, makes a board while somebody else changes it. */
+  async boards(browser, given) {
+    const [operator, reader] = [as(given, 'service'), as(given, 'serviceRead')], page = await signedIn(browser, operator);
+    await page.at('/devices/pump-1');
+    await page.button('Watch').click();
+    await page.getByLabel('Name of a new board').fill('Night shift');
+    await page.button('Make the board').click();
+    await page.picture('watch');
+    await page.link('Night shift').click();
+    await page.button('Edit').click();
+    await page.getByLabel('Device', { exact: true }).fill('pump-1');
+    await page.getByLabel('Reading', { exact: true }).fill('temperature');
+    await page.button('Add it').click();
+    await page.getByLabel('Shown as').last().selectOption('figure');
+    await page.button('Earlier').last().click();
+    drover(given, 'definitions', 'put', 'board', 'night-shift', { tiles: [] });
+    await page.button('Save').click();
+    await page.getByText('Somebody else has saved this board').waitFor();
+    await page.picture('board-edited');
+    await page.button('Save').click();
+    await page.button('Edit').click();
+    await page.button('Delete the board').click();
+    await page.button('Undo').click();
+    await page.answer('^Night shift$');
+
+    const other = await signedIn(browser, reader), first = other.locator('main li').first();
+    await other.at('/boards/night-shift');
+    await first.getByText('21.5 °C').waitFor();
+    await other.settled();
+    say('shown');
+    await first.getByText('22.5 °C').waitFor();
+    await other.getByRole('img', { name: /^Temperature: 22.5/ }).waitFor();
+    assert.match(await other.button('Edit').getAttribute('title'), /Needs the right service-connect/);
+    // The hub decides, not the button. Boards open no kind that has secrets.
+    assert.throws(() => drover(reader, 'definitions', 'delete', 'board', 'night-shift'), /lacks a permission/);
+    for (const words of [['list', 'policy'], ['put', 'route', 'out', {}], ['delete', 'policy', 'device']]) assert.throws(() => drover(operator, 'definitions', ...words), /lacks a permission/);
+    assert.deepEqual([...page.errors, ...other.errors], []);
+  },
+
+  /** Devices are added and get one command; one gets a new key and a module, and is disabled; a policy comes and goes. */
+  async manages(browser, given) {
+    const page = await signedIn(browser, given);
+    await page.link('Add more devices').click();
+    await page.getByLabel('Ids, one a line').fill('pump-2\nvalve-1');
+    await page.button('Add 2 devices').click();
+    await page.getByText('2 devices added.').waitFor();
+    await page.getByLabel('Search', { exact: true }).fill('pump');
+    await page.answer('^2 of 3 devices match');
+    await page.link('Send them a command').click();
+    await page.getByLabel('Command: a text, or JSON').fill('flush');
+    await page.button('Send to 2 devices').click();
+    say('sent');
+    await page.answer('^flush: 1 of 2 completed, 1 waits');
+    await page.link('pump-2').click();
+    await page.button('Cancel').click();
+    await page.getByText('It is cancelled, and was never sent.').waitFor();
+
+    await page.at('/devices/pump-1/keys');
+    await page.button('Show the keys').click();
+    const key = page.locator('.key code').first(), old = await key.innerText();
+    await page.button('Make a new one').first().click();
+    await page.button('Make it new: the device is disconnected').click();
+    await page.answer('It has been offline');
+    say(`key ${await key.filter({ hasNotText: old }).innerText()}`);
+    await page.answer('^Temperature is');
+    await page.link('Modules').click();
+    await page.getByLabel('Name of a new module').fill('filter');
+    await page.button('Add module').click();
+    await page.link('filter').waitFor();
+    await page.button('Disable').click();
+    await page.answer('It is disabled');
+    say('disabled');
+
+    const isThere = () => drover(given, 'policies', 'list').some(({ name }) => name === 'wall');
+    await page.link('Access').click();
+    await page.button('Add a policy').click();
+    await page.getByLabel('Name', { exact: true }).fill('wall');
+    await page.button('Add').click();
+    await page.getByRole('row', { name: /^wall/ }).getByRole('button', { name: 'Delete' }).click();
+    assert.ok(isThere(), 'it asks first');
+    await page.button('Delete wall: its programs lose access').click();
+    await page.getByText('wall opens nothing any more.').waitFor();
+    assert.ok(!isThere());
+    await page.link('Cluster').click();
+    await page.button('Pause moves').click();
+    await page.getByText('Moves are paused.').waitFor();
+    await page.button('Add a node').click();
+    await page.getByText('drover node --join').waitFor();
+    assert.deepEqual(page.errors, []);
+  },
+
+  /** With a client certificate of a policy there is nothing to type. */
+  async certificate(browser, given) {
+    const [certPath, keyPath] = given.files;
+    const page = await person(browser, given, { clientCertificates: [{ origin: given.url, certPath, keyPath }] });
+    await page.at('/');
+    await page.answer('^The hub is ready');
+    assert.equal(await page.button('Sign out').getAttribute('title'), 'Signed in as serviceRead');
+  },
+};

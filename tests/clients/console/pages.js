@@ -1,0 +1,130 @@
+// Scenarios that look at every page: for accessibility, in unusual states, with hostile data, and at rest.
+'use strict';
+
+const assert = require('node:assert/strict');
+const fs = require('node:fs');
+const { DESK, drover, eachPage, loadedKb, say, signedIn, STREAM } = require('./person');
+
+const PHONE = { width: 320, height: 900 };
+
+async function violations(page) {
+  const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ['violations'] }));
+  return violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html }) => html.slice(0, 200)).join('\n')}`);
+}
+
+/** Nothing if the page fits into its width. */
+const overflow = (page) => page.locator('main').evaluate(({ scrollWidth, clientWidth }) => (scrollWidth > clientWidth + 1 ? [`${scrollWidth} px wide in ${clientWidth} px`] : []));
+
+/** The parts of a device, one of its messages, and a board with one of its readings. */
+function pagesOf(given, device, reading, label) {
+  drover(given, 'definitions', 'put', 'board', 'shift', { title: label, tiles: [{ device, reading, label }, { device, reading, show: 'figure' }] });
+  const { shard, offset } = drover(given, 'devices', 'log', device, '--source', 'telemetry').at(-1), address = `/devices/${encodeURIComponent(device)}`;
+  return { device: address, log: `${address}/log`, compare: `${address}/compare`, past: `${address}?to=${new Date().toISOString()}`, trace: `/messages/${shard}:${offset}`, board: '/boards/shift' };
+}
+
+module.exports = {
+  /** Every page in light, in dark and on a narrow phone, with a picture of each. */
+  async pages(browser, given) {
+    const more = {
+      ...pagesOf(given, 'pump-1', 'temperature', 'The pump stays cool.'), keys: '/devices/pump-1/keys', modules: '/devices/pump-1/modules', mailbox: '/devices/pump-1/commands',
+      alarm: '/alarms/pump-1/too-warm', rule: '/rules/too-warm', 'new-rule': '/rules?new=1&when=temperature%20%3E', missing: '/devices/nothing', nowhere: '/nowhere',
+    };
+    // axe is a script from elsewhere, which the policy of the page forbids.
+    const page = await signedIn(browser, given, { bypassCSP: true }), found = [];
+    await page.evaluate(fs.readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8'));
+    async function look(name) {
+      for (const colorScheme of ['dark', 'light']) {
+        await page.emulateMedia({ colorScheme });
+        await page.picture(`${name}-${colorScheme}`);
+        found.push(...(await violations(page)).map((violation) => `${name}, ${colorScheme}: ${violation}`));
+      }
+      await page.setViewportSize(name === 'wall' ? { width: 1920, height: 1080 } : PHONE);
+      await page.picture(`${name}-${page.viewportSize().width}`);
+      found.push(...(await overflow(page)).map((width) => `${name}: ${width}`));
+      await page.setViewportSize(DESK);
+    }
+    await eachPage(page, look, { ...more, wall: '/?wall' });
+    await page.goBack();
+    await page.button('Sign out').click();
+    await page.answer('^Sign in');
+    await look('sign-in');
+    assert.deepEqual(found, []);
+    say('seen all');
+  },
+
+  /** Every page of an empty hub has an answer. If the hub refuses its calls, it shows the reason. */
+  async states(browser, given) {
+    const page = await signedIn(browser, given);
+    await eachPage(page, async (name) => {
+      assert.deepEqual(await page.getByRole('alert').allInnerTexts(), [], name);
+      await page.picture(`${name}-empty`);
+    });
+    const headers = { 'content-type': 'application/grpc-web+proto', 'grpc-status': '14', 'grpc-message': 'shard 1 has no leader' };
+    await page.route('**/drover.admin.v1.*/*', (route) => route.fulfill({ headers }));
+    await page.reload();
+    await page.settled();
+    await eachPage(page, async (name) => {
+      await page.getByRole('alert').filter({ hasText: 'Shard 1 has no leader.' }).first().waitFor();
+      await page.picture(`${name}-error`);
+    }, { device: '/devices/pump-1', board: '/boards/shift', trace: '/messages/0:0' });
+    say('seen all');
+  },
+
+  /** The node of the page is killed while a chart runs. The chart goes on, and so does every other page. */
+  async failover(browser, given) {
+    const page = await signedIn(browser, given);
+    await page.at('/devices/pump-1');
+    await page.getByRole('img', { name: /^Temperature: 1 / }).waitFor();
+    say('shown');
+    await page.getByRole('img', { name: /^Temperature: 2 .* between 1 and 2/ }).waitFor();
+    // The device may have gone again by then: what counts is its reading.
+    await page.answer('Temperature (is|was) 2 ');
+    say('gone on');
+    await page.getByText('No node answers.').waitFor({ state: 'detached' });
+    await eachPage(page, async (name) => {
+      if (name === 'overview' || name === 'cluster') await page.answer('^Node 1 does not answer. Every shard has a leader.');
+      else assert.deepEqual(await page.getByRole('alert').allInnerTexts(), [], name);
+      await page.picture(`${name}-node-down`);
+    });
+    say('seen all');
+  },
+
+  /** Ids, tags and values with markup, and very long ones, are text and nothing else. */
+  async hostile(browser, given) {
+    const more = pagesOf(given, given.device, '[[<b>heat</b>]]', `<img src=x onerror='window.hacked=4'>${'x'.repeat(10_000)}`);
+    const page = await signedIn(browser, given);
+    await eachPage(page, async (name) => {
+      await page.picture(`${name}-hostile`);
+      assert.equal(await page.evaluate(() => window.hacked), undefined, name);
+      // The editor has pictures of its own, without a source.
+      assert.equal(await page.locator('main img:not(.cm-widgetBuffer), main script, main iframe').count(), 0, name);
+      assert.deepEqual(await overflow(page), [], name);
+    }, { ...more, rule: '/rules/hostile' });
+    say('seen all');
+  },
+
+  /** The first load is small. Each page has one stream, and makes no call while time passes and nothing happens. */
+  async rests(browser, given) {
+    const page = await signedIn(browser, given), calls = () => page.evaluate(() => window.calls);
+    await page.settled();
+    const size = await loadedKb(page);
+    assert.ok(size > 20 && size <= 150, `the first load has ${size} KB`);
+    await page.clock.install();
+    await page.at('/');
+    await page.getByLabel('Range').selectOption('24h');
+    await eachPage(page, async (name) => {
+      // The first seconds may have the end of the load, or of a bucket of a chart. A page that polls is never quiet.
+      for (let attempts = 1, before = -1; before !== (await calls()).length; attempts++) {
+        assert.ok(attempts <= 8, `${name} keeps asking: ${(await calls()).slice(before).map((call) => call.name)}`);
+        before = (await calls()).length;
+        await page.clock.runFor(4_000);
+        await page.settled();
+      }
+      assert.deepEqual((await calls()).filter(({ isEnded, name }) => !isEnded && /Follow|Watch|Tail/.test(name)).map((call) => call.name), [STREAM], name);
+    }, { device: '/devices/pump-1', followed: '/query?live=1' });
+    await page.answer('^1 device matches now');
+    drover(given, 'devices', 'create', 'pump-2');
+    await page.answer('^2 devices match now');
+    say('seen all');
+  },
+};

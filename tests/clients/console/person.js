@@ -1,0 +1,92 @@
+// What all scenarios of the console share: a person with a browser, and the command line beside it.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { execFileSync } = require('node:child_process');
+const path = require('node:path');
+
+const PATIENCE = 30_000;
+const DESK = { width: 1440, height: 900 };
+const STREAM = 'Views/Follow';
+
+const say = (what) => console.log(what);
+
+/** Runs in the page: notes each call in `window.calls`, with whether it is answered and whether the page has ended it. */
+function noteCalls() {
+  const { fetch } = window;
+  window.calls = [];
+  window.fetch = (url, options) => {
+    const call = { name: String(url).split('.v1.').at(-1), isAnswered: false, isEnded: false };
+    window.calls.push(call);
+    options?.signal?.addEventListener('abort', () => (call.isEnded = true));
+    return fetch(url, options).finally(() => (call.isAnswered = true));
+  };
+}
+
+/** Runs in the page: waits until it has an answer, and has waited for no call during some frames. */
+async function settle() {
+  for (let quiet = 0; quiet < 6; ) {
+    await new Promise(requestAnimationFrame);
+    const isLoading = window.calls.some(({ isAnswered }) => !isAnswered) || [...document.querySelectorAll('[data-editor]')].some(({ shadowRoot }) => !shadowRoot);
+    quiet = isLoading ? 0 : quiet + 1;
+  }
+}
+
+/** A person with a browser of their own. `page.errors` has what the page reports as errors, and its requests to other hosts. */
+async function person(browser, { url, shots }, options = {}) {
+  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: DESK, reducedMotion: 'reduce', ...options });
+  context.setDefaultTimeout(PATIENCE);
+  await context.addInitScript(noteCalls);
+  const page = await context.newPage();
+  page.errors = [];
+  page.on('pageerror', (error) => page.errors.push(error.stack));
+  page.on('console', (message) => message.text().includes('Content Security Policy') && page.errors.push(message.text()));
+  page.on('request', (request) => /^http/.test(request.url()) && !request.url().startsWith(url) && page.errors.push(request.url()));
+  page.at = (address) => page.goto(url + address);
+  page.answer = async (wanted) => {
+    await page.waitForFunction((text) => new RegExp(text).test(document.querySelector('h1')?.textContent ?? ''), wanted).catch(async () => {
+      assert.fail(`${page.url()} does not answer ${wanted}, but: ${await page.locator('body').innerText()} ${page.errors}`);
+    });
+  };
+  page.settled = () => page.answer('\\w').then(() => page.evaluate(settle));
+  page.button = (name) => page.getByRole('button', { name, exact: true });
+  page.link = (name) => page.getByRole('link', { name, exact: true });
+  page.picture = (name) => page.settled().then(() => page.screenshot({ path: path.join(shots, `${name}.png`) }));
+  return page;
+}
+
+async function signIn(page, { policy, key }) {
+  await page.at('/');
+  if (policy) await page.getByLabel('Access policy').fill(policy);
+  await page.getByLabel('Key, or a whole connection string').fill(key);
+  await page.button('Sign in').click();
+  await page.getByRole('navigation', { name: 'Pages' }).waitFor();
+  return page;
+}
+
+const signedIn = async (browser, given, options) => signIn(await person(browser, given, options), given);
+
+/** Opens each page of the navigation, so that a new page is tested without being named, and then `more`. */
+async function eachPage(page, look, more = {}) {
+  const links = await page.locator('nav[aria-label="Pages"] a').evaluateAll((all) => all.map(({ pathname }) => [pathname.slice(1) || 'overview', pathname]));
+  assert.ok(links.length >= 10, `the navigation has ${links}`);
+  for (const [name, address] of [...links, ...Object.entries(more)]) {
+    // As the button Back does it: much faster than a load of the whole console.
+    await page.evaluate((to) => (history.pushState(null, '', to), dispatchEvent(new PopStateEvent('popstate'))), address);
+    await page.settled();
+    await look(name);
+    assert.deepEqual(page.errors, [], address);
+    say(`seen ${name}`);
+  }
+}
+
+/** Runs the command line, and returns its lines of JSON. */
+function drover({ program, hub }, ...words) {
+  const texts = words.map((word) => (typeof word === 'string' ? word : JSON.stringify(word)));
+  return execFileSync(program, [...texts, '--json', ...hub], { encoding: 'utf8', stdio: 'pipe' }).split('\n').filter(Boolean).map((line) => JSON.parse(line));
+}
+
+/** The KB of all files that the page has loaded, as they were sent. */
+const loadedKb = (page) => page.evaluate(() => performance.getEntries().reduce((sum, { initiatorType, encodedBodySize = 0 }) => sum + (initiatorType === 'fetch' ? 0 : encodedBodySize), 0) / 1_000);
+
+module.exports = { DESK, drover, eachPage, loadedKb, person, say, signedIn, signIn, STREAM };
