@@ -164,7 +164,7 @@ impl Cluster {
         after: LogTime,
     ) -> Option<(Vec<DeviceId>, Offset)> {
         let store = self.local_store(shard)?;
-        let segment = segment_at(&*store, shard, offset).ok()?.filter(|it| it.has_all(TELLING))?;
+        let segment = segment_at(store, shard, offset).ok()?.filter(|it| it.has_all(TELLING))?;
         let mut runs = segment.runs().ok()?;
         runs.retain(|run| {
             run.last_at_ms > after.get() && TELLING.has(source_from_record(run.source()))

@@ -12,7 +12,7 @@ use drover_tests::until;
 use serde_json::{Value, json};
 
 /// Messages are sealed at the first look, and each look takes up to ten seconds.
-const SEALED_SOON: [(&str, &str); 2] =
+pub(crate) const SEALED_SOON: [(&str, &str); 2] =
     [("storage.seal_after", "1ms"), ("storage.segment_span", "1s")];
 
 async fn read(folder: &Path) -> Result<Value> {

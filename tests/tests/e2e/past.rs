@@ -2,10 +2,13 @@
 
 use anyhow::{Context as _, Result};
 use drover_chaos::receiver::Receiver;
+use drover_proto::admin::{BulkCreateDevicesRequest, CreateDeviceRequest};
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
 use drover_tests::until;
 use serde_json::{Value, json};
+
+use crate::archive::SEALED_SOON;
 
 /// The output of a command as JSON, an object a line.
 async fn lines(nodes: &Nodes, index: usize, arguments: &[&str]) -> Result<Vec<Value>> {
@@ -81,8 +84,14 @@ async fn a_device_is_shown_as_it_was_and_its_twin_comes_back() -> Result<()> {
 
 #[tokio::test]
 async fn a_query_of_the_past_gives_the_rows_that_it_gave_then() -> Result<()> {
-    let nodes = Nodes::start(3).await?;
+    let nodes = Nodes::start_with(3, &SEALED_SOON).await?;
     let admin = nodes.admin(0)?;
+    // With these, all devices are more than one page.
+    for batch in 0..10 {
+        let device = |n| CreateDeviceRequest { id: format!("{batch}-{n}"), ..Default::default() };
+        let request = BulkCreateDevicesRequest { devices: (0..100).map(device).collect() };
+        admin.devices.clone().bulk_create_devices(request).await?;
+    }
     let key = admin.create_device("leaves").await?;
     let _connected = Device::connect(nodes.mqtt(1), "leaves", &key).await?;
     for device in ["stays", "deleted", "changes"] {
@@ -103,10 +112,26 @@ async fn a_query_of_the_past_gives_the_rows_that_it_gave_then() -> Result<()> {
     for device in ["deleted", "leaves"] {
         nodes.drover(0, &["devices", "delete", device]).await?;
     }
-    for (index, (query, rows)) in answers.iter().enumerate() {
-        assert_ne!(&lines(&nodes, index, &["query", query]).await?, rows, "{query}");
-        assert_eq!(&lines(&nodes, index, &["query", query, "--at", &then]).await?, rows, "{query}");
-    }
+    let check = async |node| {
+        for (query, rows) in &answers {
+            assert!(lines(&nodes, node, &["query", query]).await? != *rows, "{query}");
+            assert!(
+                lines(&nodes, node, &["query", query, "--at", &then]).await? == *rows,
+                "{query}"
+            );
+        }
+        anyhow::Ok(())
+    };
+    check(0).await?;
+
+    // Another node finds the change in a segment.
+    let change =
+        lines(&nodes, 1, &["devices", "log", "changes"]).await?.pop().context("a change")?;
+    let place = format!("{}/{}", change["shard"], change["offset"]);
+    let trace = async || lines(&nodes, 1, &["messages", "trace", &place]).await.ok();
+    until("it is sealed", trace, |trace| trace.as_ref().is_some_and(|it| it[0]["sealed"] == true))
+        .await;
+    check(1).await?;
     Ok(())
 }
 
