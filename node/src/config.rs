@@ -38,6 +38,7 @@ pub struct Config {
     pub presence: Presence,
     pub retention: Retention,
     pub uploads: Uploads,
+    pub transfers: Transfers,
     pub sql: Sql,
     pub storage: Storage,
     pub raft: Raft,
@@ -158,6 +159,13 @@ pub struct Uploads {
     pub url: String,
     pub bytes: ByteSize,
     pub time: Span,
+}
+
+/// Jobs that import or export the registry.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Transfers {
+    /// Empty: jobs need URLs with a signature.
+    pub url: String,
 }
 
 /// The budget of queries.

@@ -164,7 +164,12 @@ fn identity_change() -> impl Strategy<Value = DeviceChange> {
 
 fn session_change() -> impl Strategy<Value = DeviceChange> {
     let connect = (small(), any::<bool>()).prop_map(|(etag, clean_session)| {
-        DeviceChange::Connect(Connect { credentials: Etag::new(etag), clean_session, node: None })
+        DeviceChange::Connect(Connect {
+            credentials: Etag::new(etag),
+            clean_session,
+            node: None,
+            model_id: None,
+        })
     });
     prop_oneof![
         4 => connect,
@@ -271,7 +276,12 @@ fn fetch_change() -> impl Strategy<Value = DeviceChange> {
 /// Changes of the mailbox of one device that stays registered: few identities, many commands.
 fn mail_log() -> impl Strategy<Value = Vec<(LogTime, DeviceChange)>> {
     let connect = any::<bool>().prop_map(|clean_session| {
-        DeviceChange::Connect(Connect { credentials: Etag::new(1), clean_session, node: None })
+        DeviceChange::Connect(Connect {
+            credentials: Etag::new(1),
+            clean_session,
+            node: None,
+            model_id: None,
+        })
     });
     let listen = epoch().prop_map(|epoch| {
         DeviceChange::Subscribe(Subscribe {

@@ -293,6 +293,7 @@ impl<'a> Command<'a> {
                 credentials: Etag::new(self.required("credentials")),
                 clean_session: self.says("clean"),
                 node: self.field("node").map(|node| NodeId::new(node as u32, 0)),
+                model_id: None,
             }),
             "subscribe" => DeviceChange::Subscribe(Subscribe {
                 epoch: self.epoch(),

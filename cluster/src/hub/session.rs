@@ -33,12 +33,16 @@ use crate::sessions::table::Closed;
 pub(crate) const CLOSING_MAX: usize = 65_536;
 /// How many ends are committed at the same time. They share the entries of their shards.
 const CLOSING_TOGETHER: usize = 256;
+/// The longest id of a model (Digital Twins Definition Language). A longer one is not stored.
+const MODEL_ID_BYTES_MAX: usize = 128;
 
 /// Input for a new live connection of a device.
 #[derive(Debug)]
 pub struct OpenSession {
     pub proven: ProvenDevice,
     pub clean_session: bool,
+    /// The digital-twin model that the device claims to implement.
+    pub model_id: Option<Box<str>>,
     /// A bounded queue of [`DELIVERIES_MAX`]. Boxed, so that an idle connection needs little memory. If the queue closes without
     /// a [`Delivery::End`], the connection was too slow: close it as well.
     pub deliveries: mpsc::Sender<Box<Delivery>>,
@@ -64,12 +68,14 @@ pub struct Session {
 
 impl Session {
     pub(crate) async fn open(cluster: &Cluster, request: OpenSession) -> Result<Self, Error> {
-        let OpenSession { proven, clean_session, deliveries } = request;
+        let OpenSession { proven, clean_session, model_id, deliveries } = request;
+        let model_id = model_id
+            .filter(|id| id.len() <= MODEL_ID_BYTES_MAX && cluster.check_service_rest().is_ok());
         let ProvenDevice { device, credentials } = proven;
         let shard = cluster.shard_of(&device)?;
         let mut opened = cluster.shared.sessions.opening(shard, &device);
         let node = Some(cluster.shared.config.node);
-        let connect = Connect { credentials, clean_session, node };
+        let connect = Connect { credentials, clean_session, node, model_id };
         let answer = cluster.in_turn(shard, || cluster.ask(&device, connect)).await;
         if answer.as_ref().is_err_and(|error| !error.is_unknown()) {
             opened.settle();

@@ -22,8 +22,8 @@ use drover_core::ids::{
 };
 use drover_core::message::Sources;
 use drover_core::operations::{
-    Connect, Create, Delete, Disconnect, PatchReported, Subscribe, Telemetry, Unsubscribe, Update,
-    UpdateTwin,
+    Connect, Create, Delete, Disconnect, PatchReported, Subscribe, Supplement, Telemetry,
+    Unsubscribe, Update, UpdateTwin,
 };
 use drover_core::run::Progress;
 use drover_core::setbacks::{Setback, Setbacks};
@@ -174,9 +174,21 @@ fn update() -> impl Strategy<Value = DeviceChange> {
 fn session_change() -> impl Strategy<Value = DeviceChange> {
     let epoch = || any::<u64>().prop_map(SessionEpoch::new);
     prop_oneof![
-        (any::<u64>(), any::<bool>(), node()).prop_map(|(etag, clean_session, node)| {
-            DeviceChange::Connect(Connect { credentials: Etag::new(etag), clean_session, node })
-        }),
+        (text(), prop::option::of(object())).prop_map(|(managed_by, reported)| Supplement {
+            managed_by,
+            reported
+        }
+        .into()),
+        (any::<u64>(), any::<bool>(), node(), text()).prop_map(
+            |(etag, clean_session, node, model)| {
+                DeviceChange::Connect(Connect {
+                    credentials: Etag::new(etag),
+                    clean_session,
+                    node,
+                    model_id: model.map(Into::into),
+                })
+            }
+        ),
         (epoch(), subscriptions()).prop_map(|(epoch, subscriptions)| DeviceChange::Subscribe(
             Subscribe { epoch, subscriptions }
         )),
@@ -286,6 +298,8 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
             generation: GenerationId::new(generation),
             etag: Etag::new(etag),
             status,
+            managed_by: status_reason.as_ref().map(|text| format!("by {text}").into()),
+            model_id: status_reason.as_ref().map(|text| format!("dtmi:{text}").into()),
             status_reason,
             status_updated: LogTime::new(at),
             authentication,

@@ -7,9 +7,9 @@ use drover_cluster::wire::Invalid;
 use drover_core::refusal::Class;
 use serde_json::json;
 
-use crate::desk;
 use crate::door::requests::Turned;
 use crate::properties::InvalidMessage;
+use crate::{azure_error, clock, desk};
 
 /// The first three digits of a code are the status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,10 +26,13 @@ const DEVICE_DISABLED: Code = Code(403_012, "DeviceDisabled");
 const DEVICE_NOT_FOUND: Code = Code(404_001, "DeviceNotFound");
 pub(crate) const NOT_FOUND: Code = Code(404_000, "GenericNotFound");
 pub(crate) const PRECONDITION_FAILED: Code = Code(412_001, "PreconditionFailed");
-const LOCK_LOST: Code = Code(412_002, "DeviceMessageLockLost");
+pub(crate) const LOCK_LOST: Code = Code(412_002, "DeviceMessageLockLost");
 pub(crate) const MESSAGE_TOO_LARGE: Code = Code(413_001, "MessageTooLarge");
 pub(crate) const THROTTLED: Code = Code(429_001, "ThrottlingException");
 pub(crate) const UNAVAILABLE: Code = Code(503_001, "ServiceUnavailable");
+
+/// For failed calls of methods, Azure writes JSON into the message, and back ends look for the number in it.
+const OF_METHODS: [u32; 3] = [404_103, 404_104, 504_101];
 
 const ERROR_CODE: HeaderName = HeaderName::from_static("iothub-errorcode");
 
@@ -64,8 +67,13 @@ impl Problem {
 /// The SDK for Node takes the text up to a second semicolon.
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let Code(_, name) = self.code;
-        let message = format!("ErrorCode:{name};{}", self.text.replace(';', ","));
+        let (Code(number, name), text) = (self.code, self.text.replace(';', ","));
+        let message = if OF_METHODS.contains(&number) {
+            let inner = azure_error::body(number, &text, "", clock::unix_ms());
+            String::from_utf8_lossy(&inner).into_owned()
+        } else {
+            format!("ErrorCode:{name};{text}")
+        };
         let body = json!({ "Message": message, "ExceptionMessage": "" });
         (self.status(), [(ERROR_CODE, name)], axum::Json(body)).into_response()
     }
@@ -123,6 +131,8 @@ fn code_of_reason(reason: &str) -> Option<Code> {
     Some(match reason {
         "UPLOAD_NOT_FOUND" | "TOO_MANY_GROUPS" => ARGUMENT_INVALID,
         "TOO_MANY_UPLOADS" => Code(403_006, "DeviceMaximumActiveFileUploadLimitExceeded"),
+        "TRANSFER_ACTIVE" => Code(403_003, "JobQuotaExceeded"),
+        "EDGE_NOT_SUPPORTED" => Code(403_010, "OperationNotAvailableInCurrentTier"),
         "DEVICE_DISABLED" => DEVICE_DISABLED,
         "DEVICE_NOT_FOUND" => DEVICE_NOT_FOUND,
         "MODULE_NOT_FOUND" => Code(404_010, "ModuleNotFound"),

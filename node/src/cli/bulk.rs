@@ -64,7 +64,7 @@ pub(super) async fn create(
     }
     if reporting > 0 {
         eprintln!(
-            "drover: reported properties of {} were left out: devices report them again",
+            "drover: reported properties of {} were left out: drover import azure keeps them",
             counted(reporting as u64, "device")
         );
     }

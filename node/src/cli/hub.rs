@@ -8,7 +8,8 @@ use super::client::HubArguments;
 use super::output::Output;
 use super::{
     Failure, alarms, authorities, cluster, commands, console, cursors, definitions, devices,
-    enrollments, messages, methods, modules, policies, query, readings, routes, rules, sql, twins,
+    enrollments, import, messages, methods, modules, policies, query, readings, routes, rules, sql,
+    twins,
 };
 
 #[derive(Debug, Subcommand)]
@@ -17,6 +18,8 @@ pub(super) enum Command {
     Console(console::Arguments),
     /// Device identities: create, list, change, keys and tokens.
     Devices(With<devices::Command>),
+    /// Bring devices here from another hub.
+    Import(With<import::Command>),
     /// Find devices: a statement in Azure IoT Hub's query language.
     Query(query::Arguments),
     /// Readings: what a device measures, now and over time.
@@ -78,6 +81,10 @@ async fn carry_out(command: Command) -> Result<(), Failure> {
         Command::Devices(With { connection, command }) => {
             let out = &mut Output::new(&mut stdout, connection.form());
             devices::call(command, &connection, out).await
+        }
+        Command::Import(With { connection, command }) => {
+            let out = &mut Output::new(&mut stdout, connection.form());
+            import::call(command, &connection, out).await
         }
         Command::Console(arguments) => {
             let form = arguments.connection.form();

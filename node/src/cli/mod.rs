@@ -27,6 +27,7 @@ mod failure;
 mod files;
 mod follow;
 mod hub;
+mod import;
 mod json;
 mod members;
 mod messages;
@@ -168,6 +169,8 @@ mod tests {
         "drover devices watch",
         "drover devices watch pump* --json --limit 3",
         "drover devices bulk-create -",
+        "drover import azure devices.txt --new-keys",
+        "drover policies connection-string service --https",
         "drover devices connection-string pump --module ai",
         "drover devices sas-token pump --module ai",
         "drover devices sas-token --device-connection-string text",

@@ -2,12 +2,12 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use drover_proto::admin::{
-    DeletePolicyRequest, ListPoliciesRequest, Permission, Policy, PutPolicyRequest,
+    DeletePolicyRequest, GetHubRequest, ListPoliciesRequest, Permission, Policy, PutPolicyRequest,
 };
 use serde_json::{Value, json};
 
 use super::Failure;
-use super::client::HubArguments;
+use super::client::{Client, HubArguments};
 use super::output::{Form, Output, Table};
 use super::tokens::show_connection_string;
 
@@ -26,6 +26,9 @@ pub(super) enum Command {
         /// Show the secondary key.
         #[arg(long)]
         secondary: bool,
+        /// For Azure's service SDKs: add the hub's HTTPS port to the host name, unless it is 443.
+        #[arg(long)]
+        https: bool,
     },
     /// Delete a policy. Its tokens are no longer accepted.
     Delete { name: String },
@@ -99,7 +102,7 @@ pub(super) async fn call(
             let policy = cluster.put_policy(request).await?.into_inner();
             print(&[policy], out)
         }
-        Command::ConnectionString { name, host_name, secondary } => {
+        Command::ConnectionString { name, host_name, secondary, https } => {
             let listed = cluster.list_policies(client.request(ListPoliciesRequest {})).await?;
             let mut policies = listed.into_inner().policies.into_iter();
             let policy = policies.find(|policy| policy.name == name).ok_or_else(|| {
@@ -108,6 +111,7 @@ pub(super) async fn call(
                 ))
             })?;
             let host = host_name.map_or_else(|| connection.host_name(), Ok)?;
+            let host = if https { with_https_port(host, &client).await? } else { host };
             let key = if secondary { policy.secondary_key } else { policy.primary_key };
             show_connection_string(&connection_string(&host, &name, &key), out)
         }
@@ -115,6 +119,17 @@ pub(super) async fn call(
             cluster.delete_policy(client.request(DeletePolicyRequest { name })).await?;
             Ok(())
         }
+    }
+}
+
+/// A port that the host has already stays: it may be that of a load balancer.
+async fn with_https_port(host: String, client: &Client) -> Result<String, Failure> {
+    let hub = client.cluster().get_hub(client.request(GetHubRequest {})).await?.into_inner();
+    let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    match hub.https_port {
+        0 => Err(Failure::Failed("this node serves no HTTPS: set listen.https".to_owned())),
+        port if port == 443 || has_port => Ok(host),
+        port => Ok(format!("{host}:{port}")),
     }
 }
 

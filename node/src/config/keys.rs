@@ -196,6 +196,10 @@ pub const KEYS: &[(&str, &str)] = &[
     ("uploads.bytes", "Largest file that a device may upload"),
     ("uploads.time", "Longest time for one upload, from its announcement on. 1min to 1day"),
     (
+        "transfers.url",
+        "A folder or bucket, written like uploads.url, in which import and export jobs may read and write with the credentials of the node. If empty, jobs need containers of Azure Blob Storage with a signature",
+    ),
+    (
         "sql.connections",
         "Clients of listen.sql that can be connected at once. One address can have half of them",
     ),

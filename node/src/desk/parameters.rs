@@ -9,6 +9,10 @@ use crate::pasted;
 /// The most results that a page may have.
 pub(crate) const PAGE_SIZE_MAX: u32 = 1_000;
 pub(crate) const PAGE_SIZE_DEFAULT: u32 = 100;
+/// The longest status reason, in characters (as in the identity registry of Azure IoT Hub).
+const STATUS_REASON_CHARACTERS_MAX: usize = 128;
+/// The most identities of one bulk call (Azure IoT Hub's limit).
+pub(crate) const BULK_MAX: usize = 100;
 
 /// Blanks around the id are removed: no id contains any, so they come from copying.
 pub(crate) fn device_id(field: &str, id: &str) -> Result<DeviceId, Invalid> {
@@ -51,6 +55,24 @@ pub(crate) fn page_size(size: u32) -> Result<u32, Invalid> {
         1..=PAGE_SIZE_MAX => Ok(size),
         _ => Err(Invalid::new("page_size", format!("at most {PAGE_SIZE_MAX} are allowed"))),
     }
+}
+
+/// `None` if it is empty.
+pub(crate) fn status_reason(reason: String) -> Result<Option<String>, Invalid> {
+    let characters = reason.chars().count();
+    if characters > STATUS_REASON_CHARACTERS_MAX {
+        let problem = format!("it has {characters} characters: at most 128 are allowed");
+        return Err(Invalid::new("status_reason", problem));
+    }
+    Ok(Some(reason).filter(|reason| !reason.is_empty()))
+}
+
+/// Names that begin with `$` are reserved for modules of the hub itself (`$edgeAgent` and `$edgeHub`).
+pub(crate) fn check_unreserved(id: &DeviceId) -> Result<(), Invalid> {
+    if id.names().1.is_some_and(|module| module.starts_with('$')) {
+        return Err(Invalid::new("module_id", "names that begin with $ are the hub's own"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -32,6 +32,11 @@ impl Problem {
         Self { class, reason, text: text.into(), retry_ms: None, invalid: None }
     }
 
+    /// Whether the cause is a passing state of the cluster, and not the request.
+    pub(crate) fn is_transient(&self) -> bool {
+        self.retry_ms.is_some() || matches!(self.class, Class::Timeout | Class::Unknown)
+    }
+
     fn again(self, retry_ms: u64) -> Self {
         Self { retry_ms: Some(retry_ms), ..self }
     }

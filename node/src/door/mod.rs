@@ -52,6 +52,8 @@ pub(crate) struct Claim<'a> {
     pub(crate) token: &'a [u8],
     /// Drop the subscriptions of earlier sessions.
     pub(crate) clean_session: bool,
+    /// The digital-twin model that the device claims to implement.
+    pub(crate) model_id: Option<&'a str>,
 }
 
 /// A session whose epoch is committed, with the deliveries for it.
@@ -156,6 +158,7 @@ impl Door {
         let request = OpenSession {
             proven: proof.proven,
             clean_session: claim.clean_session,
+            model_id: claim.model_id.map(Into::into),
             deliveries: sender,
         };
         let session = cluster.open_session(request).await.map_err(Failure::Refused)?;

@@ -9,8 +9,9 @@ use drover_proto::admin::devices_server::Devices;
 use drover_proto::admin::{
     self, BulkCreateDevicesRequest, BulkCreateDevicesResponse, CreateDeviceRequest,
     DeleteDeviceRequest, DeleteDeviceResponse, EndConnectionRequest, EndConnectionResponse,
-    GetDeviceRequest, ListDevicesRequest, ListDevicesResponse, RotateKeysRequest,
-    UpdateDeviceRequest, WatchDevicesRequest, WatchDevicesResponse,
+    GetDeviceRequest, ImportDevicesRequest, ImportDevicesResponse, ImportResult,
+    ListDevicesRequest, ListDevicesResponse, RotateKeysRequest, UpdateDeviceRequest,
+    WatchDevicesRequest, WatchDevicesResponse,
 };
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, stream};
@@ -20,11 +21,11 @@ use super::auth::caller;
 use super::convert::{self, devices};
 use super::status::{self, Invalid};
 use crate::bus::Senders;
+use crate::desk::exported::Entry;
 use crate::desk::guard::{Guard, Readers};
-use crate::desk::identities;
+use crate::desk::parameters::BULK_MAX;
+use crate::desk::{identities, import};
 
-/// The most devices that one call may create (Azure IoT Hub's limit for bulk calls).
-const BULK_MAX: usize = 100;
 /// Devices of one call that are created at the same time: enough to share an fsync, few enough to leave room for
 /// others.
 const BULK_CONCURRENCY: usize = 32;
@@ -77,6 +78,32 @@ impl Devices for DevicesService {
         let results = stream::iter(requests).map(|request| self.create_one_of_many(request));
         let results = results.buffered(BULK_CONCURRENCY).collect().await;
         Ok(Response::new(BulkCreateDevicesResponse { results }))
+    }
+
+    async fn import_devices(
+        &self,
+        request: Request<ImportDevicesRequest>,
+    ) -> Result<Response<ImportDevicesResponse>, Status> {
+        let lines = request.into_inner().lines;
+        let invalid = |problem| status::of(Invalid::new("lines", problem));
+        if lines.len() > BULK_MAX {
+            return Err(invalid(format!("give at most {BULK_MAX}")));
+        }
+        let entries: Result<Vec<_>, _> =
+            lines.iter().map(|line| Entry::parse(line.as_bytes())).collect();
+        let outcomes = import::all(&self.cluster, &entries.map_err(invalid)?).await;
+        let mut results = Vec::new();
+        for outcome in outcomes {
+            results.push(match outcome {
+                Ok(done) => ImportResult { error: None, changed: done.is_changed },
+                Err(problem) if problem.is_transient() => return Err(problem.into()),
+                Err(problem) => ImportResult {
+                    error: Some(status::bulk_error(&problem.into())),
+                    changed: false,
+                },
+            });
+        }
+        Ok(Response::new(ImportDevicesResponse { results }))
     }
 
     async fn get_device(

@@ -35,6 +35,7 @@ const DEFINE: Rule = Rule::Policy(&[ClusterAdmin, ServiceConnect]);
 const RULES: &[(&str, Rule)] = &[
     ("/drover.admin.v1.Devices/CreateDevice", WRITE_REGISTRY),
     ("/drover.admin.v1.Devices/BulkCreateDevices", WRITE_REGISTRY),
+    ("/drover.admin.v1.Devices/ImportDevices", WRITE_REGISTRY),
     ("/drover.admin.v1.Devices/GetDevice", READ_DEVICES),
     ("/drover.admin.v1.Devices/ListDevices", READ_DEVICES),
     ("/drover.admin.v1.Devices/UpdateDevice", WRITE_REGISTRY),

@@ -20,6 +20,7 @@ pub struct Login {
     pub device: DeviceId,
     pub password: Vec<u8>,
     pub clean_session: bool,
+    pub model_id: Option<Box<str>>,
 }
 
 /// Omits the password, which is a secret (S-11).
@@ -105,6 +106,7 @@ pub fn read(connect: &Connect, host_names: &[String]) -> Result<(Login, Terms), 
         device,
         password: connect.password().unwrap_or_default().to_vec(),
         clean_session: connect.clean_session(),
+        model_id: query.model_id.clone(),
     };
     Ok((login, Terms { keep_alive_s: connect.keep_alive(), model_id: query.model_id, will }))
 }

@@ -14,8 +14,9 @@ pub(super) async fn open(
     peer: &Peer,
     login: &Login,
 ) -> Result<(Opened, Entered), OpenError> {
-    let Login { device, password, clean_session } = login;
-    let claim = Claim { device, token: password, clean_session: *clean_session };
+    let Login { device, password, clean_session, model_id } = login;
+    let model_id = model_id.as_deref();
+    let claim = Claim { device, token: password, clean_session: *clean_session, model_id };
     let entered = shared.door.open(peer, claim, |refused| {
         let code = status::return_code(refused.error);
         client_log::refused(peer.address, refused.who(device), Some(code), &refused.reason);

@@ -6,7 +6,6 @@ use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, ETAG};
 use axum::response::{IntoResponse as _, Response};
 use drover_core::ids::LogTime;
-use serde_json::Value;
 
 use crate::azure_error::timestamp;
 use crate::azure_http::problem::Problem;
@@ -21,15 +20,25 @@ pub(super) fn json(body: impl Display) -> Response {
     ([(CONTENT_TYPE, "application/json; charset=utf-8")], body.to_string()).into_response()
 }
 
+/// An array of JSON values or JSON texts. Texts keep the digits of their numbers.
+pub(super) fn list(items: &[impl Display]) -> Response {
+    let items: Vec<_> = items.iter().map(ToString::to_string).collect();
+    json(format_args!("[{}]", items.join(",")))
+}
+
 /// One resource. The header has its etag in quotes.
-pub(super) fn tagged(etag: impl Display, body: Value) -> Response {
+pub(super) fn tagged(etag: impl Display, body: impl Display) -> Response {
     ([(ETAG, format!("\"{etag}\""))], json(body)).into_response()
 }
 
 /// `item_type`: such as `Twin` or `Raw`. `next` must be ASCII, and is `None` after the last page.
-pub(super) fn page(item_type: &'static str, items: Vec<Value>, next: Option<String>) -> Response {
+pub(super) fn page(
+    item_type: &'static str,
+    items: Vec<impl Display>,
+    next: Option<String>,
+) -> Response {
     let next = next.map(|token| [(CONTINUATION, token)]);
-    ([("x-ms-item-type", item_type)], next, json(Value::Array(items))).into_response()
+    ([("x-ms-item-type", item_type)], next, list(&items)).into_response()
 }
 
 pub(super) fn no_content() -> Response {

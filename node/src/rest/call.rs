@@ -3,10 +3,12 @@
 use axum::http::request::Parts;
 use bytes::Bytes;
 use drover_cluster::Cluster;
+use drover_cluster::wire::json;
 use drover_core::change::Condition;
+use drover_core::document::Value;
 use drover_core::ids::DeviceId;
 use percent_encoding::percent_decode_str;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::Server;
 use super::answer::CONTINUATION;
@@ -15,6 +17,7 @@ use crate::azure_http::problem::{
     ARGUMENT_INVALID, ARGUMENT_NULL, FORMAT_ERROR, PRECONDITION_FAILED, Problem,
 };
 use crate::azure_http::request::query_item;
+use crate::desk::exported::Entry;
 use crate::desk::parameters::{self, PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX};
 use crate::desk::rights::Caller;
 
@@ -62,6 +65,18 @@ impl Call {
         parse(&self.body)
     }
 
+    /// The body with the exact digits of its numbers.
+    pub(super) fn value(&self) -> Result<Value, Problem> {
+        self.json::<IgnoredAny>()?;
+        json::parse_value(&self.body).map_err(|wrong| invalid(wrong.problem))
+    }
+
+    /// The body as an identity or a twin.
+    pub(super) fn entry(&self) -> Result<Entry, Problem> {
+        self.json::<IgnoredAny>()?;
+        Entry::parse(&self.body).map_err(invalid)
+    }
+
     /// `None` without the header `If-Match`.
     pub(super) fn if_match(&self) -> Result<Option<Condition>, Problem> {
         self.header("if-match").as_deref().map(condition).transpose()
@@ -82,6 +97,10 @@ impl Call {
     pub(super) fn continuation(&self) -> Option<String> {
         self.header(CONTINUATION).or_else(|| self.query("continuationToken"))
     }
+}
+
+pub(super) fn invalid(text: impl Into<String>) -> Problem {
+    Problem::new(ARGUMENT_INVALID, text)
 }
 
 /// Tells text that is not JSON (400006) from JSON with wrong members (400004).

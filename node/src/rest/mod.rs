@@ -4,14 +4,31 @@
 //! |---|---|
 //! | [`router`] | finds the operation of a request, and checks the caller's permissions |
 //! | [`call`], [`answer`] | ids, etags, JSON and pages in requests and in answers |
+//! | [`registry`], [`bulk`] | devices and modules, one or a hundred at a time |
+//! | [`transfers`] | jobs that import and export the registry |
+//! | [`twins`], [`digital_twins`] | twins, plain and by the conventions of Plug and Play |
+//! | [`methods`] | direct methods, and the commands of digital twins |
+//! | [`queries`] | fleet queries and statistics |
+//! | [`feedback`] | how commands have ended, and purging those that wait |
 
 mod answer;
+mod bulk;
 mod call;
+mod digital_twins;
+mod feedback;
+mod methods;
+mod queries;
+mod registry;
 mod router;
+mod transfers;
+mod twins;
 
 use axum::Router;
 use drover_cluster::Cluster;
+use tokio_util::sync::CancellationToken;
 
+use self::transfers::Runner;
+use crate::config::Config;
 use crate::desk::rights::Rights;
 
 /// What all requests share. Cheap to clone.
@@ -19,17 +36,34 @@ use crate::desk::rights::Rights;
 pub(crate) struct Server {
     cluster: Cluster,
     rights: Rights,
+    transfers: Runner,
 }
 
 impl Server {
-    /// `host_names`: the names that tokens may be made for.
-    pub(crate) fn new(cluster: Cluster, host_names: &[String]) -> Self {
-        Self { cluster, rights: Rights { host_names: host_names.into() } }
+    /// Runs import and export jobs until `stop`. `host_names`: the names that tokens may be made for.
+    pub(crate) fn start(
+        cluster: &Cluster,
+        host_names: &[String],
+        config: &Config,
+        stop: &CancellationToken,
+    ) -> Result<Self, String> {
+        let transfers = Runner::new(cluster.clone(), &config.transfers)?;
+        tokio::spawn(stop.clone().run_until_cancelled_owned(transfers.clone().run()));
+        let rights = Rights { host_names: host_names.into() };
+        Ok(Self { cluster: cluster.clone(), rights, transfers })
     }
 }
 
 /// Answers the requests of back ends, and passes all other requests to `others`.
 pub(crate) fn routes(server: Server, others: Router) -> Router {
     let mut operations = Vec::new();
+    operations.extend(bulk::operations());
+    operations.extend(digital_twins::operations());
+    operations.extend(feedback::operations());
+    operations.extend(methods::operations());
+    operations.extend(queries::operations());
+    operations.extend(registry::operations());
+    operations.extend(transfers::operations());
+    operations.extend(twins::operations());
     router::router(server, operations, others)
 }

@@ -88,7 +88,8 @@ impl RunningNode {
             time_zone: config.node.time_zone.as_str().into(),
             used_links: Arc::default(),
         };
-        let back_ends = rest::Server::new(cluster.clone(), &host_names);
+        let back_ends =
+            rest::Server::start(&cluster, &host_names, config, &stop).map_err(Error::Failed)?;
         let api = grpc::Api {
             cluster: cluster.clone(),
             bus: start_bus(&cluster),

@@ -56,7 +56,8 @@ impl Workload {
         let opened = async {
             let Some(identity) = self.cluster.credentials(device).await? else { return Ok(None) };
             let proven = ProvenDevice { device: device.clone(), credentials: identity.etag };
-            let request = OpenSession { proven, clean_session: false, deliveries: queue };
+            let request =
+                OpenSession { proven, clean_session: false, deliveries: queue, model_id: None };
             self.cluster.open_session(request).await.map(Some)
         };
         let session = match opened.await {

@@ -15,6 +15,7 @@ mod route;
 mod rule;
 mod saved_query;
 mod text;
+mod transfer;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -31,6 +32,7 @@ pub use receiver::Receiver;
 pub use route::{Format, Password, Route, Start};
 pub use rule::{RULES_MAX, Rule};
 pub use saved_query::SavedQuery;
+pub use transfer::{Transfer, TransferStatus};
 
 use crate::change::Condition;
 use crate::document::{self, Object, Value, Violation};
@@ -129,6 +131,7 @@ kinds! {
     Route = "route",
     SavedQuery = "query",
     Board = "board",
+    Transfer = "transfer",
     Rule = "rule",
     Halt = "halt",
     Enrollment = "enrollment",

@@ -50,6 +50,8 @@ pub enum Feature {
     Boards,
     /// Routes to databases and brokers, and routes that add properties.
     Receivers,
+    /// Imports and exports of the registry, the models of devices, and who manages a module.
+    ServiceRest,
     /// Devices fetch commands and upload files with single requests.
     SingleRequests,
     /// Enrollments, and the devices that register by them.
@@ -65,6 +67,7 @@ impl Feature {
             | Self::Rules
             | Self::Boards
             | Self::Receivers
+            | Self::ServiceRest
             | Self::SingleRequests
             | Self::Provisioning => FeatureLevel(2),
         }

@@ -72,6 +72,7 @@ impl MetaChange {
         match self {
             Self::Rename { .. } => Some(Feature::ClusterName),
             Self::Define(change) if change.kind == Kind::Board => Some(Feature::Boards),
+            Self::Define(change) if change.kind == Kind::Transfer => Some(Feature::ServiceRest),
             Self::Define(change) if matches!(change.kind, Kind::Rule | Kind::Halt) => {
                 Some(Feature::Rules)
             }
@@ -128,6 +129,8 @@ refusals! {
         InvalidClusterName { limit: usize }
             => Invalid, "INVALID_CLUSTER_NAME",
             "the cluster name is not valid: use at most {limit} characters, and no control characters";
+        TransferActive { name: String }
+            => Exhausted, "TRANSFER_ACTIVE", "the import or export job {name} is active: wait for its end, or cancel it";
         DefinitionNotFound { kind: String, name: String }
             => NotFound, "DEFINITION_NOT_FOUND", "there is no {kind} {name}";
         DefinitionAlreadyExists { kind: String, name: String, current: Etag }

@@ -60,7 +60,12 @@ impl Story {
 
     fn connect(&mut self) {
         let credentials = self.now().expect("it exists").device.etag;
-        self.happens(Connect { credentials, clean_session: false, node: Some(NodeId::new(2, 0)) });
+        self.happens(Connect {
+            credentials,
+            clean_session: false,
+            node: Some(NodeId::new(2, 0)),
+            model_id: None,
+        });
     }
 
     fn epoch(&self) -> SessionEpoch {

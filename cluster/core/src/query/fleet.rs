@@ -1,7 +1,7 @@
 //! The names of devices and modules in queries (Azure IoT Hub: query language), and their values.
 
 use super::{Datum, Name, Scope, Segment};
-use crate::device::{Authentication, Device, Status};
+use crate::device::{Authentication, Device};
 use crate::document::{Object, Value};
 use crate::documents::{self, WriteVersions, iso_time, members, text};
 use crate::ids::LogTime;
@@ -28,6 +28,7 @@ pub struct Attribute {
 enum Fact {
     DeviceId,
     ModuleId,
+    ModelId,
     Etag,
     DeviceEtag,
     Version,
@@ -51,6 +52,7 @@ enum Fact {
 const FACTS: &[(&str, Fact)] = &[
     ("deviceId", Fact::DeviceId),
     ("moduleId", Fact::ModuleId),
+    ("modelId", Fact::ModelId),
     ("etag", Fact::Etag),
     ("deviceEtag", Fact::DeviceEtag),
     ("version", Fact::Version),
@@ -65,7 +67,6 @@ const FACTS: &[(&str, Fact)] = &[
     ("capabilities", Fact::Capabilities),
     ("tags", Fact::Tags),
     ("properties", Fact::Properties),
-    ("modelId", Fact::Absent),
     ("deviceScope", Fact::Absent),
     ("parentScopes", Fact::Absent),
     ("configurations", Fact::Absent),
@@ -226,13 +227,11 @@ impl<'a> Row<'a> {
         let made = match fact {
             Fact::DeviceId => text(device_id),
             Fact::ModuleId => text(module_id?),
+            Fact::ModelId => text(device.model_id.as_deref()?),
             Fact::Etag => text(twin.etag.to_string()),
             Fact::DeviceEtag => text(device.etag.to_string()),
             Fact::Version => documents::version(twin.version),
-            Fact::Status => text(match device.status {
-                Status::Enabled => "enabled",
-                Status::Disabled => "disabled",
-            }),
+            Fact::Status => text(device.status.name()),
             Fact::StatusReason => text(device.status_reason.as_ref()?),
             Fact::StatusUpdateTime => return Some(Target::Time(device.status_updated)),
             Fact::ConnectionState => text(match device.presence.connected_since {

@@ -196,7 +196,8 @@ mod tests {
         assert!(active_after(DeviceChange::Connect(Connect {
             credentials,
             clean_session: false,
-            node: None
+            node: None,
+            model_id: None
         })));
         let subscriptions = [(Channel::DesiredPatches, Qos::AtMostOnce)].into();
         assert!(active_after(DeviceChange::Subscribe(Subscribe { epoch, subscriptions })));

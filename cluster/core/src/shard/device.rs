@@ -21,6 +21,16 @@ pub enum Status {
     Disabled,
 }
 
+impl Status {
+    /// As Azure IoT Hub names it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Enabled => "enabled",
+            Self::Disabled => "disabled",
+        }
+    }
+}
+
 /// How a device proves its identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Authentication {
@@ -81,6 +91,10 @@ pub struct Device {
     pub status_reason: Option<String>,
     pub status_updated: LogTime,
     pub authentication: Authentication,
+    /// A back end's note about who manages a module.
+    pub managed_by: Option<Box<str>>,
+    /// The digital-twin model that the newest connection has announced.
+    pub model_id: Option<Box<str>>,
     pub presence: Presence,
     /// Counts of the mailbox; the commands have records of their own.
     pub mailbox: mailbox::Head,
@@ -118,6 +132,8 @@ impl Device {
             status_reason: spec.status_reason.clone(),
             status_updated: at,
             authentication: spec.authentication.clone(),
+            managed_by: None,
+            model_id: None,
             presence: Presence { epoch: SessionEpoch::new(retired), ..Presence::default() },
             mailbox: mailbox::Head::default(),
             modules: BTreeSet::new(),

@@ -11,8 +11,8 @@ use drover_core::ids::{
 use drover_core::message::Sources;
 use drover_core::operations::{
     CancelCommand, Connect, Create, Delete, Disconnect, EndConnection, PatchReported,
-    PurgeCommands, RunCommandTimers, SettleCommand, Subscribe, Telemetry, Unsubscribe, Update,
-    UpdateTwin,
+    PurgeCommands, RunCommandTimers, SettleCommand, Subscribe, Supplement, Telemetry, Unsubscribe,
+    Update, UpdateTwin,
 };
 use drover_proto::record::{self, change::Kind};
 
@@ -178,11 +178,16 @@ fn device_change_to_record(change: &DeviceChange) -> Kind {
         DeviceChange::Delete(Delete { if_match }) => {
             Kind::Delete(record::Delete { if_match: condition_to_record(*if_match) })
         }
-        DeviceChange::Connect(Connect { credentials, clean_session, node }) => {
+        DeviceChange::Supplement(Supplement { managed_by, reported }) => {
+            let reported = reported.as_ref().map(object_to_record);
+            Kind::Supplement(record::Supplement { managed_by: managed_by.clone(), reported })
+        }
+        DeviceChange::Connect(Connect { credentials, clean_session, node, model_id }) => {
             Kind::Connect(record::Connect {
                 credentials: credentials.get(),
                 clean_session: *clean_session,
                 node: node.map(NodeId::to_u64),
+                model_id: model_id.as_deref().map(Into::into),
             })
         }
         DeviceChange::Subscribe(Subscribe { epoch, subscriptions }) => {
@@ -270,7 +275,12 @@ fn device_change_from_record(kind: Kind) -> Result<DeviceChange, Invalid> {
             credentials: Etag::new(connect.credentials),
             clean_session: connect.clean_session,
             node: connect.node.map(NodeId::from_u64),
+            model_id: connect.model_id.map(Into::into),
         }),
+        Kind::Supplement(record::Supplement { managed_by, reported }) => {
+            Supplement { managed_by, reported: reported.map(object_from_record).transpose()? }
+                .into()
+        }
         Kind::Subscribe(subscribe) => DeviceChange::Subscribe(Subscribe {
             epoch: SessionEpoch::new(subscribe.epoch),
             subscriptions: subscriptions_from_record(subscribe.subscriptions)?,

@@ -24,6 +24,8 @@ pub fn device_to_bytes(device: &Device) -> Bytes {
         status_reason: device.status_reason.clone(),
         status_updated_ms: device.status_updated.get(),
         authentication: Some(authentication_to_record(&device.authentication)),
+        managed_by: device.managed_by.as_deref().map(Into::into),
+        model_id: device.model_id.as_deref().map(Into::into),
         epoch: epoch.get(),
         connected_since_ms: connected_since.map(LogTime::get),
         presence_changed_ms: changed.map(LogTime::get),
@@ -48,6 +50,8 @@ pub fn device_from_bytes(bytes: Bytes) -> Result<Device, Invalid> {
         status_reason: device.status_reason,
         status_updated: LogTime::new(device.status_updated_ms),
         authentication: authentication_from_record(authentication)?,
+        managed_by: device.managed_by.map(Into::into),
+        model_id: device.model_id.map(Into::into),
         presence: Presence {
             epoch: SessionEpoch::new(device.epoch),
             connected_since: device.connected_since_ms.map(LogTime::new),

@@ -1,15 +1,13 @@
 //! Parses files for `bulk-create`: device ids, the objects that `drover devices list --json` prints, or those that
 //! Azure IoT Hub exports.
-//!
-//! Azure's file is called `devices.txt` and says `id` instead of `deviceId`. Some of its tools write `Enabled` and
-//! `SELF_SIGNED`. Unknown values are refused: a device created with the wrong settings could not connect.
 
 use drover_cluster::core::document::{Object, Value};
 use drover_cluster::wire::json;
-use drover_proto::admin::authentication::Kind;
-use drover_proto::admin::{self, CreateDeviceRequest, CreateModuleRequest, DeviceStatus};
+use drover_core::device::Status;
+use drover_proto::admin::{CreateDeviceRequest, CreateModuleRequest, DeviceStatus};
 
 use crate::cli::Failure;
+use crate::desk::exported::{Entry, Mode};
 use crate::pasted;
 
 /// All identities that a file lists.
@@ -58,16 +56,15 @@ impl Registrations {
     }
 
     fn add(&mut self, line: &Object) -> Result<(), String> {
-        refuse_other_work(line)?;
-        let id = [text(line, "deviceId")?, text(line, "id")?].into_iter().find(|id| !id.is_empty());
-        let id = id.ok_or("deviceId is missing")?;
-        let properties = object(line, "properties")?.unwrap_or_default();
-        let reported = object(&properties, "reported")?.unwrap_or_default();
-        self.reporting += usize::from(reported.keys().any(|key| !key.starts_with('$')));
-        let desired = section(line, "desired")?.or(section(&properties, "desired")?);
-        let (authentication, tags) = (authentication(line)?, section(line, "tags")?);
-        let (tags, desired) = (tags.unwrap_or_default(), desired.unwrap_or_default());
-        let module_id = text(line, "moduleId")?;
+        let entry = Entry::read(line)?;
+        refuse_other_work(line, &entry)?;
+        let Entry { device: id, module: module_id, authentication, .. } = entry;
+        if id.is_empty() {
+            return Err("deviceId is missing".to_owned());
+        }
+        self.reporting += usize::from(entry.reported.is_some_and(|reported| !reported.is_empty()));
+        let [tags, desired] = [entry.tags, entry.desired]
+            .map(|section| section.as_ref().map(json::render_object).unwrap_or_default());
         if !module_id.is_empty() {
             let device_id = id;
             let module =
@@ -75,16 +72,15 @@ impl Registrations {
             self.modules.push(module);
             return Ok(());
         }
-        let status = match word(line, "status")?.as_str() {
-            "" => DeviceStatus::Unspecified,
-            "enabled" => DeviceStatus::Enabled,
-            "disabled" => DeviceStatus::Disabled,
-            other => return Err(format!("status is {other:?}: write enabled or disabled")),
+        let status = match entry.status {
+            None => DeviceStatus::Unspecified,
+            Some(Status::Enabled) => DeviceStatus::Enabled,
+            Some(Status::Disabled) => DeviceStatus::Disabled,
         };
         self.devices.push(CreateDeviceRequest {
             id,
             status: status.into(),
-            status_reason: text(line, "statusReason")?,
+            status_reason: entry.status_reason,
             authentication,
             tags,
             desired,
@@ -95,10 +91,11 @@ impl Registrations {
 
 /// Refuses lines that ask for an update or a deletion only, as Azure's import files can. Also refuses lines without
 /// keys or thumbprints: the device would get new keys, and could not connect with its old ones.
-fn refuse_other_work(line: &Object) -> Result<(), String> {
-    let mode = word(line, "importMode")?;
-    if !["", "create", "createorupdate", "createorupdateifmatchetag"].contains(&mode.as_str()) {
-        return Err(format!("importMode is {mode:?}: this command only creates devices"));
+fn refuse_other_work(line: &Object, entry: &Entry) -> Result<(), String> {
+    if !matches!(entry.mode, Mode::Create | Mode::CreateOrUpdate) {
+        return Err(
+            "importMode: this command only creates devices, use drover import azure".to_owned()
+        );
     }
     if line.contains_key("authenticationType") && !line.contains_key("authentication") {
         return Err(
@@ -110,63 +107,10 @@ fn refuse_other_work(line: &Object) -> Result<(), String> {
     Ok(())
 }
 
-fn authentication(line: &Object) -> Result<Option<admin::Authentication>, String> {
-    let Some(given) = object(line, "authentication")? else { return Ok(None) };
-    let keys = object(&given, "symmetricKey")?.unwrap_or_default();
-    let thumbprints = object(&given, "x509Thumbprint")?.or(object(&given, "thumbprint")?);
-    let thumbprints = thumbprints.unwrap_or_default();
-    let kind = match word(&given, "type")?.replace('_', "").as_str() {
-        "" if keys.is_empty() && !thumbprints.is_empty() => self_signed(&thumbprints)?,
-        "" | "sas" => Kind::Sas(admin::SymmetricKeys {
-            primary_key: text(&keys, "primaryKey")?,
-            secondary_key: text(&keys, "secondaryKey")?,
-        }),
-        "selfsigned" => self_signed(&thumbprints)?,
-        "certificateauthority" => Kind::CertificateAuthority(admin::CertificateAuthority {
-            name: text(&given, "authority")?,
-        }),
-        "none" => Kind::None(admin::NoAuthentication {}),
-        other => return Err(format!("authentication.type {other:?} is unknown")),
-    };
-    Ok(Some(admin::Authentication { kind: Some(kind) }))
-}
-
-fn self_signed(thumbprints: &Object) -> Result<Kind, String> {
-    Ok(Kind::SelfSigned(admin::Thumbprints {
-        primary: text(thumbprints, "primaryThumbprint")?,
-        secondary: text(thumbprints, "secondaryThumbprint")?,
-    }))
-}
-
-/// A text; empty if it is null or missing.
-fn text(object: &Object, name: &str) -> Result<String, String> {
-    match object.get(name) {
-        None | Some(Value::Null) => Ok(String::new()),
-        Some(Value::Text(text)) => Ok(text.clone()),
-        Some(_) => Err(format!("{name} is not a text")),
-    }
-}
-
-/// A text in lower case.
-fn word(object: &Object, name: &str) -> Result<String, String> {
-    text(object, name).map(|word| word.to_ascii_lowercase())
-}
-
-fn object(object: &Object, name: &str) -> Result<Option<Object>, String> {
-    match object.get(name) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::Object(members)) => Ok(Some(members.clone())),
-        Some(_) => Err(format!("{name} is not an object")),
-    }
-}
-
-/// A section of a twin as JSON.
-fn section(line: &Object, name: &str) -> Result<Option<String>, String> {
-    Ok(object(line, name)?.map(|section| json::render_object(&section)))
-}
-
 #[cfg(test)]
 mod tests {
+    use drover_proto::admin::{self, authentication::Kind};
+
     use super::*;
     use crate::cli::devices;
 
@@ -237,10 +181,7 @@ mod tests {
         };
         let [a, b] = devices.as_slice() else { panic!("{devices:?}") };
         assert_eq!((a.id.as_str(), kind(&a.authentication)), ("a", keys("A", "B")));
-        assert_eq!(
-            (a.tags.as_str(), a.desired.as_str()),
-            (r#"{"site":7}"#, r#"{"$version":2,"rate":5}"#)
-        );
+        assert_eq!((a.tags.as_str(), a.desired.as_str()), (r#"{"site":7}"#, r#"{"rate":5}"#));
         let thumbprints = admin::Thumbprints { primary: "AB".to_owned(), ..Default::default() };
         assert_eq!(kind(&b.authentication), Some(Kind::SelfSigned(thumbprints)));
         assert_eq!(b.status(), DeviceStatus::Disabled);

@@ -1,7 +1,7 @@
 //! Converts device identities and their credentials between protobuf and typed values.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use drover_cluster::core::change::{Condition, DeviceSpec};
 use drover_cluster::core::device::{Authentication, Device, Key, Presence, Status};
 use drover_cluster::core::event::{Event, Happened};
@@ -10,17 +10,13 @@ use drover_cluster::core::operations::Update;
 use drover_cluster::core::provisioning::Registration;
 use drover_cluster::hub::registry::DevicePage;
 use drover_proto::admin::{self, DeviceEventKind, authentication::Kind};
-use rand::Rng as _;
 
 use super::documents;
+use crate::desk::credentials::authentication;
+pub(crate) use crate::desk::credentials::{authentication_or_keys, key, key_text, random_key};
+use crate::desk::parameters::status_reason;
 use crate::desk::rights::Caller;
 use crate::grpc::status::Invalid;
-use crate::pasted;
-
-/// The longest status reason, in characters (as in the identity registry of Azure IoT Hub).
-const STATUS_REASON_CHARACTERS_MAX: usize = 128;
-/// Generated keys have the same length as those of Azure IoT Hub.
-const GENERATED_KEY_BYTES: usize = 32;
 
 /// A device to be registered.
 pub(crate) struct CreateDevice {
@@ -169,93 +165,6 @@ fn status(status: i32) -> Result<Option<Status>, Invalid> {
     }
 }
 
-fn status_reason(reason: String) -> Result<Option<String>, Invalid> {
-    let characters = reason.chars().count();
-    if characters > STATUS_REASON_CHARACTERS_MAX {
-        let problem = format!("it has {characters} characters: at most 128 are allowed");
-        return Err(Invalid::new("status_reason", problem));
-    }
-    Ok(Some(reason).filter(|reason| !reason.is_empty()))
-}
-
-/// The given credentials, or generated keys if there are none.
-pub(crate) fn authentication_or_keys(
-    given: Option<admin::Authentication>,
-) -> Result<Authentication, Invalid> {
-    match given {
-        None => Ok(generated_keys()),
-        Some(given) => authentication(given, None),
-    }
-}
-
-/// Empty keys are taken from `kept`, or generated if it has none.
-fn authentication(
-    given: admin::Authentication,
-    kept: Option<&Authentication>,
-) -> Result<Authentication, Invalid> {
-    match given.kind {
-        Some(Kind::Sas(keys)) => {
-            let (primary, secondary) = match kept {
-                Some(Authentication::Sas { primary, secondary }) => {
-                    (Some(primary), Some(secondary))
-                }
-                _ => (None, None),
-            };
-            Ok(Authentication::Sas {
-                primary: key("authentication.sas.primary_key", &keys.primary_key, primary)?,
-                secondary: key("authentication.sas.secondary_key", &keys.secondary_key, secondary)?,
-            })
-        }
-        Some(Kind::SelfSigned(thumbprints)) => self_signed(&thumbprints),
-        Some(Kind::CertificateAuthority(admin::CertificateAuthority { name })) => {
-            let name = Some(name).filter(|name| !name.is_empty());
-            Ok(Authentication::CertificateAuthority { name })
-        }
-        Some(Kind::None(_)) => Ok(Authentication::None),
-        None => Err(Invalid::new(
-            "authentication",
-            "set one of sas, self_signed, certificate_authority, none",
-        )),
-    }
-}
-
-fn self_signed(thumbprints: &admin::Thumbprints) -> Result<Authentication, Invalid> {
-    let primary = thumbprint("authentication.self_signed.primary", &thumbprints.primary)?;
-    let secondary = thumbprint("authentication.self_signed.secondary", &thumbprints.secondary)?;
-    if primary.is_none() && secondary.is_none() {
-        return Err(Invalid::new("authentication.self_signed", "give at least one thumbprint"));
-    }
-    Ok(Authentication::SelfSigned { primary, secondary })
-}
-
-fn thumbprint(field: &str, text: &str) -> Result<Option<String>, Invalid> {
-    pasted::thumbprint(text).map_err(|problem| Invalid::new(field, problem))
-}
-
-/// Parses a base64 key. The error does not repeat the text, which may be part of a secret.
-pub(crate) fn key(field: &str, text: &str, otherwise: Option<&Key>) -> Result<Key, Invalid> {
-    if text.is_empty() {
-        return Ok(otherwise.cloned().unwrap_or_else(random_key));
-    }
-    pasted::base64(text)
-        .and_then(Key::new)
-        .ok_or_else(|| Invalid::new(field, "a key is base64 of 16 to 64 bytes"))
-}
-
-pub(crate) fn key_text(key: &Key) -> String {
-    STANDARD.encode(key.as_bytes())
-}
-
-pub(crate) fn random_key() -> Key {
-    let mut bytes = vec![0; GENERATED_KEY_BYTES];
-    rand::rng().fill(bytes.as_mut_slice());
-    Key::new(bytes).expect("32 bytes are between 16 and 64")
-}
-
-fn generated_keys() -> Authentication {
-    Authentication::Sas { primary: random_key(), secondary: random_key() }
-}
-
 pub(crate) fn device(device: Device) -> admin::Device {
     let status = match device.status {
         Status::Enabled => admin::DeviceStatus::Enabled,
@@ -392,10 +301,12 @@ pub(crate) fn event(happened: Happened) -> admin::DeviceEvent {
 
 #[cfg(test)]
 mod tests {
+    use base64::engine::general_purpose::STANDARD;
     use drover_cluster::core::device::Presence;
     use drover_cluster::core::ids::{Etag, GenerationId, LogTime};
 
     use super::*;
+    use crate::desk::credentials::{generated_keys, thumbprint};
 
     fn create(id: &str) -> admin::CreateDeviceRequest {
         admin::CreateDeviceRequest { id: id.to_owned(), ..Default::default() }

@@ -7,10 +7,8 @@ use drover_proto::admin;
 
 use super::devices::{CreateDevice, RotateKeys, UpdateDevice, authentication_or_keys, shown};
 use super::documents;
+use crate::desk::parameters::check_unreserved;
 use crate::grpc::status::Invalid;
-
-/// Names that begin with this are reserved for modules of the hub itself (`$edgeAgent` and `$edgeHub`).
-const RESERVED: char = '$';
 
 /// The id of a module. Fails if `module` is empty.
 pub(crate) fn module_id(device: &str, module: &str) -> Result<DeviceId, Invalid> {
@@ -25,9 +23,7 @@ impl TryFrom<admin::CreateModuleRequest> for CreateDevice {
 
     fn try_from(request: admin::CreateModuleRequest) -> Result<Self, Invalid> {
         let id = module_id(&request.device_id, &request.module_id)?;
-        if request.module_id.starts_with(RESERVED) {
-            return Err(Invalid::new("module_id", "names that begin with $ are the hub's own"));
-        }
+        check_unreserved(&id)?;
         let spec = DeviceSpec {
             // A module has the status of its device.
             status: Status::Enabled,

@@ -16,6 +16,8 @@ pub struct Connect {
     pub clean_session: bool,
     /// The node of the connection. `None` in logs of versions that did not write it.
     pub node: Option<NodeId>,
+    /// The digital-twin model that the device claims to implement.
+    pub model_id: Option<Box<str>>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -57,6 +59,7 @@ impl Operation for Connect {
     fn apply(&self, subject: &mut Subject<'_>) -> Result<Connected, Refusal> {
         subject.device()?.check_credentials(self.credentials)?;
         let (at, node) = (subject.at, self.node);
+        subject.device_mut().model_id.clone_from(&self.model_id);
         let presence = &mut subject.device_mut().presence;
         let former = presence.connect(self.clean_session, node, at);
         let (epoch, subscriptions) = (presence.epoch, presence.subscriptions.clone());

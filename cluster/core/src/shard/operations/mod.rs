@@ -9,6 +9,7 @@ mod end_connection;
 mod properties;
 mod provision;
 mod registration;
+mod supplement;
 mod telemetry;
 mod uploads;
 
@@ -22,6 +23,7 @@ pub use end_connection::EndConnection;
 pub use properties::{PatchReported, UpdateTwin};
 pub use provision::{Again, Provision};
 pub use registration::{Create, Delete, Update};
+pub use supplement::Supplement;
 pub use telemetry::{Appended, Telemetry};
 pub use uploads::{BeginUpload, EndUpload, UploadedFile};
 
@@ -131,6 +133,7 @@ macro_rules! operations {
 operations! {
     Create(Create),
     Update(Update),
+    Supplement(Supplement),
     Delete(Delete),
     Connect(Connect),
     Subscribe(Subscribe),

@@ -1,0 +1,131 @@
+//! Transfers: jobs that import the registry from a file, or export it to one (Azure IoT Hub: REST API, import and export jobs).
+//!
+//! The node that runs a transfer writes its progress into the same document.
+//!
+//! ```json
+//! {"output": "s3://backups/registry", "blob": "devices.txt", "status": "running", "progress": 40, "attempt": 1}
+//! ```
+
+use super::{All, Define, Definition, Kind, Members, Spec, violation};
+use crate::document::{Object, Value, Violation};
+use crate::documents::{members, text};
+use crate::meta::MetaRefusal;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Transfer {
+    /// The URL of the container that an import reads. `None`: it is an export.
+    pub input: Option<String>,
+    /// The URL of the container for the export, or for the errors of the import.
+    pub output: String,
+    /// The name of the file with devices and modules.
+    pub blob: String,
+    /// The name of the file with configurations. `None`: they are left out.
+    pub configurations_blob: Option<String>,
+    pub excludes_keys: bool,
+    pub status: TransferStatus,
+    /// In per cent.
+    pub progress: u32,
+    /// How often a node has begun it. Only the newest attempt may write this document.
+    pub attempt: u32,
+    /// Why it failed, or how many lines were refused.
+    pub problem: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TransferStatus {
+    Enqueued,
+    Running,
+    Completed,
+    Failed,
+    Cancelled,
+}
+
+impl TransferStatus {
+    const ALL: [Self; 5] =
+        [Self::Enqueued, Self::Running, Self::Completed, Self::Failed, Self::Cancelled];
+
+    /// As Azure IoT Hub names it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Enqueued => "enqueued",
+            Self::Running => "running",
+            Self::Completed => "completed",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+        }
+    }
+
+    pub fn is_active(self) -> bool {
+        matches!(self, Self::Enqueued | Self::Running)
+    }
+}
+
+impl Transfer {
+    pub fn document(&self) -> Object {
+        let mut document = members([
+            ("output", text(&self.output)),
+            ("blob", text(&self.blob)),
+            ("excludeKeys", Value::Bool(self.excludes_keys)),
+            ("status", text(self.status.name())),
+            ("progress", Value::Integer(self.progress.into())),
+            ("attempt", Value::Integer(self.attempt.into())),
+        ]);
+        let optional = [
+            ("input", &self.input),
+            ("configurationsBlob", &self.configurations_blob),
+            ("problem", &self.problem),
+        ];
+        for (name, value) in optional {
+            document.extend(value.as_ref().map(|value| (name.to_owned(), text(value))));
+        }
+        document
+    }
+
+    /// The same without the signatures in its URLs, which are secrets.
+    pub fn unsigned(&self) -> Self {
+        let bare = |url: &str| url.split('?').next().unwrap_or_default().to_owned();
+        Self { input: self.input.as_deref().map(bare), output: bare(&self.output), ..self.clone() }
+    }
+}
+
+impl Define for Transfer {
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::of(document);
+        let status = members.text("status")?.unwrap_or("enqueued");
+        let status = TransferStatus::ALL.into_iter().find(|known| known.name() == status);
+        let output = members.text("output")?.ok_or_else(|| violation("output", "give a URL"))?;
+        let blob = members.text("blob")?.ok_or_else(|| violation("blob", "name a file"))?;
+        let transfer = Self {
+            input: members.text("input")?.map(str::to_owned),
+            output: output.to_owned(),
+            blob: blob.to_owned(),
+            configurations_blob: members.text("configurationsBlob")?.map(str::to_owned),
+            excludes_keys: members.flag("excludeKeys", false)?,
+            status: status.ok_or_else(|| violation("status", "it is unknown: leave it out"))?,
+            progress: members.number("progress", 0, 0..=100)?,
+            attempt: members.number("attempt", 0, 0..=1_000)?,
+            problem: members.text("problem")?.map(str::to_owned),
+        };
+        members.end()?;
+        Ok(transfer)
+    }
+
+    /// One transfer is active at a time.
+    fn admit(&self, name: &str, all: &All) -> Result<(), MetaRefusal> {
+        let from_here = all.range((Kind::Transfer, String::new())..).map(|(_, other)| other);
+        let mut others = from_here.map_while(|other| Some((&other.name, other.transfer()?)));
+        match others.find(|(known, other)| *known != name && other.status.is_active()) {
+            Some((name, _)) if self.status.is_active() => {
+                Err(MetaRefusal::TransferActive { name: name.clone() })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+impl Definition {
+    /// `None`: it is not a transfer.
+    pub fn transfer(&self) -> Option<&Transfer> {
+        if let Spec::Transfer(transfer) = &self.content.spec { Some(transfer) } else { None }
+    }
+}
