@@ -89,6 +89,8 @@ async function ofMethods() {
   await refused(502, 'BadDeviceResponse', 'BadDeviceResponseError', call('garble'));
   await refused(504, 'GatewayTimeout', 'GatewayTimeoutError', call('ignore', 5));
   await refused(404, 'DeviceConnectionClosedRemotely', 'Error', call('leave'));
+  const wait = (methodName) => client.invokeDeviceMethod('valve', { methodName, connectTimeoutInSeconds: 60 });
+  await refused(429, 'ThrottlingException', 'ThrottlingError', Promise.all(many(70, wait)));
 }
 
 function connect(id, key = KEY) {
@@ -124,6 +126,8 @@ const parts = {
 
   async withoutMajority() {
     await refused(503, 'ServiceUnavailable', 'ServiceUnavailableError', create('late'));
+    // The hub has room for fewer waiting requests than these.
+    await refused(503, 'ServerBusy', 'ServiceUnavailableError', Promise.all(many(40, create)));
   },
 };
 

@@ -143,12 +143,8 @@ fn operation(step: Step) -> &'static str {
 }
 
 fn identity(status: Status, reason: Option<&str>) -> Object {
-    let status = match status {
-        Status::Enabled => "enabled",
-        Status::Disabled => "disabled",
-    };
     let reason = reason.map_or(Value::Null, text);
-    members([("status", text(status)), ("statusReason", reason)])
+    members([("status", text(status.name())), ("statusReason", reason)])
 }
 
 /// A number that grows with each connection and each disconnection of a device.
