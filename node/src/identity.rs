@@ -306,6 +306,8 @@ mod tests {
             status,
             status_reason: None,
             status_updated: LogTime::new(0),
+            managed_by: None,
+            model_id: None,
             authentication,
             presence: Presence::default(),
             mailbox: drover_core::mailbox::Head::default(),

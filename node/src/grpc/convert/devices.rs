@@ -328,6 +328,8 @@ mod tests {
             status: Status::Enabled,
             status_reason: None,
             status_updated: LogTime::new(0),
+            managed_by: None,
+            model_id: None,
             authentication: generated_keys(),
             presence: Presence::default(),
             mailbox: drover_core::mailbox::Head::default(),

@@ -92,6 +92,8 @@ fn pump(authentication: Authentication) -> Device {
         status: Status::Enabled,
         status_reason: None,
         status_updated: LogTime::new(0),
+        managed_by: None,
+        model_id: None,
         authentication,
         presence: Presence::default(),
         mailbox: Head::default(),
