@@ -3,12 +3,14 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 /// Receives events until it is dropped.
 #[derive(Debug)]
@@ -21,7 +23,9 @@ pub struct Receiver {
 #[derive(Debug)]
 struct Shared {
     /// Refuses one in this many requests; 0 for none.
-    refused_of: u64,
+    refused_of: AtomicU64,
+    /// How long it takes to answer.
+    delay_ms: AtomicU64,
     requests: AtomicU64,
     taken: Mutex<Vec<Taken>>,
 }
@@ -41,10 +45,21 @@ impl Receiver {
         let listener = TcpListener::bind((address, 0)).await.context("a port for events")?;
         let address = listener.local_addr()?;
         let (requests, taken) = (AtomicU64::default(), Mutex::default());
-        let shared = Arc::new(Shared { refused_of, requests, taken });
+        let (refused_of, delay_ms) = (refused_of.into(), AtomicU64::default());
+        let shared = Arc::new(Shared { refused_of, delay_ms, requests, taken });
         let mut serving = JoinSet::new();
         serving.spawn(serve(listener, Arc::clone(&shared)));
         Ok(Self { address, shared, _serving: serving })
+    }
+
+    /// From now on, refuses one in this many requests; 0 for none.
+    pub fn refuse_one_of(&self, requests: u64) {
+        self.shared.refused_of.store(requests, Ordering::Relaxed);
+    }
+
+    /// From now on, answers so long after it has taken the events.
+    pub fn answer_after_ms(&self, delay_ms: u64) {
+        self.shared.delay_ms.store(delay_ms, Ordering::Relaxed);
     }
 
     pub fn url(&self, path: &str) -> String {
@@ -73,14 +88,18 @@ impl Shared {
         let mut stream = BufReader::new(stream);
         while let Some(request) = Request::read(&mut stream).await? {
             let number = self.requests.fetch_add(1, Ordering::Relaxed);
-            let is_refused = self.refused_of > 0 && number.is_multiple_of(self.refused_of);
+            let refused_of = self.refused_of.load(Ordering::Relaxed);
+            let is_refused = refused_of > 0 && number.is_multiple_of(refused_of);
             if !is_refused {
                 let Request { path, key, body } = request;
                 let events: Vec<Value> = serde_json::from_slice(&body)?;
                 let taken = |event| Taken { path: path.clone(), key: key.clone(), event };
                 self.taken().extend(events.into_iter().map(taken));
             }
-            let status = if is_refused { "503 Not Now" } else { "200 OK" };
+            if let delay_ms @ 1.. = self.delay_ms.load(Ordering::Relaxed) {
+                sleep(Duration::from_millis(delay_ms)).await;
+            }
+            let status = if is_refused { "500 Not Now" } else { "200 OK" };
             let answer = format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n");
             stream.get_mut().write_all(answer.as_bytes()).await?;
         }

@@ -1,8 +1,9 @@
-//! Every metric of this crate, in one place: name, unit and a sentence each.
+//! The metrics of this crate: name, unit and a sentence each. Those of routes and rules are in `followers::metrics`.
 
 use std::time::Duration;
 
-use drover_core::definitions::Health;
+use drover_core::alarm::{Alarm, Response, Step};
+use drover_core::ids::LogTime;
 use drover_core::mailbox::Ending;
 use metrics::{Counter, Gauge, Unit};
 use metrics::{counter, gauge, histogram};
@@ -34,12 +35,10 @@ const COMMIT_SECONDS: &str = "drover_actors_commit_seconds";
 const REFUSED: &str = "drover_actors_refused_total";
 const FORWARDED: &str = "drover_actors_forwarded_total";
 const LIVE_READ: &str = "drover_actors_live_read_messages_total";
-const FOLLOWED: &str = "drover_followers_sent_messages_total";
-const FOLLOWERS_REFUSED: &str = "drover_followers_refused_total";
-const FOLLOWERS_RUNNING: &str = "drover_followers_running";
-const RULES_DECIDED: &str = "drover_rules_decisions_total";
 const LIVE_MISSED: &str = "drover_actors_live_missed_total";
 const CALL_REPORTS_IGNORED: &str = "drover_actors_call_reports_ignored_total";
+const ALARM_CHANGES: &str = "drover_alarms_changes_total";
+const ALARM_ACTIONS: &str = "drover_alarms_actions_total";
 const COMMANDS_QUEUED: &str = "drover_actors_commands_queued_total";
 const COMMANDS_DELIVERED: &str = "drover_actors_commands_delivered_total";
 const COMMANDS_ENDED: &str = "drover_actors_commands_ended_total";
@@ -97,6 +96,8 @@ pub fn describe() {
     declare_storage();
     declare_actors();
     declare_commands();
+    declare_alarms();
+    crate::followers::metrics::describe();
     declare_gates();
 }
 
@@ -222,27 +223,6 @@ fn declare_actors() {
         "Requests that were sent on to the leader of their group.",
     );
     declare_counter(
-        FOLLOWED,
-        Unit::Count,
-        "Messages that routes of this node's shards have sent and that were taken.",
-    );
-    declare_counter(
-        FOLLOWERS_REFUSED,
-        Unit::Count,
-        "Attempts of routes that were not taken: the same messages are sent again.",
-    );
-    // `followers` sets it from the start.
-    declare_measured(
-        FOLLOWERS_RUNNING,
-        Unit::Count,
-        "Followers of routes, one for each shard that this node leads, by the health of their receivers.",
-    );
-    declare_counter(
-        RULES_DECIDED,
-        Unit::Count,
-        "Alarms that rules of this node's shards have raised, escalated and cleared.",
-    );
-    declare_counter(
         LIVE_READ,
         Unit::Count,
         "Messages that this node read back from its store for live readers, here or at peers. None while nobody tails telemetry.",
@@ -262,6 +242,22 @@ fn declare_actors() {
         "kind",
         ["device", "shard"],
         "Actors that failed and were restarted, by kind.",
+    );
+}
+
+fn declare_alarms() {
+    let steps = Step::ALL.map(Step::name);
+    declare_counters(
+        ALARM_CHANGES,
+        "step",
+        steps,
+        "Changes of alarms in shards led here, by step.",
+    );
+    declare_counters(
+        ALARM_ACTIONS,
+        "result",
+        ["done", "over_budget", "halted", "refused"],
+        "Automatic commands and twin changes in shards led here, by result.",
     );
 }
 
@@ -436,22 +432,18 @@ pub(crate) fn live_read(messages: usize) {
     counter!(LIVE_READ).increment(messages as u64);
 }
 
-pub(crate) fn followed(messages: usize) {
-    counter!(FOLLOWED).increment(messages as u64);
-}
-
-pub(crate) fn rules_decided(decisions: usize) {
-    counter!(RULES_DECIDED).increment(decisions as u64);
-}
-
-pub(crate) fn follower_refused() {
-    counter!(FOLLOWERS_REFUSED).increment(1);
-}
-
-#[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52")]
-pub(crate) fn follower_health(counts: [(Health, usize); 3]) {
-    for (health, count) in counts {
-        gauge!(FOLLOWERS_RUNNING, "health" => health.name()).set(count as f64);
+pub(crate) fn alarm_changed(step: Step, alarm: &Alarm, at: LogTime) {
+    counter!(ALARM_CHANGES, "step" => step.name()).increment(1);
+    let result = match alarm.response {
+        Response::None => return,
+        Response::Done => "done",
+        Response::OverBudget => "over_budget",
+        Response::Halted => "halted",
+        Response::Refused(_) => "refused",
+    };
+    // The rule does not act again when a held alarm is raised.
+    if matches!(step, Step::Raised | Step::Held) && alarm.raised == at {
+        counter!(ALARM_ACTIONS, "result" => result).increment(1);
     }
 }
 

@@ -17,7 +17,8 @@ use crate::followers;
 use crate::hub::Cluster;
 use crate::hub::session::{CLOSING_MAX, close_dropped};
 use crate::keepers::{
-    announce, balance, dispatch, drain, heartbeat, mover, retain, seal, upgrade, zones,
+    announce, balance, common_alarms, dispatch, drain, heartbeat, mover, retain, seal, upgrade,
+    zones,
 };
 use crate::raft::groups::{Groups, GroupsConfig};
 use crate::raft::peers::{IncomingQueue, Peers};
@@ -28,7 +29,7 @@ use crate::sessions::neighbours::Neighbours;
 use crate::sessions::problems::DeviceProblems;
 use crate::sessions::table::Sessions;
 use crate::sessions::turns::Turns;
-use crate::shard::follower_problems::FollowerProblems;
+use crate::shard::follower_states::FollowerStates;
 use crate::shard::router::Router;
 use crate::shard::shared::Shared;
 use crate::shard::supervisor::{NodeActor, actor_name, follow_groups};
@@ -85,7 +86,7 @@ impl Cluster {
             peers,
             groups,
             live,
-            follower_problems: FollowerProblems::default(),
+            follower_states: FollowerStates::default(),
             device_problems: DeviceProblems::default(),
             turns: Turns::default(),
             closing,
@@ -112,6 +113,7 @@ fn keep(cluster: &Cluster) {
     cluster.spawn(heartbeat::measure_delay(shared()));
     cluster.spawn(retain::run(shared()));
     cluster.spawn(followers::rules::run(shared()));
+    cluster.spawn(common_alarms::run(cluster.detached()));
     cluster.spawn(seal::run(shared()));
     cluster.spawn(drain::run(shared()));
     cluster.spawn(mover::run(cluster.detached()));

@@ -141,6 +141,12 @@ const scenarios = {
     await page.getByRole('button', { name: 'Allow automatic commands' }).click();
     await page.answer('^1 rule is on.');
     await page.getByRole('link', { name: 'Too warm' }).click();
+    await when.fill('temperature > 90');
+    await page.getByRole('button', { name: 'Try on a tenth' }).click();
+    await page.getByText('The stable version would have raised').waitFor();
+    await page.getByRole('button', { name: 'Back to the stable version' }).click();
+    await page.getByRole('status').filter({ hasText: 'It is on.' }).waitFor();
+    assert.equal(await when.textContent(), 'temperature > 20');
     await page.getByRole('button', { name: 'Turn off' }).click();
     await page.getByText('It is saved, and off.').waitFor();
     assert.deepEqual(page.errors, []);
@@ -224,10 +230,10 @@ const scenarios = {
     }
     await page.keyboard.press('a');
     await page.answer('^1 alarm waits for somebody');
-    for (const address of ['/access', '/rules']) {
-      await page.at(address);
-      await page.answer('needs the right cluster-admin');
-    }
+    await page.at('/access');
+    await page.answer('needs the right cluster-admin');
+    await page.at('/rules/too-warm');
+    assert.match(await page.getByRole('button', { name: 'Turn off' }).getAttribute('title'), /Needs the right service-connect/);
   },
 
   /** The session: a link works once, the cookie is out of reach of scripts, and other pages cannot use it. */

@@ -1,5 +1,5 @@
-//! Measures rules: what they cost telemetry, how soon their commands are at the device, tests on stored messages, and how soon
-//! they go on after their leader was killed.
+//! Measures rules: what they cost telemetry, how soon their commands are at the device, tests on stored messages, their memory,
+//! and how soon they go on after their leader was killed.
 
 use std::time::Duration;
 
@@ -11,13 +11,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at, sleep, timeout};
 
 use super::figures::System;
-use super::hub::{SHARDS, start};
+use super::hub::{self, SHARDS, SHARDS_PER_NODE, start};
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
+use crate::http::{self, metric};
 use crate::load::{Kind, closed, idle, open, report};
 use crate::mqtt::codec::{self, Packet};
 use crate::mqtt::link::Link;
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, Place};
 
 pub(super) const NONE: &str = "messages a second, no rules";
 pub(super) const OTHERS: &str = "messages a second, 100 rules for other devices";
@@ -25,19 +26,27 @@ pub(super) const ALL: &str = "messages a second, 100 rules that read each";
 pub(super) const ANSWERED: [&str; 2] = ["acknowledgement, p50 ms", "acknowledgement, p99 ms"];
 pub(super) const COMMANDED: [&str; 2] =
     ["reading to command at the device, p50 ms", "reading to command at the device, p99 ms"];
-pub(super) const TESTED: &str = "readings a second in a test on stored messages";
+pub(super) const TESTED: &str = "readings a second in a test, one of each sealed message";
+pub(super) const MEMORY: &str = "bytes of one more rule with avg(), for each device";
 pub(super) const CAUGHT_UP: &str = "s from SIGKILL of a leader until its rules are up to date";
 
 const RULES: usize = 100;
 const DEVICES: usize = 100;
 const WINDOW: u16 = 16;
-/// Each message of the load has four.
-const READINGS: f64 = 4.0;
+/// Of each device, for the test of a rule.
+const STORED: usize = 20_000;
+/// Enough for their memory to stand out from the noise of a node.
+const WATCHED: usize = 20_000;
+const WINDOWED: usize = 32;
+/// A node measures its memory every five seconds.
+const MEASURED: Duration = Duration::from_secs(11);
 /// Of each device: every second message is a cause, so there are 200 causes a second.
 const MESSAGE_EVERY: Duration = Duration::from_millis(250);
 const RATE_AT_KILL: u32 = 5_000;
 const PATIENCE: Duration = Duration::from_mins(1);
 const PAUSE: Duration = Duration::from_millis(20);
+/// Rules that are no further behind than this are up to date.
+const SLACK: Duration = Duration::from_millis(100);
 
 pub(super) async fn all(sitting: &mut Sitting) {
     if !sitting.options.wants(Row::Rules) {
@@ -49,11 +58,15 @@ pub(super) async fn all(sitting: &mut Sitting) {
     sitting.note("commands of rules", result);
     let result = killed(sitting).await;
     sitting.note("rules after a kill", result);
+    let result = tested(sitting).await;
+    sitting.note("test of a rule", result);
+    let result = memory(sitting).await;
+    sitting.note("memory of rules", result);
 }
 
-/// Defines the same rule a hundred times.
-async fn define(nodes: &Nodes, rule: Value) -> anyhow::Result<()> {
-    for number in 0..RULES {
+/// Defines the same rule several times.
+async fn define(nodes: &Nodes, count: usize, rule: &Value) -> anyhow::Result<()> {
+    for number in 0..count {
         nodes.admin().define("rule", &format!("rule-{number}"), &rule.to_string()).await?;
     }
     Ok(())
@@ -72,36 +85,90 @@ async fn telemetry(sitting: &mut Sitting) -> anyhow::Result<()> {
     // In turns, so that the machine's moods concern all three.
     for _ in 0..sitting.options.repeats() {
         for ((_, rule), rates) in states.iter().zip(&mut rates) {
-            define(&nodes, rule.clone()).await?;
+            define(&nodes, RULES, rule).await?;
             let duration = sitting.options.duration();
             let plan = closed::Plan::new(Kind::Readings, DEVICES, WINDOW, duration);
             let report = closed::run(&fleet, &plan).await?;
             ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
-            rates.push(report.per_second);
+            // Rules that fall behind would look cheap, so the time that they need afterwards counts.
+            let ended = Instant::now();
+            let late = until_read(&nodes, 0).await?.saturating_duration_since(ended + SLACK);
+            rates.push(report.per_second * duration.div_duration_f64(duration + late));
         }
     }
     for ((metric, _), rates) in states.into_iter().zip(rates) {
         sitting.add(Row::Rules, System::Drover3, metric, rates);
     }
-    tested(sitting, &nodes).await?;
     nodes.check_alive()
 }
 
-async fn tested(sitting: &mut Sitting, nodes: &Nodes) -> anyhow::Result<()> {
+/// Answers when the rules of each shard had at most so many items left.
+async fn until_read(nodes: &Nodes, left: u64) -> anyhow::Result<Instant> {
+    let began = Instant::now();
+    loop {
+        let reached = nodes.admin().progress("rule", "rule-0").await.unwrap_or_default();
+        if !reached.is_empty()
+            && reached.iter().all(|shard| shard.end_offset <= shard.next_offset + left)
+        {
+            return Ok(Instant::now());
+        }
+        ensure!(began.elapsed() < PATIENCE, "the rules have not caught up: {reached:?}");
+        sleep(PAUSE).await;
+    }
+}
+
+async fn shown(nodes: &Nodes, name: &str) -> anyhow::Result<f64> {
+    metric(&http::get(nodes.http()[0], "/metrics").await?, name).context("there is no such metric")
+}
+
+/// A test runs on one core. Of the four readings in each message, only the one counts that the rule looks at.
+async fn tested(sitting: &mut Sitting) -> anyhow::Result<()> {
+    let mut nodes = Nodes::start_at(vec![Place::default().sealing_soon()], SHARDS_PER_NODE).await?;
+    let (fleet, each) = (nodes.fleet(hub::DEVICES), sitting.options.scaled(STORED) as u64);
+    nodes.admin().create_devices(&fleet, 0..DEVICES).await?;
+    let plan = closed::Plan::new(Kind::Readings, DEVICES, WINDOW, PATIENCE);
+    closed::run(
+        &fleet,
+        &closed::Plan { warm_up: Duration::ZERO, requests_max: Some(each), ..plan },
+    )
+    .await?;
+    let (all, began) = (each * DEVICES as u64, Instant::now());
+    while shown(&nodes, "drover_storage_sealed_messages_total").await? < all as f64 {
+        ensure!(began.elapsed() < 3 * PATIENCE, "the messages are not sealed");
+        sleep(Duration::from_secs(1)).await;
+    }
+    let rule = json!({ "when": "temperature > 21.5 for '5m'", "until": "temperature < 21.2" });
+    let request = TestRuleRequest {
+        name: String::new(),
+        document: rule.to_string(),
+        since: Some(Timestamp::default()),
+    };
     let mut alarms = nodes.admin().backends().remove(0).alarms;
     let mut rates = Vec::new();
     for _ in 0..sitting.options.repeats() {
-        let request = TestRuleRequest {
-            name: "rule-0".to_owned(),
-            document: String::new(),
-            since: Some(Timestamp::default()),
-        };
         let began = Instant::now();
-        let answer = alarms.test_rule(request).await?.into_inner();
-        rates.push(answer.items as f64 * READINGS / began.elapsed().as_secs_f64());
+        let items = alarms.test_rule(request.clone()).await?.into_inner().items;
+        rates.push(items as f64 / began.elapsed().as_secs_f64());
+        ensure!(items >= all, "the test has read {items} of {all} messages");
     }
-    sitting.add(Row::Rules, System::Drover3, TESTED, rates);
-    Ok(())
+    sitting.add(Row::Rules, System::Drover1, TESTED, rates);
+    nodes.check_alive()
+}
+
+/// A window has its full size from the moment when a rule meets the device, here by the event of its creation.
+async fn memory(sitting: &mut Sitting) -> anyhow::Result<()> {
+    let (mut nodes, fleet) = start(1, SHARDS_PER_NODE).await?;
+    let devices = sitting.options.scaled(WATCHED);
+    nodes.admin().create_devices(&fleet, 0..devices).await?;
+    let mut allocated = Vec::new();
+    for count in [1, WINDOWED] {
+        define(&nodes, count, &json!({ "when": "avg(temperature, '1h') > 30" })).await?;
+        sleep(MEASURED).await;
+        allocated.push(shown(&nodes, "drover_process_allocated_bytes").await?);
+    }
+    let bytes = (allocated[1] - allocated[0]) / (devices * (WINDOWED - 1)) as f64;
+    sitting.add(Row::Rules, System::Drover1, MEMORY, vec![bytes]);
+    nodes.check_alive()
 }
 
 async fn commands(sitting: &mut Sitting) -> anyhow::Result<()> {
@@ -183,8 +250,8 @@ impl Truck {
 async fn killed(sitting: &mut Sitting) -> anyhow::Result<()> {
     let (mut nodes, fleet) = start(3, SHARDS).await?;
     nodes.admin().create_devices(&fleet, 0..DEVICES).await?;
-    let rule = json!({ "when": "temperature > 30", "alarm": "low" });
-    nodes.admin().define("rule", "too-warm", &rule.to_string()).await?;
+    // With a window, the next leader has to read again what was not saved.
+    define(&nodes, 1, &json!({ "when": "avg(temperature, '5m') > 30" })).await?;
     let plan = open::Plan::new(Kind::Readings, DEVICES, RATE_AT_KILL, PATIENCE);
     let load = async {
         // Connections to the killed node break, which is no failure here.
@@ -195,20 +262,8 @@ async fn killed(sitting: &mut Sitting) -> anyhow::Result<()> {
         sleep(sitting.options.duration()).await;
         let began = Instant::now();
         nodes.kill(0).await?;
-        let mut reached = Vec::new();
-        loop {
-            ensure!(began.elapsed() < PATIENCE, "the rules have not caught up: {reached:?}");
-            reached = nodes.admin().progress("rule", "too-warm").await.unwrap_or_default();
-            let is_behind = |shard: &drover_proto::admin::ShardProgress| {
-                // What arrives in a tenth of a second is always under way.
-                shard.end_offset
-                    > shard.next_offset + u64::from(RATE_AT_KILL) / 10 / u64::from(SHARDS)
-            };
-            if reached.len() == SHARDS as usize && !reached.iter().any(is_behind) {
-                return Ok(began.elapsed().as_secs_f64());
-            }
-            sleep(PAUSE).await;
-        }
+        let under_way = (SLACK * RATE_AT_KILL / SHARDS).as_secs();
+        anyhow::Ok((until_read(&nodes, under_way).await? - began).as_secs_f64())
     };
     let took = tokio::select! {
         took = kill => took?,

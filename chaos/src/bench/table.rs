@@ -246,8 +246,9 @@ fn analysis_claims(figures: &Figures) -> [Claim; 3] {
     ]
 }
 
-/// Claims about rules on three nodes.
-fn rules_claims(figures: &Figures) -> [Claim; 6] {
+/// Claims about rules.
+fn rules_claims(figures: &Figures) -> [Claim; 7] {
+    let alone = |metric| figures.get(Row::Rules, System::Drover1, metric);
     let get = |metric| figures.get(Row::Rules, System::Drover3, metric);
     let ratio = |over, under| Some(get(over)? / get(under)?);
     let claim = |what, bar, unit, value| Claim { what, bar, value, unit };
@@ -261,7 +262,13 @@ fn rules_claims(figures: &Figures) -> [Claim; 6] {
         at_least("telemetry with 100 rules for other devices, to none", 0.98, rules::OTHERS),
         soon("reading to command to an acknowledgement, p50", 2.0, command_p50, answer_p50),
         soon("reading to command to an acknowledgement, p99", 4.0, command_p99, answer_p99),
-        claim("test of a rule, readings a second", Bar::AtLeast(5e6), "", get(rules::TESTED)),
+        claim("test of a rule, readings a second", Bar::AtLeast(5e6), "", alone(rules::TESTED)),
+        claim(
+            "memory of a windowed rule for a device",
+            Bar::AtMost(200.0),
+            " bytes",
+            alone(rules::MEMORY),
+        ),
         claim("rules up to date after a kill", Bar::AtMost(3.0), " s", get(rules::CAUGHT_UP)),
     ]
 }

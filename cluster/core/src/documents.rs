@@ -4,7 +4,7 @@ use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 
-use crate::alarm::{Alarm, Note, Response};
+use crate::alarm::{Alarm, Note, Response, Severity};
 use crate::document::{Object, Value};
 use crate::ids::{DeviceId, LogTime, Version};
 use crate::twin::{Metadata, Section, Twin};
@@ -118,6 +118,8 @@ pub fn alarm(alarm: &Alarm) -> Object {
         ("text", alarm.text.as_str()),
         ("advice", &alarm.advice),
         ("assignee", &alarm.assignee),
+        ("heldBy", alarm.held_by().map_or("", DeviceId::as_str)),
+        ("escalatedFrom", alarm.escalated_from().map_or("", Severity::name)),
         ("response", response.unwrap_or_default()),
     ];
     for (name, value) in texts.into_iter().filter(|(_, value)| !value.is_empty()) {
@@ -130,6 +132,10 @@ pub fn alarm(alarm: &Alarm) -> Object {
     }
     if let Some(until) = alarm.shelved_until {
         add("shelvedUntil", text(iso_time(until)));
+    }
+    if let Some(common) = alarm.common() {
+        add("deviceCount", Value::Integer(i64::try_from(common.count).unwrap_or(i64::MAX)));
+        add("devices", Value::Array(common.devices.iter().map(|id| text(id.as_str())).collect()));
     }
     if !alarm.comments.is_empty() {
         add("comments", Value::Array(alarm.comments.iter().map(note).collect()));

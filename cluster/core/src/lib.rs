@@ -5,6 +5,7 @@
 
 pub mod decimal;
 pub mod definitions;
+pub mod delays;
 pub mod document;
 pub mod documents;
 pub mod ids;

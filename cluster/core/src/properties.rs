@@ -354,6 +354,7 @@ fn alarm_change() -> impl Strategy<Value = DeviceChange> {
 fn handling() -> impl Strategy<Value = Handling> {
     prop::sample::select(vec![
         Handling::Acknowledge,
+        Handling::Deescalate,
         Handling::Clear,
         Handling::Shelve { until: None },
         Handling::Assign { to: "bob".to_owned() },
@@ -371,9 +372,14 @@ fn decide() -> impl Strategy<Value = Decide> {
         desired: None,
         at_most: Budget { count: 1, per_ms: 10 },
         is_halted: false,
+        group: None,
     };
-    let verdicts =
-        vec![Verdict::Raise(Box::new(raise)), Verdict::Escalate(Severity::High), Verdict::Clear];
+    let verdicts = vec![
+        Verdict::Raise(Box::new(raise)),
+        Verdict::Escalate(Severity::High),
+        Verdict::Deescalate,
+        Verdict::Clear,
+    ];
     ("[rs]", 0_u64..2, prop::sample::select(verdicts)).prop_map(|(rule, origin, verdict)| Decide {
         rule,
         origin: Etag::new(origin),

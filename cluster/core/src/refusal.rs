@@ -238,6 +238,9 @@ refusals! {
         AlarmCleared { rule: String }
             => Precondition, "ALARM_CLEARED",
             "the alarm of the rule {rule} is cleared: it can only be commented";
+        AlarmNotEscalated { rule: String }
+            => Precondition, "ALARM_NOT_ESCALATED",
+            "the alarm of the rule {rule} is not escalated: acknowledge it to keep it so";
         TooManyComments { limit: usize }
             => Exhausted, "TOO_MANY_COMMENTS", "the alarm has {limit} comments already";
         /// Of a question about the past.

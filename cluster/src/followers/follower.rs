@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::change::{Change, StreamChange};
-use drover_core::definitions::Route;
-use drover_core::ids::{GroupId, Offset, ShardId};
+use drover_core::definitions::{Delivery, Route};
+use drover_core::ids::{GroupId, LogTime, Offset, ShardId};
 use drover_core::message::Sources;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, warn};
 
-use super::{Batch, Routed, Sink, filter, routed};
+use super::catch_up::CatchUp;
+use super::{Batch, Routed, Sink, filter, metrics, routed};
 use crate::clock::Clock as _;
 use crate::error::unreadable;
-use crate::metrics;
 use crate::raft::group::Group;
 use crate::shard::serve::change_own;
 use crate::shard::shared::Shared;
@@ -27,6 +27,8 @@ const NOTE_EVERY: Duration = Duration::from_secs(1);
 /// Pause before the same messages are tried again; it doubles with each attempt.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A route catches up after a refusal, and if its messages are so much older than they have to be.
+const LATE: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
 pub(super) struct Follower {
@@ -47,6 +49,8 @@ struct Page {
     next: Offset,
     /// There were as many messages as the sink takes at once.
     is_full: bool,
+    /// When the first one was stored, even if the route does not want it.
+    oldest: Option<LogTime>,
 }
 
 impl Follower {
@@ -57,7 +61,7 @@ impl Follower {
             return;
         }
         // What kept another follower of this route from its sink may be over.
-        self.shared.follower_problems.clear(self.shard, &self.name);
+        self.shared.follower_states.change(self.shard, &self.name, |state| state.recover(None));
         if let Err(error) = self.follow().await {
             warn!(shard = %self.shard, follower = self.name, %error, "a follower cannot read the stream");
             unreadable(&self.group, error);
@@ -71,6 +75,7 @@ impl Follower {
         let mut end = self.group.stream_end();
         let Batch { wait, .. } = self.sink.batch();
         let mut has_waited = wait.is_zero();
+        let mut catch_up = None;
         loop {
             let page = at_length(|| self.read(next))?;
             if !has_waited && !page.messages.is_empty() && !page.is_full {
@@ -82,9 +87,13 @@ impl Follower {
             if page.messages.is_empty() && !page.is_full {
                 sleep(LOOK_EVERY).await;
             }
-            if !page.messages.is_empty() {
-                self.give(&page.messages).await;
-                metrics::followed(page.messages.len());
+            let was_refused = !page.messages.is_empty() && self.give(&page.messages).await;
+            let is_behind = self.report(next, &page, was_refused || catch_up.is_some());
+            catch_up.take_if(|_| was_refused || !is_behind);
+            if is_behind {
+                let end = *end.borrow();
+                let pace = catch_up.get_or_insert_with(|| CatchUp::begin(end));
+                sleep_until(pace.next_at(page.messages.len(), end, self.route.catch_up)).await;
             }
             let is_at_end = page.next == next;
             next = page.next;
@@ -110,29 +119,46 @@ impl Follower {
         let limit = PageLimit { messages, bytes, sources: Sources::of(self.route.source) };
         let mut page = stream::read(store, self.shard, next, limit)?;
         let is_full = limit.is_reached_by(&page.messages);
+        let oldest = page.messages.first().map(|first| first.at);
         let group = GroupId::Shard(self.shard);
         if let Some(condition) = &self.route.condition {
             filter::retain(store, group, condition, &mut page.messages)?;
         }
         let enrichments = (&*self.hub, &self.route.enrichments[..]);
         let messages = routed::enrich(store, group, enrichments, page.messages)?;
-        Ok(Page { messages, next: page.next, is_full })
+        Ok(Page { messages, next: page.next, is_full, oldest })
     }
 
-    /// Repeats the messages until the sink takes them: none may be skipped or overtaken.
-    async fn give(&self, messages: &[Routed]) {
+    /// Repeats the messages until the sink takes them: none may be skipped or overtaken. Answers whether it has refused them first.
+    async fn give(&self, messages: &[Routed]) -> bool {
         let mut pause = PAUSE_MIN;
         while let Err(problem) = self.sink.take(messages).await {
             debug!(shard = %self.shard, follower = self.name, problem, "messages were not accepted and will be sent again");
             let now = self.shared.clock.now();
-            self.shared.follower_problems.set(self.shard, &self.name, problem, now);
+            self.shared.follower_states.set_problem(self.shard, &self.name, problem, now);
             metrics::follower_refused();
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
-        if pause > PAUSE_MIN {
-            self.shared.follower_problems.clear(self.shard, &self.name);
+        pause > PAUSE_MIN
+    }
+
+    /// Tells operators of a page that is done. Answers whether the route has to catch up.
+    fn report(&self, from: Offset, page: &Page, was_behind: bool) -> bool {
+        let delay_ms = page.oldest.map_or(0, |oldest| self.shared.clock.now().since_ms(oldest));
+        let is_late = Duration::from_millis(delay_ms) > self.sink.batch().wait + LATE;
+        let is_behind = page.is_full && (was_behind || is_late);
+        let has_sent = !page.messages.is_empty();
+        if has_sent {
+            metrics::followed(page.messages.len(), delay_ms);
         }
+        self.shared.follower_states.change(self.shard, &self.name, |state| {
+            state.delays.add(from..page.next, delay_ms);
+            if has_sent || state.delivery.is_some() {
+                state.recover(Some(if is_behind { Delivery::Late } else { Delivery::Timely }));
+            }
+        });
+        is_behind
     }
 
     /// Whether the cursor was saved.

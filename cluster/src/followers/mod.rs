@@ -4,8 +4,10 @@
 //! note are delivered again; receivers recognise repeats by shard and offset. Without a definition that needs a follower, nothing
 //! runs and nothing is read.
 
+mod catch_up;
 pub(crate) mod filter;
 mod follower;
+pub(crate) mod metrics;
 mod routed;
 mod routes;
 pub(crate) mod rules;

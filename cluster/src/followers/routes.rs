@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::change::{Change, StreamChange};
-use drover_core::definitions::{Definition, Health, Kind};
+use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::{Etag, GroupId, ShardId};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
-use super::MakeSink;
 use super::follower::Follower;
+use super::{MakeSink, metrics};
 use crate::clock::Clock as _;
-use crate::metrics;
 use crate::raft::Leadership;
 use crate::raft::definitions::Definitions;
 use crate::shard::serve::change_own;
@@ -39,7 +38,7 @@ struct Run {
 /// Runs followers until it is dropped. `hub` is the host name of this hub.
 pub(crate) async fn run(shared: Arc<Shared>, hub: Arc<str>, make: MakeSink) {
     let mut running = Running::new();
-    metrics::follower_health(Health::ALL.map(|health| (health, 0)));
+    metrics::follower_health(&[]);
     loop {
         if shared.groups.get(GroupId::Meta).is_none() {
             sleep(BEGIN_EVERY).await;
@@ -101,7 +100,7 @@ async fn look(
                 }
                 Err(problem) => {
                     running.remove(&key);
-                    shared.follower_problems.set(*shard, &key.1, problem, shared.clock.now());
+                    shared.follower_states.set_problem(*shard, &key.1, problem, shared.clock.now());
                 }
             }
         }
@@ -116,14 +115,7 @@ async fn look(
 
 /// Shows how many of the wanted followers reach their receivers.
 fn note_health(shared: &Shared, wanted: &BTreeSet<(ShardId, String)>) {
-    let (now, since) = (shared.clock.now(), shared.follower_problems.keep(wanted));
-    let count = |wanted: Health| {
-        since.iter().filter(|since| Health::of(Some(**since), now) == wanted).count()
-    };
-    metrics::follower_health(Health::ALL.map(|health| match health {
-        Health::Healthy => (health, wanted.len().saturating_sub(since.len())),
-        Health::Unhealthy | Health::Dead => (health, count(health)),
-    }));
+    metrics::follower_health(&shared.follower_states.keep(wanted, shared.clock.now()));
 }
 
 /// Removes the cursors of routes that are gone.

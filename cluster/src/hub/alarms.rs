@@ -57,7 +57,7 @@ impl Cluster {
         Ok(page)
     }
 
-    async fn read_alarms(
+    pub(crate) async fn read_alarms(
         &self,
         shard: ShardId,
         request: Request,
@@ -68,7 +68,7 @@ impl Cluster {
         Ok(alarms)
     }
 
-    /// Acknowledges, clears, shelves, assigns or comments an alarm. `by`: who does it.
+    /// Acknowledges, de-escalates, clears, shelves, assigns or comments an alarm. `by`: who does it.
     pub async fn handle_alarm(
         &self,
         device: &DeviceId,
@@ -80,7 +80,10 @@ impl Cluster {
         match &handling {
             Handling::Assign { to } => check_length("assign", to)?,
             Handling::Comment { text } => check_length("comment", text)?,
-            Handling::Acknowledge | Handling::Clear | Handling::Shelve { .. } => {}
+            Handling::Acknowledge
+            | Handling::Deescalate
+            | Handling::Clear
+            | Handling::Shelve { .. } => {}
         }
         let (rule, by) = (rule.to_owned(), by.to_owned());
         self.ask(device, HandleAlarm { rule, by, handling }).await

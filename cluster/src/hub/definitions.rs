@@ -16,7 +16,8 @@ use crate::followers::{self, MakeSink};
 use crate::hub::cluster::Cluster;
 use crate::raft::definitions::Definitions;
 use crate::storage::followers::cursor;
-use crate::wire::request::{Answer, FollowerSummary, Request, encode_meta_change};
+use crate::wire::follower::FollowerSummary;
+use crate::wire::request::{Answer, Request, encode_meta_change};
 
 /// How often a change is repeated when the definition was changed at the same time.
 const ATTEMPTS_MAX: usize = 4;

@@ -8,7 +8,9 @@ use std::ops::Bound;
 use drover_core::alarm::Alarm;
 use drover_core::change::Refusal;
 use drover_core::document::Object;
+use drover_core::event::Event;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::message::{Source, Sources};
 use drover_core::past::RowThen;
 use drover_core::query::{Found, Groups, Query};
 use futures::{StreamExt as _, stream};
@@ -31,6 +33,9 @@ const CHANGED_AT_ONCE: usize = 32;
 /// The rows of all devices are in memory.
 const BYTES_MAX: usize = 128 << 20;
 
+/// Of devices and of groups, in the order of pages.
+type OpenAlarms = BTreeMap<(ShardId, DeviceId), Vec<Alarm>>;
+
 /// All devices and modules as they were at one time.
 #[derive(Debug)]
 pub struct Moment {
@@ -40,7 +45,7 @@ pub struct Moment {
     /// Each [`RowThen`] as JSON, which needs far less memory.
     rows: BTreeMap<ShardId, BTreeMap<DeviceId, String>>,
     /// The alarms that were open.
-    alarms: BTreeMap<DeviceId, Vec<Alarm>>,
+    alarms: OpenAlarms,
     bytes: usize,
 }
 
@@ -66,13 +71,17 @@ impl Cluster {
             let (row, is_complete) = match then {
                 Ok(then) => {
                     let alarms = then.alarms.iter().map(|open| (*open.alarm).clone());
-                    moment.alarms.insert(device.clone(), alarms.collect());
+                    moment.alarms.insert((shard, device.clone()), alarms.collect());
                     (RowThen::told(&device, &then), then.unknown.is_empty())
                 }
                 Err(Error::Refused(Refusal::PastNotKept { .. })) => {
                     (RowThen::unknown(&device), false)
                 }
-                Err(Error::Refused(Refusal::DeviceAbsentThen { .. })) => continue,
+                Err(Error::Refused(Refusal::DeviceAbsentThen { .. })) => {
+                    let open = self.common_alarms(&device, at).await?;
+                    moment.alarms.insert((shard, device), open);
+                    continue;
+                }
                 Err(error) => return Err(error),
             };
             moment.incomplete += u64::from(!is_complete);
@@ -81,12 +90,25 @@ impl Cluster {
         Ok(moment)
     }
 
-    async fn open_alarms(&self) -> Result<BTreeMap<DeviceId, Vec<Alarm>>, Error> {
+    /// The alarms that were open, if this is the name of a group.
+    async fn common_alarms(&self, group: &DeviceId, at: LogTime) -> Result<Vec<Alarm>, Error> {
+        let mut last = BTreeMap::new();
+        let take = |_, event| {
+            if let Event::AlarmChanged { alarm, .. } = event {
+                last.insert(alarm.rule.clone(), Alarm::clone(&alarm));
+            }
+        };
+        let (times, alarms) = (LogTime::default()..at.next(), Sources::of(Source::Alarms));
+        self.each_event(group, times, alarms, take).await?;
+        Ok(last.into_values().filter(|alarm| alarm.is_open() && alarm.common().is_some()).collect())
+    }
+
+    async fn open_alarms(&self) -> Result<OpenAlarms, Error> {
         let (mut open, mut from) = (BTreeMap::<_, Vec<_>>::new(), None);
         loop {
             let page = self.alarms(from, PAGE).await?;
             for (device, alarm) in page.alarms.into_iter().filter(|(_, alarm)| alarm.is_open()) {
-                open.entry(device).or_default().push(alarm);
+                open.entry((self.shard_of(&device)?, device)).or_default().push(alarm);
             }
             from = page.next;
             if from.is_none() {
@@ -221,11 +243,13 @@ impl Moment {
     /// Like [`Cluster::alarms`], but only those that were open.
     pub fn alarms(&self, from: Option<(ShardId, Option<DeviceId>)>, limit: u32) -> AlarmPage {
         let mut page = AlarmPage::default();
-        for (shard, device, _) in self.rows_from(from) {
-            let alarms = self.alarms.get(device).into_iter().flatten();
-            page.alarms.extend(alarms.map(|alarm| (device.clone(), alarm.clone())));
+        let from = from.as_ref().map(|(shard, after)| (*shard, after.as_ref()));
+        let left =
+            self.alarms.iter().skip_while(|((shard, id), _)| Some((*shard, Some(id))) <= from);
+        for ((shard, device), alarms) in left {
+            page.alarms.extend(alarms.iter().map(|alarm| (device.clone(), alarm.clone())));
             if page.alarms.len() >= limit as usize {
-                page.next = Some((shard, Some(device.clone())));
+                page.next = Some((*shard, Some(device.clone())));
                 break;
             }
         }
@@ -260,7 +284,7 @@ impl Moment {
     fn remove(&mut self, shard: ShardId, device: &DeviceId) {
         let row = self.rows.get_mut(&shard).and_then(|rows| rows.remove(device));
         self.bytes -= row.map_or(0, |row| row.len());
-        self.alarms.remove(device);
+        self.alarms.remove(&(shard, device.clone()));
     }
 }
 

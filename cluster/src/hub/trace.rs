@@ -1,6 +1,7 @@
 //! The trace of a message: a method of the [`Cluster`] handle that tells what became of it.
 //!
-//! Nothing is recorded for it. The positions of followers tell who has read the message, and events tell what rules decided.
+//! Nothing is stored for it. The positions and delays of followers tell who has read the message and when,
+//! and events tell what rules decided.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::followers::filter::with_message;
 use crate::hub::cluster::Cluster;
 use crate::hub::streams::{ReadLimits, StreamState};
 use crate::storage::segments;
-use crate::wire::request::FollowerSummary;
+use crate::wire::follower::FollowerSummary;
 
 /// How far before the message to look for the beginning of its connection at first. Each further step is eight times as long.
 const LOOK_BACK_MS: u64 = 3_600_000;
@@ -49,6 +50,8 @@ pub struct Reader {
     pub behind: u64,
     /// Why it makes no progress; empty while it does.
     pub problem: String,
+    /// It was done with the message at most so long after that was stored. `None`: not under the present leader of the shard.
+    pub within_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,7 +99,14 @@ impl Cluster {
         readers.extend(self.routes_of(&message).await?);
         readers.extend(cursors.into_iter().map(|(name, next)| {
             let (kind, passage) = (ReaderKind::Group, passage_of(next, offset, Passage::Taken));
-            Reader { kind, name, passage, behind: left(next, offset), problem: String::new() }
+            Reader {
+                kind,
+                name,
+                passage,
+                behind: left(next, offset),
+                problem: String::new(),
+                within_ms: None,
+            }
         }));
         let decisions = self.decisions_about(&message).await?;
         let is_sealed = self.is_sealed(shard, offset)?;
@@ -208,9 +218,11 @@ impl Cluster {
         let take = |at, event| {
             let Event::AlarmChanged { step, alarm } = event else { return };
             let is_by_rule = match step {
-                Step::Raised => true,
+                Step::Raised | Step::Held => true,
                 Step::Cleared => alarm.cleared.as_ref().is_some_and(|note| note.by.is_empty()),
                 Step::Escalated
+                | Step::Deescalated
+                | Step::Updated
                 | Step::Acknowledged
                 | Step::Shelved
                 | Step::Assigned
@@ -259,13 +271,14 @@ fn reader(
     message: &StoredMessage,
     passed: Passage,
 ) -> Reader {
-    let (next, offset) = (progress.next, message.offset);
+    let (next, offset) = (progress.next.max(progress.state.delays.end()), message.offset);
     Reader {
         kind,
         name: definition.name.clone(),
         passage: passage_of(next, offset, passed),
         behind: left(next, offset),
-        problem: progress.problem.clone(),
+        problem: progress.state.problem.clone(),
+        within_ms: progress.state.delays.within_ms(offset),
     }
 }
 

@@ -5,6 +5,7 @@
 
 pub(crate) mod announce;
 pub(crate) mod balance;
+pub(crate) mod common_alarms;
 mod device_shares;
 pub(crate) mod dispatch;
 pub(crate) mod drain;

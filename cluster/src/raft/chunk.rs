@@ -20,7 +20,7 @@ pub(super) struct ChunkBuilder {
 }
 
 /// The origin of messages, which is stored beside them.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Origin {
     generation: u64,
     epoch: SessionEpoch,

@@ -264,10 +264,9 @@ impl StateMachine {
             mailbox::write(self.group, id, commands, mailbox, &mut self.writes);
         }
         mailbox::write_feedback(self.group, feedback_from, &applied.feedback, &mut self.writes);
-        // A deleted device has its origin only before the change, a new one only after it.
-        if let (Some(origin), false) =
-            (before.or_else(|| origin(&loaded.records)), applied.appended.is_empty())
-        {
+        // A deleted device has its origin only before the change, a new one only after it. A group with an alarm has none.
+        if !applied.appended.is_empty() {
+            let origin = before.or_else(|| origin(&loaded.records)).unwrap_or_default();
             self.stream.weigh(chunk.add(id, origin, applied.appended));
         }
         if let Some(owner) = owner {

@@ -302,6 +302,9 @@ impl ShardState {
                         self.addresses.forget(&happened.device, epoch);
                         self.tell_active(&happened.device, DeviceMsg::ConnectionEnded(epoch));
                     }
+                    if let Event::AlarmChanged { step, alarm } = &happened.event {
+                        metrics::alarm_changed(*step, alarm, happened.at);
+                    }
                     self.live.happened(happened);
                 }
             }

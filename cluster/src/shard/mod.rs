@@ -22,7 +22,7 @@ mod commit_delay;
 pub(crate) mod context;
 pub(crate) mod device;
 pub(crate) mod disconnects;
-pub(crate) mod follower_problems;
+pub(crate) mod follower_states;
 pub(crate) mod inbox;
 pub(crate) mod mailbox_timer;
 pub(crate) mod methods;

@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::error::{failure_of, unreadable};
+use crate::shard::follower_states::RULES;
 use crate::shard::inbox::{Growth, Proposal, ShardMsg};
 use crate::shard::reply::{Caller, Waiting};
 use crate::shard::router::{Entry, Replica};
@@ -29,10 +30,10 @@ use crate::storage::stream::PageLimit;
 use crate::storage::{
     ScanLimit, Storage, at_length, fleet, mailbox, readings, rules, state, stream,
 };
+use crate::wire::follower::FollowerSummary;
 use crate::wire::readings::ReadingsPage;
 use crate::wire::request::{
-    Answer, Failure, FollowerSummary, HISTORY_BYTES_MAX, Request, Response, decode_change,
-    encode_change,
+    Answer, Failure, HISTORY_BYTES_MAX, Request, Response, decode_change, encode_change,
 };
 
 /// Passes a change to the shard's actor. The answer comes through `caller`.
@@ -164,10 +165,12 @@ fn read(shared: &Shared, shard: ShardId, request: &Request) -> Result<Response, 
             Answer::Page(StreamPage { messages, next: end, first: end, removed: 0 })
         }
         Request::Alarms { device: Some(device), .. } => {
-            if state::device(store, group, device)?.is_none() {
+            let alarms = rules::alarms(store, group, device)?;
+            // A group has alarms, but is no device.
+            if alarms.is_empty() && state::device(store, group, device)?.is_none() {
                 return Ok(Err(not_found(device)));
             }
-            Answer::Alarms(vec![(device.clone(), rules::alarms(store, group, device)?)])
+            Answer::Alarms(vec![(device.clone(), alarms)])
         }
         Request::Alarms { device: None, after, limit } => {
             let alarms = rules::alarms_after(store, group, after.as_ref(), *limit as usize)?;
@@ -233,16 +236,15 @@ fn follower(
     let (store, group) = (&*shared.storage, GroupId::Shard(shard));
     let stream = state::stream(store, group)?;
     let end = stream.next;
-    let next = if name.starts_with(Kind::Rule.name()) {
-        // All rules are in the same place.
-        stream.rules.next.unwrap_or(end)
+    // All rules are in the same place.
+    let is_rule = name.starts_with(Kind::Rule.name());
+    let state = shared.follower_states.get(shard, if is_rule { RULES } else { name });
+    let next = if is_rule {
+        stream.rules.next.unwrap_or(end).max(state.delays.end()).min(end)
     } else {
         storage::followers::next(store, shard, name)?
     };
-    let problem = shared.follower_problems.get(shard, name);
-    let since = problem.as_ref().map(|problem| problem.since);
-    let problem = problem.map(|problem| problem.text).unwrap_or_default();
-    Ok(FollowerSummary { next, end, problem, since })
+    Ok(FollowerSummary { next, end, state })
 }
 
 /// The newest readings of a device, or those of one name.

@@ -24,7 +24,7 @@ use crate::sessions::neighbours::Neighbours;
 use crate::sessions::problems::DeviceProblems;
 use crate::sessions::table::{Closed, Sessions};
 use crate::sessions::turns::Turns;
-use crate::shard::follower_problems::FollowerProblems;
+use crate::shard::follower_states::FollowerStates;
 use crate::shard::router::Router;
 use crate::storage::Storage;
 use crate::timer_delay::TimerDelay;
@@ -45,8 +45,8 @@ pub(crate) struct Shared {
     pub(crate) moments: Arc<Moments>,
     pub(crate) timer_delay: TimerDelay,
     pub(crate) live: LiveHub,
-    /// Problems of followers of this node's shards.
-    pub(crate) follower_problems: FollowerProblems,
+    /// Problems and delays of followers of this node's shards.
+    pub(crate) follower_states: FollowerStates,
     /// Why this node has refused devices.
     pub(crate) device_problems: DeviceProblems,
     /// Limits requests of devices to each shard.

@@ -4,6 +4,7 @@ pub mod batch;
 pub mod delivery;
 pub mod device_problem;
 pub mod events;
+pub mod follower;
 pub mod json;
 mod mailbox;
 pub mod message;

@@ -139,6 +139,9 @@ fn operation(step: Step) -> &'static str {
         Step::Shelved => "shelveAlarm",
         Step::Assigned => "assignAlarm",
         Step::Commented => "commentAlarm",
+        Step::Deescalated => "deescalateAlarm",
+        Step::Held => "holdAlarm",
+        Step::Updated => "updateAlarm",
     }
 }
 

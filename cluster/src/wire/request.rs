@@ -29,6 +29,7 @@ use proto::request::Kind as Asked;
 use proto::response::Kind as Answered;
 
 use super::device_problem::DeviceProblem;
+use super::follower::{self, FollowerSummary};
 pub use super::method::{Invoke, Reported};
 pub use super::problem::Failure;
 use super::readings::ReadingsPage;
@@ -147,18 +148,6 @@ pub enum Answer {
     Readings(ReadingsPage),
     Alarms(Vec<(DeviceId, Alarms)>),
     DeviceProblems(Vec<DeviceProblem>),
-}
-
-/// The progress of a follower of a shard.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct FollowerSummary {
-    pub next: Offset,
-    /// The end of the stream.
-    pub end: Offset,
-    /// Why the follower makes no progress; empty while it does.
-    pub problem: String,
-    /// When the problem began.
-    pub since: Option<LogTime>,
 }
 
 pub type Response = Result<Answer, Failure>;
@@ -423,10 +412,7 @@ pub fn encode_response(response: Response) -> Bytes {
         Ok(Answer::Node(node)) => Answered::Node(of_node(node)),
         Ok(Answer::Meta(meta)) => Answered::Meta(record::meta_to_bytes(&meta)),
         Ok(Answer::Defined(etag)) => Answered::Defined(etag.get()),
-        Ok(Answer::Follower(FollowerSummary { next, end, problem, since })) => {
-            let (next, end, since_ms) = (next.get(), end.get(), since.map(LogTime::get));
-            Answered::Follower(proto::Follower { next, end, problem, since_ms })
-        }
+        Ok(Answer::Follower(summary)) => Answered::Follower(follower::of_summary(summary)),
         Ok(Answer::Rows(page)) => Answered::Query(query::of_page(*page)),
         Ok(Answer::Readings(page)) => Answered::Readings(readings::of_page(page)),
         Ok(Answer::Alarms(alarms)) => {
@@ -493,11 +479,7 @@ fn answer(kind: Answered) -> Option<Response> {
         Answered::CallReported(_) => Answer::CallReported,
         Answered::Node(node) => Answer::Node(node_summary(node)?),
         Answered::Defined(etag) => Answer::Defined(Etag::new(etag)),
-        Answered::Follower(proto::Follower { next, end, problem, since_ms }) => {
-            let [next, end] = [next, end].map(Offset::new);
-            let since = since_ms.map(LogTime::new);
-            Answer::Follower(FollowerSummary { next, end, problem, since })
-        }
+        Answered::Follower(summary) => Answer::Follower(follower::summary(summary)),
         Answered::Meta(meta) => Answer::Meta(Box::new(record::meta_from_bytes(meta).ok()?)),
         done @ (Answered::Finished(_)
         | Answered::Connected(_)

@@ -21,7 +21,7 @@ export const GROUPS: Page[][] = [
     { name: 'Boards', path: '/boards', letter: 'B', needs: 'service-read', load: () => import('./pages/Boards.svelte') },
   ],
   [
-    { name: 'Rules', path: '/rules', letter: 'R', needs: 'cluster-admin', load: () => import('./pages/Rules.svelte') },
+    { name: 'Rules', path: '/rules', letter: 'R', needs: 'service-read', load: () => import('./pages/Rules.svelte') },
     { name: 'Commands', path: '/commands', letter: 'C', needs: 'service-read', load: () => import('./pages/Commands.svelte') },
   ],
   [

@@ -35,6 +35,9 @@ pub(super) enum Command {
         /// Those that were open at this time, or so long ago: 2026-12-22T14:00:00Z, 2h.
         #[arg(long, value_name = "TIME", conflicts_with = "all")]
         at: Option<String>,
+        /// Also those that the alarm of a group stands for, or may soon.
+        #[arg(long)]
+        held: bool,
     },
     /// Show the open alarms, and then each change as it happens. `drover messages read --source alarms` misses none.
     Watch {
@@ -44,6 +47,8 @@ pub(super) enum Command {
     },
     /// Say that you have seen an alarm. It does not escalate any more.
     Ack(Which),
+    /// Give an escalated alarm its first severity again. That acknowledges it.
+    Deescalate(Which),
     /// End an alarm. The rule raises it again only after its condition has ended.
     Clear(Which),
     /// Put an alarm aside for some time.
@@ -73,6 +78,7 @@ pub(super) enum Command {
 /// An alarm, and who does something with it.
 #[derive(Debug, Args)]
 pub(super) struct Which {
+    /// A device, or a group such as @site=north.
     device: String,
     /// The name of the rule that has raised the alarm.
     rule: String,
@@ -90,11 +96,12 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     let client = connection.client()?;
     let (which, handling) = match command {
-        Command::List { device, module, all, at } => {
+        Command::List { device, module, all, at, held } => {
             let request = ListAlarmsRequest {
                 device_id: device,
                 module_id: module,
                 include_cleared: all,
+                include_held: held,
                 page_size: PAGE_SIZE,
                 page_token: String::new(),
                 time: at.map(|at| super::messages::time(&at, clock::unix_ms())).transpose()?,
@@ -103,6 +110,7 @@ pub(super) async fn call(
         }
         Command::Watch { limit } => return watch(limit, &client, out).await,
         Command::Ack(which) => (which, Handling::Acknowledge(true)),
+        Command::Deescalate(which) => (which, Handling::Deescalate(true)),
         Command::Clear(which) => (which, Handling::Clear(true)),
         Command::Shelve { which, length } => (which, Handling::ShelveUntil(after(length))),
         Command::Assign { which, to } => (which, Handling::Assign(to)),
@@ -214,7 +222,11 @@ fn comment(note: &AlarmNote) -> String {
 }
 
 pub(super) fn severity(alarm: &Alarm) -> &'static str {
-    match alarm.severity() {
+    name(alarm.severity())
+}
+
+fn name(severity: AlarmSeverity) -> &'static str {
+    match severity {
         AlarmSeverity::Unspecified => "unknown",
         AlarmSeverity::Low => "low",
         AlarmSeverity::Medium => "medium",
@@ -228,6 +240,7 @@ fn state(alarm: &Alarm) -> &'static str {
     let is_shelved = alarm.shelved_until.as_ref().is_some_and(|until| until.seconds > now.seconds);
     match (&alarm.cleared, &alarm.acknowledged) {
         (Some(_), _) => "cleared",
+        (None, _) if !alarm.held_by.is_empty() => "held",
         (None, _) if is_shelved => "shelved",
         (None, Some(_)) => "acknowledged",
         (None, None) => "new",
@@ -253,5 +266,9 @@ pub(super) fn alarm_json(alarm: &Alarm) -> Value {
         "comments": alarm.comments.iter().map(note).collect::<Vec<_>>(),
         "response": alarm.response,
         "causeOffset": alarm.cause_offset,
+        "escalatedFrom": (alarm.escalated_from != 0).then(|| name(alarm.escalated_from())),
+        "heldBy": alarm.held_by,
+        "deviceCount": alarm.device_count,
+        "devices": alarm.devices,
     })
 }

@@ -72,6 +72,12 @@ impl Printed {
         self.0 == document::Value::Null
     }
 
+    /// Removes a member of an object.
+    pub(crate) fn take(&mut self, name: &str) -> Option<Self> {
+        let document::Value::Object(members) = &mut self.0 else { return None };
+        members.remove(name).map(Self)
+    }
+
     /// Sets a member of an object. Any other value is first replaced by an empty object.
     pub(crate) fn set(&mut self, name: &str, value: impl Into<Self>) {
         if !matches!(self.0, document::Value::Object(_)) {

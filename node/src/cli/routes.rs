@@ -84,13 +84,14 @@ async fn enable(
     show(&definitions::change(client, KIND, name, &members).await?, &[], out)
 }
 
-/// The shard whose receiver has been refusing for the longest time.
+/// The shard whose receiver has been refusing for the longest time; else one that is late, or one that has sent anything.
 fn worst(shards: &[ShardProgress]) -> Option<&ShardProgress> {
     let refused = shards.iter().filter(|shard| shard.problem_since.is_some());
     let since = |shard: &&ShardProgress| {
         shard.problem_since.as_ref().map(|since| (since.seconds, since.nanos))
     };
-    refused.min_by_key(since).or(shards.first())
+    let any = |health| shards.iter().find(|shard| shard.health() == health);
+    refused.min_by_key(since).or(any(Health::Degraded)).or(any(Health::Healthy)).or(shards.first())
 }
 
 /// `paused`, or the health of the shard that is worst off.
@@ -100,8 +101,9 @@ fn state(document: &Value, shards: &[ShardProgress]) -> &'static str {
 
 fn health(shard: &ShardProgress) -> &'static str {
     match shard.health() {
-        Health::Unspecified => "unknown",
+        Health::Unspecified | Health::Unknown => "unknown",
         Health::Healthy => "healthy",
+        Health::Degraded => "degraded",
         Health::Unhealthy => "unhealthy",
         Health::Dead => "dead",
     }

@@ -1,30 +1,21 @@
 //! `drover rules`: manages rules, which watch devices and act when something is wrong, and tests them on stored messages.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
-use std::time::Duration;
+mod backtest;
 
 use clap::{Args, Subcommand};
-use drover_proto::admin::{Definition, PastAlarm, TestRuleRequest, TestRuleResponse};
-use prost_types::Timestamp;
+use drover_proto::admin::Definition;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
+use self::backtest::{Canary, Test};
 use super::client::{Client, HubArguments};
 use super::definitions::{self, document, is_enabled, text};
 use super::json::{Printed, object_argument};
-use super::messages::time;
-use super::output::{Form, Output, Table, counted};
-use super::plot;
+use super::output::{Form, Output, Table};
 use super::{Failure, json};
-use crate::clock;
 
 const KIND: &str = "rule";
 /// The kind of the definition that stops automatic commands, and its only name.
 const HALT: (&str, &str) = ("halt", "commands");
-/// Columns of the picture of a test.
-const COLUMNS: u64 = 64;
-const WRITTEN: &str = "a string takes everything";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -52,6 +43,10 @@ pub(super) enum Command {
     Disable { name: String },
     /// Show what a rule would have done with the stored messages. Nothing is done.
     Test(Test),
+    /// Show how the canary of a rule has decided so far, and what is different from the version before it.
+    Canary(Canary),
+    /// End a canary: the version before it is on for all devices again.
+    Rollback { name: String },
     /// Stop all automatic commands and twin changes. Rules still raise alarms.
     Stop {
         /// Why, for other operators.
@@ -100,23 +95,24 @@ pub(super) struct Put {
     /// Raise the severity if nobody acknowledges the alarm in time, such as 30m=critical.
     #[arg(long, value_name = "TIME=SEVERITY", value_parser = escalation)]
     escalate: Option<(String, String)>,
+    /// Raise one alarm for devices that fail together and have this in common, such as tags.site or tags.gateway.
+    #[arg(long, value_name = "ATTRIBUTE")]
+    group_by: Option<String>,
+    /// So many devices of a group are a common cause. The default is 3.
+    #[arg(long, value_name = "COUNT", requires = "group_by")]
+    group_at_least: Option<u32>,
+    /// How long the alarm of a device waits for others of its group. The default is 30s.
+    #[arg(long, value_name = "TIME", requires = "group_by")]
+    group_wait: Option<String>,
+    /// Switch this version on for a share of the devices, such as 10%. The others keep the version that is on.
+    #[arg(long, value_name = "SHARE", value_parser = percent)]
+    canary: Option<u32>,
     /// Switch the rule on at once.
     #[arg(long)]
     enable: bool,
     /// Only if the rule still has this etag.
     #[arg(long, value_name = "ETAG", default_value = "")]
     if_match: String,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct Test {
-    name: String,
-    /// Test this rule in place of the one that is defined: a JSON object; @FILE reads it from a file.
-    #[arg(long, value_name = "RULE")]
-    document: Option<String>,
-    /// Begin with the messages of this time (2026-11-22T10:00:00Z), or so long ago (90d).
-    #[arg(long, value_name = "TIME", default_value = "7d")]
-    since: String,
 }
 
 fn percent(text: &str) -> Result<u32, String> {
@@ -155,14 +151,42 @@ impl Put {
         if let Some((after, to)) = &self.escalate {
             document.set("escalation", json!({ "after": after, "to": to }));
         }
-        let former = former.map(definitions::document).unwrap_or_default();
-        let is_enabled = self.enable || !former.is_null() && is_enabled(&former);
-        document.set("enabled", json!(is_enabled));
-        if let Some(canary) = former["canary"].as_u64() {
-            document.set("canary", json!(canary));
+        if let Some(by) = &self.group_by {
+            let given = [
+                ("by", json!(by)),
+                ("atLeast", json!(self.group_at_least)),
+                ("wait", json!(self.group_wait)),
+            ];
+            document.set(
+                "group",
+                given.into_iter().filter(|(_, value)| !value.is_null()).collect::<Value>(),
+            );
+        }
+        let was = former.map(definitions::document).unwrap_or_default();
+        let was_on = former.filter(|_| is_enabled(&was));
+        document.set("enabled", json!(self.enable || self.canary.is_some() || was_on.is_some()));
+        if let Some(share) =
+            self.canary.map(u64::from).or(canary(&was)).filter(|share| *share < 100)
+        {
+            document.set("canary", json!(share));
+            if let Some(stable) = was_on.and_then(stable) {
+                document.set("stable", stable);
+            }
         }
         Ok(document)
     }
+}
+
+/// The share of the devices in per cent, unless it is all of them.
+fn canary(document: &Value) -> Option<u64> {
+    document["canary"].as_u64().filter(|share| *share < 100)
+}
+
+/// The version of a rule that stays on beside a canary.
+fn stable(rule: &Definition) -> Option<Printed> {
+    let mut whole = Printed::document(&rule.document);
+    let [stable, ..] = ["stable", "canary", "enabled"].map(|key| whole.take(key));
+    if canary(&document(rule)).is_some() { stable } else { Some(whole) }
 }
 
 pub(super) async fn call(
@@ -186,7 +210,9 @@ pub(super) async fn call(
         }
         Command::Enable { name, canary } => switch(&client, &name, true, canary, out).await,
         Command::Disable { name } => switch(&client, &name, false, 100, out).await,
-        Command::Test(test) => self::test(test, &client, out).await,
+        Command::Test(test) => backtest::test(test, &client, out).await,
+        Command::Canary(canary) => backtest::canary(canary, &client, out).await,
+        Command::Rollback { name } => roll_back(&client, &name, out).await,
         Command::Stop { reason } => {
             let document = json!({ "reason": reason }).to_string();
             let (kind, name) = HALT;
@@ -211,16 +237,43 @@ async fn switch(
     canary: u32,
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
-    let members = [("enabled", json!(is_enabled)), ("canary", json!(canary))];
-    show(&definitions::change(client, KIND, name, &members).await?, out)
+    let rule = definitions::get(client, KIND, name).await?;
+    let mut document = Printed::document(&rule.document);
+    document.set("enabled", json!(is_enabled));
+    document.set("canary", json!(canary));
+    if is_enabled && canary == 100 {
+        document.take("stable");
+    }
+    replace(client, rule, &document, out).await
+}
+
+async fn roll_back(client: &Client, name: &str, out: &mut Output<'_>) -> Result<(), Failure> {
+    let rule = definitions::get(client, KIND, name).await?;
+    let stable = Printed::document(&rule.document).take("stable").ok_or_else(|| {
+        Failure::Usage(format!(
+            "the rule {name} has no version before its canary: use drover rules disable {name}"
+        ))
+    })?;
+    replace(client, rule, &stable, out).await
+}
+
+/// Fails if the rule was changed since it was read.
+async fn replace(
+    client: &Client,
+    rule: Definition,
+    document: &Printed,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    let document = serde_json::to_string(document).unwrap_or_default();
+    show(&definitions::put(client, KIND, rule.name, document, rule.etag).await?, out)
 }
 
 /// `yes`, `no`, or the share of the devices.
 fn on(document: &Value) -> String {
-    match (is_enabled(document), document["canary"].as_u64()) {
+    match (is_enabled(document), canary(document)) {
         (false, _) => "no".to_owned(),
-        (true, Some(share)) if share < 100 => format!("{share}%"),
-        (true, _) => "yes".to_owned(),
+        (true, Some(share)) => format!("{share}%"),
+        (true, None) => "yes".to_owned(),
     }
 }
 
@@ -256,6 +309,8 @@ fn show(rule: &Definition, out: &mut Output<'_>) -> Result<(), Failure> {
         ("DESIRED", "desired"),
         ("AT MOST", "atMost"),
         ("ESCALATION", "escalation"),
+        ("GROUP", "group"),
+        ("STABLE VERSION", "stable"),
     ];
     for (title, key) in rows.into_iter().filter(|(_, key)| !document[*key].is_null()) {
         table.row([title, &shown.cell(key)]);
@@ -280,118 +335,4 @@ fn rule_json(rule: &Definition) -> Printed {
     }));
     shown.set("rule", Printed::document(&rule.document));
     shown
-}
-
-async fn test(test: Test, client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
-    let now_ms = clock::unix_ms();
-    let (since, until) = (time(&test.since, now_ms)?, time("0s", now_ms)?);
-    let document = test.document.as_deref().map(object_argument).transpose()?;
-    let began = Instant::now();
-    let result = try_out(client, &test.name, document.clone(), since).await?;
-    let took = began.elapsed();
-    // A version that is not defined yet is compared with the one that is.
-    let defined = definitions::all(client, KIND).await?;
-    let is_defined = defined.iter().any(|rule| rule.name == test.name);
-    let present = match document.filter(|_| is_defined) {
-        Some(_) => Some(try_out(client, &test.name, None, since).await?),
-        None => None,
-    };
-    if out.form() == Form::Json {
-        let mut shown = result_json(&result);
-        if let Some(present) = &present {
-            shown["present"] = result_json(present);
-        }
-        return out.json(&shown);
-    }
-    let counts = counts(&result.alarms, &since, &until);
-    if let Some(picture) = plot::draw(&counts).filter(|_| result.alarm_count > 0) {
-        picture.lines().try_for_each(|line| out.line(line))?;
-    }
-    out.line(&summary(&result, &since, &until, took))?;
-    match present {
-        Some(present) => out.line(&format!(
-            "the present version: {} and {}",
-            counted(present.alarm_count, "alarm"),
-            counted(present.actions, "action")
-        )),
-        None => Ok(()),
-    }
-}
-
-/// `document`: `None` tests the rule that is defined.
-async fn try_out(
-    client: &Client,
-    name: &str,
-    document: Option<String>,
-    since: Timestamp,
-) -> Result<TestRuleResponse, Failure> {
-    let (name, document) = (name.to_owned(), document.unwrap_or_default());
-    let request = TestRuleRequest { name, document, since: Some(since) };
-    Ok(client.alarms().test_rule(client.request(request)).await?.into_inner())
-}
-
-/// How many alarms begin in each part of the time.
-fn counts(alarms: &[PastAlarm], since: &Timestamp, until: &Timestamp) -> Vec<Option<f64>> {
-    let span = u64::try_from(until.seconds - since.seconds).unwrap_or_default().max(1);
-    let mut counts = BTreeMap::<u64, u32>::new();
-    for raised in alarms.iter().filter_map(|alarm| alarm.raised.as_ref()) {
-        let after = u64::try_from(raised.seconds - since.seconds).unwrap_or_default();
-        *counts.entry((after * COLUMNS / span).min(COLUMNS - 1)).or_default() += 1;
-    }
-    (0..COLUMNS).map(|column| Some(f64::from(*counts.get(&column).unwrap_or(&0)))).collect()
-}
-
-fn summary(
-    result: &TestRuleResponse,
-    since: &Timestamp,
-    until: &Timestamp,
-    took: Duration,
-) -> String {
-    let seconds = |from: &Timestamp, until: &Timestamp| {
-        Duration::from_secs(u64::try_from(until.seconds - from.seconds).unwrap_or_default())
-    };
-    let length = |alarm: &PastAlarm| {
-        Some(seconds(alarm.raised.as_ref()?, alarm.cleared.as_ref().unwrap_or(until)))
-    };
-    let names = result.alarms.iter().map(|alarm| (&alarm.device_id, &alarm.module_id));
-    let devices = names.collect::<BTreeSet<_>>().len() as u64;
-    let mut text = format!(
-        "{}, {} of {} in {:.1} s: {} on {}",
-        humantime::format_duration(seconds(since, until)),
-        counted(result.items, "message"),
-        counted(result.devices, "device"),
-        took.as_secs_f64(),
-        counted(result.alarm_count, "alarm"),
-        counted(devices, "device"),
-    );
-    if result.actions + result.held_back > 0 {
-        write!(text, ", {}", counted(result.actions, "action")).expect(WRITTEN);
-    }
-    if result.held_back > 0 {
-        write!(text, " and {} over the budget", result.held_back).expect(WRITTEN);
-    }
-    if let Some(longest) = result.alarms.iter().filter_map(length).max() {
-        write!(text, ". Longest: {}", humantime::format_duration(longest)).expect(WRITTEN);
-    }
-    text
-}
-
-fn result_json(result: &TestRuleResponse) -> Value {
-    let alarm = |alarm: &PastAlarm| {
-        json!({
-            "deviceId": alarm.device_id,
-            "moduleId": alarm.module_id,
-            "raised": json::time(alarm.raised.as_ref()),
-            "cleared": json::time(alarm.cleared.as_ref()),
-            "text": alarm.text,
-        })
-    };
-    json!({
-        "messages": result.items,
-        "devices": result.devices,
-        "alarmCount": result.alarm_count,
-        "actions": result.actions,
-        "heldBack": result.held_back,
-        "alarms": result.alarms.iter().map(alarm).collect::<Vec<_>>(),
-    })
 }

@@ -91,9 +91,10 @@ fn print(trace: &MessageTrace, out: &mut Output<'_>) -> Result<(), Failure> {
     table.row(["SEALED", sealed]);
     out.table(&table)?;
     if !trace.readers.is_empty() {
-        let mut table = Table::new(&["READER", "NAME", "MESSAGE", "PROBLEM"]);
+        let mut table = Table::new(&["READER", "NAME", "MESSAGE", "WITHIN", "PROBLEM"]);
         for reader in &trace.readers {
-            table.row([kind(reader), &reader.name, &state_text(reader), &reader.problem]);
+            let within = reader.within_ms.map(|ms| format!("{ms} ms")).unwrap_or_default();
+            table.row([kind(reader), &reader.name, &state_text(reader), &within, &reader.problem]);
         }
         out.table(&table)?;
     }
@@ -171,6 +172,7 @@ fn trace_json(trace: &MessageTrace) -> json::Printed {
             "state": state_name(reader),
             "behind": reader.behind,
             "problem": reader.problem,
+            "withinMs": reader.within_ms,
         })
     };
     let decision = |decision: &AlarmChange| {
@@ -347,7 +349,7 @@ mod tests {
             name: "erp".to_owned(),
             state: state.into(),
             behind,
-            problem: String::new(),
+            ..MessageReader::default()
         };
         let text = |kind, state, behind| state_text(&reader(kind, state, behind));
         assert_eq!(text(Kind::Route, State::Taken, 0), "accepted by the receiver");

@@ -8,8 +8,9 @@ use drover_cluster::hub::alarms::AlarmPage;
 use drover_cluster::sessions::LiveReader;
 use drover_proto::admin::alarms_server::Alarms;
 use drover_proto::admin::{
-    HandleAlarmRequest, HandleAlarmResponse, ListAlarmsRequest, ListAlarmsResponse,
-    TestRuleRequest, TestRuleResponse, WatchAlarmsRequest, WatchAlarmsResponse,
+    CompareRuleRequest, CompareRuleResponse, HandleAlarmRequest, HandleAlarmResponse,
+    ListAlarmsRequest, ListAlarmsResponse, TestRuleRequest, TestRuleResponse, WatchAlarmsRequest,
+    WatchAlarmsResponse,
 };
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
@@ -40,6 +41,7 @@ impl Alarms for AlarmsService {
             device_id,
             module_id,
             include_cleared,
+            include_held,
             page_size,
             page_token,
             time,
@@ -65,6 +67,7 @@ impl Alarms for AlarmsService {
             }
         };
         let wanted = alarms.into_iter().filter(|(_, alarm)| include_cleared || alarm.is_open());
+        let wanted = wanted.filter(|(_, alarm)| include_held || alarm.held_by().is_none());
         Ok(Response::new(ListAlarmsResponse {
             alarms: wanted.map(|(device, alarm)| alarms::alarm(&device, alarm)).collect(),
             next_page_token: next.map(devices::page_token).unwrap_or_default(),
@@ -110,8 +113,20 @@ impl Alarms for AlarmsService {
             let rule = self.cluster.definition(Kind::Rule, &name).map_err(status::of)?;
             rule.content.document().clone()
         };
-        let test = self.cluster.backtest(&name, document, since).await.map_err(status::of)?;
+        let test = self.cluster.backtest(&document, since).await.map_err(status::of)?;
         Ok(Response::new(alarms::backtest(test)))
+    }
+
+    async fn compare_rule(
+        &self,
+        request: Request<CompareRuleRequest>,
+    ) -> Result<Response<CompareRuleResponse>, Status> {
+        let CompareRuleRequest { name, document, since } = request.into_inner();
+        let since = since.map(|since| convert::log_time("since", &since));
+        let since = since.transpose().map_err(status::of)?;
+        let draft = documents::object("document", &document).map_err(status::of)?;
+        let compared = self.cluster.compare_rule(&name, draft.as_ref(), since).await;
+        Ok(Response::new(alarms::comparison(compared.map_err(status::of)?)))
     }
 }
 
@@ -130,10 +145,12 @@ async fn next(live: &mut LiveReader, guard: &Guard) -> Result<Option<WatchAlarms
     }
 }
 
-/// `None`: it says nothing about alarms.
+/// `None`: it says nothing about alarms, or a group holds the alarm.
 pub(super) fn response(live: Live) -> Option<WatchAlarmsResponse> {
     match live {
-        Live::Event(Happened { device, at, event: Event::AlarmChanged { step, alarm } }) => {
+        Live::Event(Happened { device, at, event: Event::AlarmChanged { step, alarm } })
+            if alarm.held_by().is_none() =>
+        {
             let change = alarms::change(&device, at, step, (*alarm).clone());
             Some(WatchAlarmsResponse { changes: vec![change], missed: 0 })
         }

@@ -92,9 +92,9 @@ impl Definitions for DefinitionsService {
             shard: shard.number(),
             next_offset: progress.next.get(),
             end_offset: progress.end.get(),
-            problem: progress.problem,
-            problem_since: progress.since.map(timestamp),
-            health: health(Health::of(progress.since, now)).into(),
+            health: health(progress.state.health(now)).into(),
+            problem: progress.state.problem,
+            problem_since: progress.state.since.map(timestamp),
         });
         Ok(Response::new(GetProgressResponse { shards: shards.collect() }))
     }
@@ -119,6 +119,8 @@ fn kind(name: &str) -> Result<Kind, Status> {
 fn health(health: Health) -> admin::Health {
     match health {
         Health::Healthy => admin::Health::Healthy,
+        Health::Unknown => admin::Health::Unknown,
+        Health::Degraded => admin::Health::Degraded,
         Health::Unhealthy => admin::Health::Unhealthy,
         Health::Dead => admin::Health::Dead,
     }

@@ -94,6 +94,7 @@ const RULES: &[(&str, Rule)] = &[
     ("/drover.admin.v1.Alarms/WatchAlarms", READ),
     ("/drover.admin.v1.Alarms/HandleAlarm", SERVICE),
     ("/drover.admin.v1.Alarms/TestRule", READ),
+    ("/drover.admin.v1.Alarms/CompareRule", READ),
     ("/drover.admin.v1.Sql/QuerySql", READ),
     ("/drover.admin.v1.Views/Follow", READ),
     ("/drover.admin.v1.Views/CountMessages", READ),

@@ -10,7 +10,10 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
 use drover_cluster::gate::{Arrival, Gate, Guarded, Unmet};
+use futures::future::Either;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -25,10 +28,14 @@ use tracing::debug;
 
 use crate::door::requests::Known;
 use crate::peer::{Peer, shake_hands};
+use crate::routes::FROM_ROUTE;
 use crate::tls::ServerTls;
 
 /// The largest header of a request. Tokens and the SDKs' user agents need two or three thousand bytes.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
+/// The answer to a request of a route.
+const NO_RECEIVER: &str =
+    "this address is the hub itself, or another one: give the route the address of a receiver";
 
 /// Timeouts for clients.
 #[derive(Debug, Clone, Copy)]
@@ -101,7 +108,12 @@ where
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(peer.clone());
         request.extensions_mut().insert(known.clone());
-        shared.routes.clone().call(request)
+        if request.headers().contains_key(FROM_ROUTE) {
+            return Either::Left(ready(Ok(
+                (StatusCode::LOOP_DETECTED, NO_RECEIVER).into_response()
+            )));
+        }
+        Either::Right(shared.routes.clone().call(request))
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())

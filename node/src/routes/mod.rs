@@ -14,6 +14,9 @@ use std::sync::Arc;
 use drover_cluster::followers::{MakeSink, Sink};
 use drover_core::definitions::Receiver;
 
+/// A header of each request of a route. A hub refuses such requests: it would store them, and send them again without end.
+pub(crate) const FROM_ROUTE: &str = "drover-route";
+
 /// Makes the receiver of a route. `hub` is the host name of this hub in events.
 pub(crate) fn sinks(hub: &str) -> MakeSink {
     let hub: Arc<str> = hub.into();

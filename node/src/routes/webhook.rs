@@ -9,13 +9,10 @@ use drover_core::definitions::Route;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Certificate, Client, Response, Url, redirect};
+use reqwest::{Client, Response, Url, redirect};
 
-use super::{cloud_event, trust};
-use crate::tls;
+use super::{FROM_ROUTE, cloud_event, trust};
 
-/// How long the receiver may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Characters of the receiver's error text that are shown.
 const REASON_CHARACTERS_MAX: usize = 200;
 
@@ -23,34 +20,35 @@ const REASON_CHARACTERS_MAX: usize = 200;
 pub(super) struct Webhook {
     client: Client,
     url: Url,
+    /// How long the receiver may take to answer.
+    timeout: Duration,
     /// The host name of this hub.
     hub: Arc<str>,
 }
 
 impl Webhook {
     pub(super) fn new(route: &Route, hub: &Arc<str>) -> Result<Self, String> {
-        tls::install_provider();
         let url = route.url.parse().map_err(|error| format!("url: {error}"))?;
-        let mut client = Client::builder()
-            .timeout(ANSWER_TIMEOUT)
+        let timeout = Duration::from_secs(route.timeout_s.into());
+        let trusted = Arc::unwrap_or_clone(trust::client_config(route.ca.as_deref())?);
+        let client = Client::builder()
+            .tls_backend_preconfigured(trusted)
+            .timeout(timeout)
             // Redirects are not followed: the new address must not get the events or the headers.
             .redirect(redirect::Policy::none())
             .default_headers(headers(route)?);
-        if let Some(ca) = &route.ca {
-            let roots = Certificate::from_pem_bundle(ca.as_bytes());
-            for root in roots.map_err(|error| format!("ca: {error}"))? {
-                client = client.add_root_certificate(root);
-            }
-        }
         let client = client.build().map_err(|error| error.to_string())?;
-        Ok(Self { client, url, hub: Arc::clone(hub) })
+        Ok(Self { client, url, timeout, hub: Arc::clone(hub) })
     }
 
     async fn post(&self, messages: &[Routed]) -> Result<(), String> {
         let events = cloud_event::batch(&self.hub, messages)?;
         let request = self.client.post(self.url.clone()).header(CONTENT_TYPE, cloud_event::BATCH);
-        let answer =
-            request.body(events).send().await.map_err(|error| reason(&error.without_url()))?;
+        let answer = request
+            .body(events)
+            .send()
+            .await
+            .map_err(|error| reason(&error.without_url(), self.timeout))?;
         let status = answer.status();
         if status.is_success() {
             return Ok(());
@@ -86,14 +84,15 @@ fn headers(route: &Route) -> Result<HeaderMap, String> {
         value.set_sensitive(true);
         headers.insert(key, value);
     }
+    headers.insert(FROM_ROUTE, HeaderValue::from_static("1"));
     Ok(headers)
 }
 
 /// The text of an error with its causes. The error alone says only that sending has failed. Its URL may contain a secret.
-fn reason(error: &reqwest::Error) -> String {
+fn reason(error: &reqwest::Error, timeout: Duration) -> String {
     if error.is_timeout() {
         return format!(
-            "the receiver has not answered within {ANSWER_TIMEOUT:?}: it must answer before it works on the events"
+            "the receiver has not answered within {timeout:?}: let it answer before it works on the events, or give the route a longer timeout"
         );
     }
     trust::explained(with_causes(error))

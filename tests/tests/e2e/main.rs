@@ -1,7 +1,9 @@
 //! End-to-end tests with real processes, sockets and SIGKILL. They are one binary, and few, because each takes seconds.
 
+mod alarms;
 mod api;
 mod archive;
+mod backtest;
 mod backup;
 mod bad_input;
 mod certificates;

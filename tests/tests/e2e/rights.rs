@@ -141,3 +141,25 @@ async fn a_devices_connection_string_names_the_hub_and_not_the_node_that_was_ask
     assert!(shown.starts_with("HostName=hub.example;DeviceId=pump;"), "{shown}");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_dashboard_reads_rules_a_back_end_changes_them_and_neither_sees_routes() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    for (policy, expected) in
+        [("serviceRead", [true, false, false, false]), ("service", [true, true, true, false])]
+    {
+        let connection = nodes.drover(0, &["policies", "connection-string", policy]).await?;
+        let commands = ["rules list", "rules put warm --when t>8", "rules stop", "routes list"];
+        for (words, is_allowed) in commands.into_iter().zip(expected) {
+            let mut command = Command::new(program()?);
+            command.args(words.split(' ')).args(nodes.endpoint_arguments(0));
+            match programs::run(command.args(["--connection-string", connection.trim()])).await {
+                Ok(_) => assert!(is_allowed, "{policy}: {words}"),
+                Err(error) => {
+                    assert!(!is_allowed && error.to_string().contains("lacks a"), "{error}")
+                }
+            }
+        }
+    }
+    Ok(())
+}

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use drover_chaos::receiver::Receiver;
@@ -12,6 +13,7 @@ use drover_tests::nodes::Nodes;
 use drover_tests::until;
 use serde_json::Value;
 use tokio::net::TcpListener;
+use tokio::time::Instant;
 
 /// The MQTT packet DISCONNECT.
 const DISCONNECT: [u8; 2] = [0xe0, 0];
@@ -217,5 +219,102 @@ async fn a_route_says_what_is_wrong_with_it() -> Result<()> {
     nodes.drover(0, &["routes", "delete", "erp"]).await?;
     let listed = nodes.drover(0, &["routes", "list", "--json"]).await.context("a list")?;
     assert_eq!(listed.trim(), "");
+    Ok(())
+}
+
+/// Waits until the list of routes shows this text for one of them.
+async fn until_listed(nodes: &Nodes, route: &str, text: &str) {
+    let listed = async || nodes.drover(0, &["routes", "list"]).await.unwrap_or_default();
+    until(text, listed, |list| {
+        list.lines().any(|row| row.starts_with(route) && row.contains(text))
+    })
+    .await;
+}
+
+/// Waits until the receiver has the numbers below this one from the pump, in order.
+async fn until_taken(receiver: &Receiver, count: i64) {
+    let taken = async || bodies(receiver).remove("devices/pump").unwrap_or_default();
+    until("everything has come", taken, |taken| taken.iter().copied().eq(0..count)).await;
+}
+
+async fn put(nodes: &Nodes, name: &str, to: &str, more: &[&str]) -> Result<String> {
+    let put = ["routes", "put", name, "--to", to, "--header", "x-key: 7"];
+    nodes.drover(0, &[&put, more].concat()).await
+}
+
+#[tokio::test]
+async fn a_receiver_that_fails_for_a_day_holds_up_nobody_and_catches_up_at_its_pace() -> Result<()>
+{
+    let (mut nodes, clock) = Nodes::start_with_clock().await?;
+    let (failing, other) = (Receiver::start(HERE, 1).await?, Receiver::start(HERE, 0).await?);
+    put(&nodes, "erp", &failing.url(""), &["--catch-up", "50"]).await?;
+    put(&nodes, "other", &other.url(""), &[]).await?;
+    until_listed(&nodes, "erp", "unknown").await;
+    let key = nodes.admin(0)?.create_device("pump").await?;
+    let mut pump = Device::connect(nodes.mqtt(0), "pump", &key).await?;
+    for number in 0..350 {
+        pump.send(&number.to_string()).await?;
+    }
+    until_taken(&other, 350).await;
+    until_listed(&nodes, "erp", "the receiver answered 500").await;
+
+    // A running node would not believe the clock. The tokens of the command line have expired from here on.
+    nodes.kill(0)?;
+    clock.set(24 * 3_600)?;
+    failing.refuse_one_of(0);
+    nodes.restart(0)?;
+    let mut empty_at = Instant::now();
+    let has_begun = async || {
+        let is_empty = failing.taken().is_empty();
+        empty_at = if is_empty { Instant::now() } else { empty_at };
+        !is_empty
+    };
+    until("the first batch", has_begun, |has_begun| *has_begun).await;
+    let page = async || nodes.get(0, "/metrics").await.unwrap_or_default();
+    until("the route to be degraded", page, |page| page.contains(r#"{health="degraded"} 1"#)).await;
+    until_taken(&failing, 350).await;
+    // The last batch follows 300 events, less the few that the restart adds to the stream.
+    assert!(empty_at.elapsed() > Duration::from_secs(5), "{:?}", empty_at.elapsed());
+    until("it has caught up", page, |page| page.contains(r#"{health="degraded"} 0"#)).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_receiver_that_answers_after_50_seconds_gets_the_same_events_again() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let receiver = Receiver::start(HERE, 0).await?;
+    receiver.answer_after_ms(50_000);
+    put(&nodes, "erp", &receiver.url(""), &["--answer-within", "1"]).await?;
+    let key = nodes.admin(0)?.create_device("pump").await?;
+    let mut pump = Device::connect(nodes.mqtt(0), "pump", &key).await?;
+    pump.send("0").await?;
+    until_listed(&nodes, "erp", "has not answered within 1s").await;
+    pump.send("1").await?;
+    receiver.answer_after_ms(0);
+    until_taken(&receiver, 2).await;
+    assert!(receiver.taken().len() > 2, "the first one came again, with the same id");
+    until_listed(&nodes, "erp", " healthy").await;
+    let place = receiver.taken()[0].event["id"].as_str().context("an id")?.replace('-', "/");
+    let trace = crate::rules::run(&nodes, 0, &format!("messages trace {place}")).await?;
+    assert!(trace[0]["readers"][0]["withinMs"].as_u64() >= Some(1_000), "{trace:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_route_to_the_hub_itself_says_so_and_makes_no_loop() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let key = nodes.admin(0)?.create_device("pump").await?;
+    let token = nodes.drover(0, &["devices", "sas-token", "pump"]).await?;
+    let (port, ca) = (nodes.https(0).port(), nodes.ca().display().to_string());
+    let to =
+        format!("https://localhost:{port}/devices/pump/messages/events?api-version=2021-04-12");
+    let header = format!("authorization: {}", token.trim());
+    put(&nodes, "web", &to, &["--to-ca", &ca, "--header", &header]).await?;
+    let to = format!("mqtt://{}/devices/pump/messages/events/", nodes.mqtt(0));
+    nodes.drover(0, &["routes", "put", "broker", "--to", &to]).await?;
+    Device::connect(nodes.mqtt(0), "pump", &key).await?.send("0").await?;
+    until_listed(&nodes, "web", "this address is the hub itself").await;
+    until_listed(&nodes, "broker", "unhealthy").await;
+    assert_eq!(nodes.admin(0)?.messages_of("pump").await?.len(), 1);
     Ok(())
 }

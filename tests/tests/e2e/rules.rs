@@ -3,19 +3,56 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use drover_chaos::http::metric;
+use drover_proto::admin::CommandState;
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
 use drover_tests::until;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// What has happened to the alarms of a device, in order.
-async fn alarms(nodes: &Nodes, device: &str) -> Result<Vec<String>> {
+pub(crate) async fn alarms(nodes: &Nodes, device: &str) -> Result<Vec<String>> {
     let log = nodes.drover(0, &["devices", "log", device]).await?;
     let step = |line: &str| {
         let mut words = line.split_whitespace().skip(1);
         (words.next() == Some("alarms")).then(|| words.next().map(str::to_owned)).flatten()
     };
     Ok(log.lines().filter_map(step).collect())
+}
+
+/// Runs `drover` with arguments that contain no spaces, and answers its lines of JSON.
+pub(crate) async fn run(nodes: &Nodes, node: usize, command: &str) -> Result<Vec<Value>> {
+    let arguments: Vec<_> = command.split(' ').chain(["--json"]).collect();
+    let printed = nodes.drover(node, &arguments).await?;
+    Ok(printed.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
+}
+
+/// Creates and connects the devices `truck-0`, `truck-1` and so on.
+pub(crate) async fn trucks(nodes: &Nodes, count: usize) -> Result<Vec<Device>> {
+    let (admin, mut trucks) = (nodes.admin(0)?, Vec::new());
+    for id in (0..count).map(|number| format!("truck-{number}")) {
+        trucks.push(Device::connect(nodes.mqtt(0), &id, &admin.create_device(&id).await?).await?);
+    }
+    Ok(trucks)
+}
+
+/// Sends the reading `t` from each device until so many alarms are open or held, because a new rule begins within moments.
+pub(crate) async fn send_until(
+    nodes: &Nodes,
+    devices: &mut [Device],
+    t: i64,
+    open: usize,
+) -> Result<Vec<Value>> {
+    let send = async || {
+        for device in &mut *devices {
+            device.send(&json!({ "t": t }).to_string()).await?;
+        }
+        run(nodes, 0, "alarms list --held").await
+    };
+    until(&format!("{open} alarms"), send, |found| {
+        found.as_ref().is_ok_and(|found| found.len() == open)
+    })
+    .await
 }
 
 #[tokio::test]
@@ -194,5 +231,66 @@ async fn a_rule_that_makes_no_sense_is_refused_with_the_reason() -> Result<()> {
         let told = refused(arguments).await;
         assert!(told.contains(problem), "{told}");
     }
+    let link = async |name: &str, next: &str| {
+        let when = format!("--source twin-changes --when properties.desired.{name}=1");
+        run(&nodes, 0, &format!(r#"rules put {name} {when} --desired {{"{next}":1}} --enable"#))
+            .await
+    };
+    link("a", "b").await?;
+    link("b", "c").await?;
+    let told = link("c", "a").await.expect_err("a loop").to_string();
+    assert!(told.contains("c → a → b → c"), "{told}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_rule_that_commands_everything_is_bounded_by_its_budget_and_by_the_switch() -> Result<()>
+{
+    let nodes = Nodes::start(1).await?;
+    let mut trucks = trucks(&nodes, 8).await?;
+    // Each message raises the alarm or clears it.
+    run(&nodes, 0, "rules put all --when true --until true --command 1 --enable").await?;
+    let mut until_counted = async |result: &str, count: f64| {
+        let name = format!("drover_alarms_actions_total{{result=\"{result}\"}}");
+        let counted = async || {
+            for truck in &mut trucks {
+                truck.send("anything").await.ok()?;
+            }
+            metric(&nodes.get(0, "/metrics").await.ok()?, &name)
+        };
+        until(result, counted, |counted| *counted >= Some(count)).await
+    };
+    until_counted("over_budget", 16.0).await;
+    assert_eq!(until_counted("done", 96.0).await, Some(96.0), "twelve for each device");
+    run(&nodes, 0, "rules stop").await?;
+    until_counted("halted", 8.0).await;
+    let mailbox = nodes.admin(0)?.mailbox("truck-0").await?;
+    let waiting = mailbox.iter().filter(|command| command.state() == CommandState::Queued);
+    assert_eq!(waiting.count(), 1, "each command replaces the one before");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_clock_that_jumps_raises_no_alarm_and_a_trace_has_the_right_delay() -> Result<()> {
+    let (nodes, clock) = Nodes::start_with_clock().await?;
+    let mut truck = trucks(&nodes, 1).await?;
+    let when = "t > 0 for '1h' OR missing(t, '1h')";
+    nodes.drover(0, &["rules", "put", "slow", "--when", when, "--enable"]).await?;
+    run(&nodes, 0, "rules put warm --when t>8 --enable").await?;
+    send_until(&nodes, &mut truck, 9, 1).await?;
+    for (offset_s, told) in [(400 * 86_400, "s ahead"), (-400 * 86_400, "s behind")] {
+        clock.set(offset_s)?;
+        let status = async || nodes.drover(0, &["cluster", "status"]).await.unwrap_or_default();
+        until("the status to name the clock", status, |status| status.contains(told)).await;
+        send_until(&nodes, &mut truck, 1, 0).await?;
+        send_until(&nodes, &mut truck, 9, 1).await?;
+    }
+    let all = run(&nodes, 0, "alarms list --all").await?;
+    assert!(all.iter().all(|alarm| alarm["rule"] == "warm"), "{all:?}");
+    let shard = nodes.admin(0)?.messages_of("truck-0").await?[0].shard;
+    let trace =
+        run(&nodes, 0, &format!("messages trace {shard}/{}", all[0]["causeOffset"])).await?;
+    let within_ms = trace[0]["readers"][0]["withinMs"].as_u64();
+    assert!(within_ms.is_some_and(|ms| ms < 60_000), "{trace:?}");
     Ok(())
 }

@@ -7,20 +7,36 @@ const DEAD_AFTER_MS: u64 = 60 * 60 * 1000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
+    /// The leader of the shard has not sent it anything yet.
+    Unknown,
     Healthy,
+    /// It takes messages, but they are late: the route catches up.
+    Degraded,
     /// The receiver has refused messages. They are sent again.
     Unhealthy,
     /// It has refused them for an hour.
     Dead,
 }
 
+/// How the last messages have arrived that a receiver has taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Delivery {
+    Timely,
+    Late,
+}
+
 impl Health {
-    pub const ALL: [Self; 3] = [Self::Healthy, Self::Unhealthy, Self::Dead];
+    pub const ALL: [Self; 5] =
+        [Self::Unknown, Self::Healthy, Self::Degraded, Self::Unhealthy, Self::Dead];
 
     /// `since`: when the problem began that has not ended.
-    pub fn of(since: Option<LogTime>, now: LogTime) -> Self {
+    pub fn of(since: Option<LogTime>, last: Option<Delivery>, now: LogTime) -> Self {
         match since {
-            None => Self::Healthy,
+            None => match last {
+                None => Self::Unknown,
+                Some(Delivery::Timely) => Self::Healthy,
+                Some(Delivery::Late) => Self::Degraded,
+            },
             Some(since) if now.get().saturating_sub(since.get()) < DEAD_AFTER_MS => Self::Unhealthy,
             Some(_) => Self::Dead,
         }
@@ -28,7 +44,9 @@ impl Health {
 
     pub fn name(self) -> &'static str {
         match self {
+            Self::Unknown => "unknown",
             Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
             Self::Unhealthy => "unhealthy",
             Self::Dead => "dead",
         }
@@ -41,10 +59,11 @@ mod tests {
 
     #[test]
     fn an_endpoint_is_dead_after_an_hour_of_failures() {
-        let after = |ms| Health::of(Some(LogTime::new(1000)), LogTime::new(1000 + ms));
-        assert_eq!(Health::of(None, LogTime::new(9)), Health::Healthy);
+        let after = |ms| Health::of(Some(LogTime::new(1000)), None, LogTime::new(1000 + ms));
+        assert_eq!(Health::of(None, Some(Delivery::Timely), LogTime::new(9)), Health::Healthy);
         assert_eq!(after(0), Health::Unhealthy);
         assert_eq!(after(DEAD_AFTER_MS - 1), Health::Unhealthy);
         assert_eq!(after(DEAD_AFTER_MS), Health::Dead);
+        assert_eq!(after(24 * DEAD_AFTER_MS), Health::Dead);
     }
 }

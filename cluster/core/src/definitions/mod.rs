@@ -7,6 +7,7 @@ mod authority;
 mod board;
 mod enrichment;
 mod enrollment;
+mod group;
 mod halt;
 mod health;
 mod policy;
@@ -25,12 +26,13 @@ pub use authority::{AUTHORITIES_MAX, Authority, CERTIFICATE_BYTES_MAX, Possessio
 pub use board::Board;
 pub use enrichment::{ENRICHMENTS_MAX, Enrichment};
 pub use enrollment::{Enrollment, EnrollmentGroup, GROUPS_MAX, GroupAttestation, Terms};
+pub use group::GroupBy;
 pub use halt::Halt;
-pub use health::Health;
+pub use health::{Delivery, Health};
 pub use policy::{OWNER, POLICIES_MAX, Policy};
 pub use receiver::Receiver;
 pub use route::{Format, Password, Route, Start};
-pub use rule::{RULES_MAX, Rule};
+pub use rule::{RULES_MAX, Rule, Share};
 pub use saved_query::SavedQuery;
 pub use transfer::{Transfer, TransferStatus};
 

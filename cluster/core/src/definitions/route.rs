@@ -13,6 +13,10 @@ use crate::document::{Object, Value, Violation};
 use crate::message::Source;
 use crate::query::routing::Condition;
 
+/// The default and the limit of [`Route::catch_up`].
+const CATCH_UP: u32 = 5_000;
+const CATCH_UP_MAX: u32 = 1_000_000;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     /// The kind of messages that the route sends.
@@ -29,6 +33,10 @@ pub struct Route {
     /// How many seconds of events go into one file, at most. 1 to 3600.
     pub every_s: u32,
     pub start: Start,
+    /// How long a web address may take to answer, in seconds. 1 to 300.
+    pub timeout_s: u32,
+    /// While it catches up, each shard sends at most so many events a second more than come in.
+    pub catch_up: u32,
     /// HTTP headers of each request. Their values may be secrets.
     pub headers: BTreeMap<String, String>,
     /// Properties that the route adds to each message.
@@ -113,6 +121,8 @@ impl Define for Route {
         let format = Format::read(members.text("format")?.unwrap_or("json"))?;
         let url = url.ok_or_else(|| violation("url", "give the URL to send to"))?;
         let receiver = Receiver::check(url)?;
+        // Files take large batches, and an archive may begin with years of events.
+        let catch_up = if receiver == Receiver::Files { CATCH_UP_MAX } else { CATCH_UP };
         let route = Self {
             source,
             condition: members.text("condition")?.map(condition).transpose()?,
@@ -122,6 +132,8 @@ impl Define for Route {
             format,
             every_s: members.number("every", format.default_every_s(), 1..=3600)?,
             start: Start::read(members.text("start")?.unwrap_or("now"))?,
+            timeout_s: members.number("timeout", 30, 1..=300)?,
+            catch_up: members.number("catchUp", catch_up, 1..=CATCH_UP_MAX)?,
             headers: members.take("headers").map_or(Ok(BTreeMap::new()), headers)?,
             enrichments: members.take("enrich").map_or(Ok(Vec::new()), Enrichment::all)?,
             ca: members.text("ca")?.map(str::to_owned),
@@ -142,7 +154,8 @@ impl Route {
     pub(crate) fn is_newer(document: &Object) -> bool {
         let has = |key: &str| document.contains_key(key);
         let Some(Value::Text(url)) = document.get("url") else { return false };
-        has("password") || has("enrich") || Receiver::of(url).is_some_and(|one| !one.is_first())
+        ["password", "enrich", "timeout", "catchUp"].into_iter().any(has)
+            || Receiver::of(url).is_some_and(|one| !one.is_first())
     }
 }
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{All, Define, Kind, Members, violation};
+use super::{All, Define, GroupBy, Kind, Members, violation};
 use crate::alarm::{Budget, Severity};
 use crate::document::{self, Object, Value, Violation};
 use crate::ids::DeviceId;
@@ -49,6 +49,34 @@ pub struct Rule {
     pub is_enabled: bool,
     /// The share of the devices that the rule applies to, in per cent.
     pub canary: u32,
+    /// The version that stays on for the devices outside of the canary.
+    pub stable: Option<Box<Self>>,
+    /// `None`: each device has an alarm of its own.
+    pub group: Option<Box<GroupBy>>,
+}
+
+/// A part of any fleet. The id of a device decides whether it belongs to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Share {
+    from: u32,
+    until: u32,
+}
+
+impl Share {
+    pub const ALL: Self = Self::first(100);
+
+    pub const fn first(per_cent: u32) -> Self {
+        Self { from: 0, until: per_cent }
+    }
+
+    /// The devices that are not in [`Share::first`].
+    pub const fn after(per_cent: u32) -> Self {
+        Self { from: per_cent, until: 100 }
+    }
+
+    pub fn has(self, device: &DeviceId) -> bool {
+        (self.from..self.until).contains(&device.percentile())
+    }
 }
 
 impl Define for Rule {
@@ -57,6 +85,8 @@ impl Define for Rule {
         let when = members.text("when")?.ok_or_else(|| violation("when", "give a condition"))?;
         let severity = members.text("alarm")?.unwrap_or("medium");
         let desired = members.take("desired").map(patch).transpose()?;
+        let group = members.object("group")?.map(GroupBy::read).transpose();
+        let stable = members.object("stable")?.map(stable).transpose();
         let rule = Self {
             devices: members.text("devices")?.map(devices).transpose()?,
             source: source(members.text("source")?.unwrap_or("telemetry"))?,
@@ -71,6 +101,8 @@ impl Define for Rule {
             escalation: members.take("escalation").map(escalation).transpose()?,
             is_enabled: members.flag("enabled", true)?,
             canary: members.number("canary", 100, 1..=100)?,
+            stable: stable.map_err(|wrong| wrong.under("stable"))?.map(Box::new),
+            group: group.map_err(|wrong| wrong.under("group"))?.map(Box::new),
         };
         members.end()?;
         Ok(rule)
@@ -81,8 +113,9 @@ impl Define for Rule {
         if others().count() >= RULES_MAX {
             return Err(MetaRefusal::TooManyRules { limit: RULES_MAX });
         }
-        let enabled: Vec<_> = others().filter(|(_, rule)| rule.is_enabled).collect();
-        match self.is_enabled.then(|| self.circle(name, &enabled)).flatten() {
+        let versions = |(name, rule): (_, _)| Self::versions(rule).map(move |(one, _)| (name, one));
+        let enabled: Vec<_> = others().flat_map(versions).collect();
+        match self.versions().find_map(|(version, _)| version.circle(name, &enabled)) {
             None => Ok(()),
             Some(path) => Err(MetaRefusal::RulesFeedEachOther { path: path.join(" → ") }),
         }
@@ -95,14 +128,22 @@ fn rules(all: &All) -> impl Iterator<Item = (&str, &Rule)> {
 }
 
 impl Rule {
+    /// Reads a rule that need not be defined.
+    pub fn parse(document: &Object) -> Result<Self, Violation> {
+        Self::read(document)
+    }
+
     /// `when` and `until`.
     pub fn conditions(&self) -> impl Iterator<Item = &Condition> {
         [Some(&self.when), self.until.as_ref()].into_iter().flatten()
     }
 
-    /// Whether the rule applies to this device as far as the canary is concerned. The same devices stay in when the share grows.
-    pub fn is_in_canary(&self, device: &DeviceId) -> bool {
-        device.percentile() < self.canary
+    /// The versions that are on, each with its share of the devices. A canary keeps its devices when it grows.
+    pub fn versions(&self) -> impl Iterator<Item = (&Self, Share)> {
+        let stable = self.stable.as_deref().filter(|_| self.canary < 100);
+        let stable = stable.map(|stable| (stable, Share::after(self.canary)));
+        let all = [Some((self, Share::first(self.canary))), stable];
+        all.into_iter().flatten().filter(|_| self.is_enabled)
     }
 
     /// Whether it causes something that the other one looks at. Answers of devices cannot be known: budgets limit those.
@@ -145,8 +186,8 @@ impl Rule {
                 if last.feeds(self) {
                     return Some([way, vec![name.to_owned()]].concat());
                 }
-                for (other, rule) in others.iter().filter(|(_, rule)| last.feeds(rule)) {
-                    if seen.insert(*other) {
+                for (place, (other, rule)) in others.iter().enumerate() {
+                    if last.feeds(rule) && seen.insert(place) {
                         longer.push(([&way[..], &[(*other).to_owned()]].concat(), *rule));
                     }
                 }
@@ -154,6 +195,13 @@ impl Rule {
             ways = longer;
         }
         None
+    }
+}
+
+fn stable(document: &Object) -> Result<Rule, Violation> {
+    match ["stable", "canary", "enabled"].into_iter().find(|key| document.contains_key(*key)) {
+        Some(key) => Err(violation(key, "leave it out: only the rule itself has this member")),
+        None => Rule::read(document),
     }
 }
 
@@ -238,6 +286,7 @@ mod tests {
     use crate::change::Condition as IfMatch;
     use crate::definitions::{Change, apply};
     use crate::ids::{Etag, LogTime};
+    use crate::testing::object;
 
     fn text(text: &str) -> Value {
         Value::Text(text.to_owned())
@@ -267,6 +316,9 @@ mod tests {
             ("canary", Value::Integer(0), "canary: use a number from 1 to 100"),
             ("escalation", text("30m"), "escalation: write"),
             ("desired", Value::Object([("a.b".to_owned(), Value::Null)].into()), "desired.a.b: "),
+            ("group", Value::Object(object("{by:site}")), "group.by: name what the devices"),
+            ("group", Value::Object(object("{by:tags.site,atLeast:1}")), "group.atLeast: use a"),
+            ("stable", Value::Object(object("{when:x,canary:5}")), "stable.canary: leave it out"),
             ("wen", text("x"), "wen: unknown key"),
         ] {
             let members = [("when", text("x > 1")), (key, value)];
@@ -289,6 +341,9 @@ mod tests {
         let back = [commands.clone(), ("when", text("body = 'go'")), writes("x")];
         let refused = put(&mut all, "c", &back).expect_err("a circle").to_string();
         assert!(refused.contains("c → a → b → c"), "{refused}");
+        let stable = Value::Object(back.clone().map(|(key, value)| (key.to_owned(), value)).into());
+        let canary = [("when", text("x")), ("canary", Value::Integer(10)), ("stable", stable)];
+        put(&mut all, "c", &canary).expect_err("the stable version is on, too");
         let itself = [commands, ("when", text("true")), ("command", text("go"))];
         let refused = put(&mut all, "d", &itself).expect_err("a circle").to_string();
         assert!(refused.contains("d → d"), "{refused}");
@@ -306,7 +361,9 @@ mod tests {
         let devices = || (0..1000).map(|n| format!("truck-{n}").parse().expect("a legal id"));
         let inside = |canary| {
             let rule = rule(canary);
-            devices().filter(|id| rule.is_in_canary(id)).collect::<BTreeSet<DeviceId>>()
+            devices()
+                .filter(|id| rule.versions().any(|(_, share)| share.has(id)))
+                .collect::<BTreeSet<DeviceId>>()
         };
         let (few, more) = (inside(10), inside(30));
         assert!((60..140).contains(&few.len()), "{}", few.len());

@@ -101,6 +101,7 @@ impl Story {
             command: None,
             desired: None,
             at_most: crate::alarm::Budget { count: 1, per_ms: 1 },
+            group: None,
             is_halted: false,
         })));
     }

@@ -131,6 +131,38 @@ impl<N> Expression<N> {
 }
 
 impl<N> Expression<N> {
+    /// Whether a name that is null, a text, an array or an object gives the same result as an undefined one. In doubt: false.
+    /// `is_filtered`: the user of the result looks only at numbers and booleans.
+    pub(super) fn ignores_other_types(&self, is_filtered: bool) -> bool {
+        let filtered = |part: &Self| part.ignores_other_types(true);
+        match self {
+            Self::Undefined | Self::Literal(_) | Self::Window(_) => true,
+            Self::Name(_) => is_filtered,
+            Self::Array(_) | Self::Call(_) | Self::In { .. } => false,
+            Self::Not(inner) | Self::Negative(inner) => filtered(inner),
+            Self::All(parts) | Self::Any(parts) => parts.iter().all(filtered),
+            Self::Arithmetic(first, rest) => {
+                filtered(first) && rest.iter().all(|(_, operand)| filtered(operand))
+            }
+            Self::Compare(sides) => {
+                let (left, _, right) = &**sides;
+                left.ignores_other_types(right.is_numeric())
+                    && right.ignores_other_types(left.is_numeric())
+            }
+        }
+    }
+
+    /// Whether its value is a number or a boolean, if it has one.
+    fn is_numeric(&self) -> bool {
+        matches!(
+            self,
+            Self::Literal(Value::Bool(_) | Value::Integer(_) | Value::Decimal(_))
+                | Self::Negative(_)
+                | Self::Arithmetic(..)
+                | Self::Window(_)
+        )
+    }
+
     /// Whether the expression uses a name for which `is_wanted` answers true.
     pub fn names(&self, is_wanted: &dyn Fn(&N) -> bool) -> bool {
         let any = |parts: &[Self]| parts.iter().any(|part| part.names(is_wanted));

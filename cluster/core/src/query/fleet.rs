@@ -100,7 +100,7 @@ impl Name for Attribute {
 
 impl Attribute {
     /// The name of its column: the last part, spelled as documents have it.
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         let last = self.rest.iter().rev().find_map(Segment::member);
         let root = || {
             let named = FACTS.iter().chain(&SECTIONS).find(|(_, fact)| *fact == self.fact);

@@ -12,6 +12,7 @@ pub mod index;
 mod parser;
 pub mod routing;
 mod rows;
+pub mod signal;
 mod statement;
 pub mod watching;
 pub mod window;

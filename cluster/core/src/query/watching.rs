@@ -3,39 +3,20 @@
 //! A condition looks at a device again at each message of its source, and when time alone changes the value of a function. Then
 //! there is no message, and all of its names are undefined.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use super::parser;
-use super::routing::{Message, Part};
+use super::routing::Part;
+use super::signal::{self, Signal};
 use super::window::{Function, State, Window};
-use super::{Datum, Expression, Name, Scope, Segment, Wrong};
+use super::{Datum, Expression, Name as _, Scope, Segment, Wrong};
 use crate::ids::LogTime;
 
-/// A name in a condition of a rule: `temperature` is short for `$body.temperature`. All others are those of routes, and
-/// application properties stand after `$properties`.
-#[derive(Debug)]
-pub struct Signal(Part);
-
-impl Name for Signal {
-    fn resolve(path: &[Segment]) -> Result<Self, String> {
-        let first = path.first().and_then(Segment::member).unwrap_or_default();
-        if first.eq_ignore_ascii_case("$properties") {
-            let property = path.get(1).and_then(Segment::member);
-            let is_plain = property.is_some_and(|name| !name.starts_with('$'));
-            let problem = "name an application property, such as $properties.level";
-            return if is_plain {
-                Part::resolve(&path[1..]).map(Self)
-            } else {
-                Err(problem.into())
-            };
-        }
-        if first.starts_with('$') {
-            return Part::resolve(path).map(Self);
-        }
-        Ok(Self(Part::Body(path.to_vec())))
-    }
-}
+/// The values of a message. `None`: only time has passed.
+pub type Given<'a> = Option<&'a dyn Scope<Signal>>;
 
 /// A condition of a rule, with its text.
 #[derive(Clone)]
@@ -52,23 +33,17 @@ struct Parsed {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Memory(pub Vec<State>);
 
-impl Memory {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
 /// What a condition sees at one time.
-struct View<'a, 'm> {
-    message: Option<&'a Message<'m>>,
+struct View<'a> {
+    message: Given<'a>,
     windows: &'a [Window<Signal>],
     memory: &'a [State],
     at: LogTime,
 }
 
-impl Scope<Signal> for View<'_, '_> {
-    fn get<'a>(&'a self, Signal(part): &'a Signal) -> Datum<'a> {
-        self.message.map_or(Datum::Undefined, |message| message.get(part))
+impl Scope<Signal> for View<'_> {
+    fn get<'a>(&'a self, signal: &'a Signal) -> Datum<'a> {
+        self.message.map_or(Datum::Undefined, |message| message.get(signal))
     }
 
     fn window(&self, place: usize) -> Datum<'_> {
@@ -96,7 +71,7 @@ impl Condition {
     }
 
     fn names(&self, is_wanted: &dyn Fn(&Part) -> bool) -> bool {
-        let is_wanted = |Signal(part): &Signal| is_wanted(part);
+        let is_wanted = |signal: &Signal| is_wanted(&signal.part);
         let Parsed { expression, windows, .. } = &*self.0;
         expression.names(&is_wanted)
             || windows.iter().any(|window| window.argument.names(&is_wanted))
@@ -118,6 +93,30 @@ impl Condition {
         self.names(&|part| matches!(part, Part::Twin(_)))
     }
 
+    /// The names of the readings that it looks at. `None`: it also needs other parts of a message.
+    pub fn readings(&self) -> Option<BTreeSet<String>> {
+        let found = RefCell::new(BTreeSet::new());
+        let needs_more = self.names(&|part| {
+            let Some(name) = signal::reading(part) else { return !matches!(part, Part::Twin(_)) };
+            found.borrow_mut().insert(name);
+            false
+        });
+        (!needs_more).then(|| found.into_inner())
+    }
+
+    /// Whether a value that is neither a number nor a boolean means the same to it as none. Columns cannot tell the two apart.
+    pub fn ignores_other_types(&self) -> bool {
+        let ignores = |window: &Window<Signal>| {
+            window.argument.ignores_other_types(window.function.takes_numbers())
+        };
+        self.0.expression.ignores_other_types(true) && self.0.windows.iter().all(ignores)
+    }
+
+    /// How many states its memory has.
+    pub fn states(&self) -> usize {
+        self.0.windows.len()
+    }
+
     /// Whether it notices that nothing comes from a device.
     pub fn notices_silence(&self) -> bool {
         self.0.windows.iter().any(|window| window.function == Function::Missing)
@@ -129,29 +128,29 @@ impl Condition {
     }
 
     /// The memory of a device that is watched from now on.
-    pub fn begin(&self, at: LogTime) -> Memory {
-        Memory(self.0.windows.iter().map(|window| window.begin(at)).collect())
+    pub fn begin(&self, at: LogTime) -> impl Iterator<Item = State> {
+        self.0.windows.iter().map(move |window| window.begin(at))
     }
 
     /// The same memory after a correction of the time, which has gone back to `at`.
-    pub fn begin_anew(&self, memory: &mut Memory, at: LogTime) {
-        for (window, state) in self.0.windows.iter().zip(&mut memory.0) {
+    pub fn begin_anew(&self, memory: &mut [State], at: LogTime) {
+        for (window, state) in self.0.windows.iter().zip(memory) {
             window.begin_anew(state, at);
         }
     }
 
     /// What its functions have found, for people. Empty if none of them explains itself.
-    pub fn findings(&self, memory: &Memory) -> String {
-        let states = self.0.windows.iter().zip(&memory.0);
+    pub fn findings(&self, memory: &[State]) -> String {
+        let states = self.0.windows.iter().zip(memory);
         let findings: Vec<_> = states.filter_map(|(window, state)| window.explain(state)).collect();
         findings.join(", ")
     }
 
     /// Takes in a message, or that time has passed.
-    pub fn update(&self, memory: &mut Memory, message: Option<&Message<'_>>, at: LogTime) {
+    pub fn update(&self, memory: &mut [State], message: Given<'_>, at: LogTime) {
         let windows = &self.0.windows;
         for (place, window) in windows.iter().enumerate() {
-            let (before, rest) = memory.0.split_at_mut(place);
+            let (before, rest) = memory.split_at_mut(place);
             let Some(state) = rest.first_mut() else { return };
             let view = View { message, windows, memory: before, at };
             window.update(state, at, &window.argument.evaluate(&view));
@@ -159,19 +158,14 @@ impl Condition {
     }
 
     /// `None`: it is undefined, so nothing follows from it.
-    pub fn holds(
-        &self,
-        memory: &Memory,
-        message: Option<&Message<'_>>,
-        at: LogTime,
-    ) -> Option<bool> {
+    pub fn holds(&self, memory: &[State], message: Given<'_>, at: LogTime) -> Option<bool> {
         let Parsed { expression, windows, .. } = &*self.0;
-        expression.evaluate(&View { message, windows, memory: &memory.0, at }).as_bool()
+        expression.evaluate(&View { message, windows, memory, at }).as_bool()
     }
 
     /// When to look again, even if no message comes.
-    pub fn due(&self, memory: &Memory, at: LogTime) -> Option<LogTime> {
-        let states = self.0.windows.iter().zip(&memory.0);
+    pub fn due(&self, memory: &[State], at: LogTime) -> Option<LogTime> {
+        let states = self.0.windows.iter().zip(memory);
         states.filter_map(|(window, state)| window.due(state, at)).min()
     }
 }
@@ -196,6 +190,7 @@ mod tests {
 
     use super::*;
     use crate::document::Value;
+    use crate::query::routing::Message;
     use crate::testing::object;
 
     const SECOND: u64 = 1_000;
@@ -203,7 +198,7 @@ mod tests {
     /// The value after each message, given as seconds and body, and at times without one, given as seconds alone.
     fn values(condition: &str, events: &str) -> String {
         let condition = Condition::parse(condition).expect(condition);
-        let mut memory = condition.begin(LogTime::new(0));
+        let mut memory: Vec<_> = condition.begin(LogTime::new(0)).collect();
         let value = |event: &str| {
             let (seconds, body) = event.split_once(' ').unwrap_or((event, ""));
             let at = LogTime::new(seconds.parse::<u64>().expect("seconds") * SECOND);
@@ -213,7 +208,8 @@ mod tests {
                 body: (!body.is_empty()).then(|| Value::Object(object(body))),
                 twin: None,
             };
-            let message = (!body.is_empty()).then_some(&message);
+            let message = signal::Cached::new(&message);
+            let message: Given<'_> = (!body.is_empty()).then_some(&message);
             condition.update(&mut memory, message, at);
             match condition.holds(&memory, message, at) {
                 Some(true) => "+",
@@ -235,11 +231,34 @@ mod tests {
             ("avg(x, '8s') = 4", "0 {x:2}, 1 {x:6}, 2 {x:1}, 8, 9, 10", "-+---?"),
             ("min(x, '8s') = 2 AND max(x, '8s') = 6", "0 {x:2}, 1 {x:6}, 7, 8", "-++-"),
             ("count(x, '8s') < 2", "0 {x:2}, 1 {x:text}, 2 {y:1}, 8, 9", "+--++"),
+            ("avg(x, '8s') = 4", "0 {x:9}, 1 {x:9}, 8 {x:4}, 9, 800 {x:4}", "---++"),
+            ("rate(x, '80s') = 2", "3 {x:0}, 8 {x:10}, 14 {x:20}, 85 {x:162}", "?+-+"),
             ("rate(x, '80s') > 1", "0 {x:0}, 10 {x:5}, 20 {x:30}, 99", "?-+?"),
             ("NOT changed(x, '10s')", "0 {x:a}, 9 {x:a}, 10 {x:a}, 11 {x:b}, 20, 21", "??+--+"),
             ("avg(x, '8s') > 4 for '4s'", "0 {x:9}, 4 {x:9}, 5 {x:0}, 6 {x:0}, 7 {x:0}", "?+++-"),
         ] {
             assert_eq!(values(condition, events), expected, "{condition}: {events}");
+        }
+    }
+
+    #[test]
+    fn a_condition_says_whether_columns_can_answer_it() {
+        for (text, names, ignores) in [
+            ("(a.b > 8 AND NOT on) for '5m'", Some("a.b on"), true),
+            ("avg(x, '5m') > y * 2", Some("x y"), true),
+            ("x > $twin.tags.limit", Some("x"), false),
+            ("missing(x, '5m')", Some("x"), false),
+            ("x = null OR IS_OBJECT(y)", Some("x y"), false),
+            ("$body > 1", None, true),
+            ("x > 1 AND $properties.level = 'high'", None, false),
+        ] {
+            let condition = Condition::parse(text).expect(text);
+            let found = condition.readings().map(|names| Vec::from_iter(names).join(" "));
+            assert_eq!(
+                (found.as_deref(), condition.ignores_other_types()),
+                (names, ignores),
+                "{text}"
+            );
         }
     }
 

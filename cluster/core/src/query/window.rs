@@ -12,8 +12,8 @@ use super::index::Term;
 use super::{Datum, Expression};
 use crate::ids::LogTime;
 
-/// Parts of a window. Together with their frame they need less than 200 bytes for each device.
-pub const PARTS: u64 = 8;
+/// Parts of a window. With more, a rule would need more than 200 bytes for each device.
+pub const PARTS: usize = 8;
 /// The longest window.
 pub const LENGTH_MS_MAX: u64 = 7 * 24 * 3_600_000;
 /// The longest name of a reading in an explanation, in characters.
@@ -70,6 +70,11 @@ impl Function {
         known.map(|(_, function)| function)
     }
 
+    /// Whether it ignores every value that is no number.
+    pub(super) fn takes_numbers(self) -> bool {
+        !matches!(self, Self::For | Self::Missing | Self::Changed | Self::Count)
+    }
+
     pub(super) fn name(self) -> &'static str {
         let kind = mem::discriminant(&self);
         let known = FUNCTIONS.into_iter().find(|(_, function)| mem::discriminant(function) == kind);
@@ -117,29 +122,21 @@ pub enum State {
         /// Whether there was another value before.
         is_changed: bool,
     },
-    Numbers(Numbers),
+    Numbers(Box<Numbers>),
     /// Of [`Function::Unusual`].
     Baseline(Box<Baseline>),
 }
 
-/// Numbers of a window, summed up in parts.
+/// Numbers of a window, summed up in a ring of parts. Parts are numbered from 1970 on.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Numbers {
-    /// The times of the parts count from here.
-    pub base: LogTime,
-    /// At most [`PARTS`], the oldest first.
-    pub parts: Vec<Part>,
-    /// Milliseconds after the base, and the number.
-    pub newest: (u32, f64),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Part {
-    /// Milliseconds from the base to the first number.
-    pub at_ms: u32,
-    pub count: u32,
-    /// The sum, the minimum, the maximum or the first number, as the function needs it.
-    pub value: f64,
+    /// The sum, the minimum, the maximum or the first number of each part, as the function needs it.
+    pub values: [f64; PARTS],
+    /// 0 for an empty part, else how many numbers it has. For a rate: the millisecond of its first number, counted from 1.
+    pub marks: [u32; PARTS],
+    /// The newest number, and its time.
+    pub newest: f64,
+    pub at: LogTime,
 }
 
 impl<N> Window<N> {
@@ -153,7 +150,7 @@ impl<N> Window<N> {
             | Function::Minimum
             | Function::Maximum
             | Function::Count
-            | Function::Rate => State::Numbers(Numbers::default()),
+            | Function::Rate => State::Numbers(Box::default()),
             Function::Unusual { .. } => State::Baseline(Box::default()),
         }
     }
@@ -167,14 +164,14 @@ impl<N> Window<N> {
 
     /// Takes the present value of the argument. An undefined one changes nothing.
     pub(super) fn update(&self, state: &mut State, at: LogTime, given: &Datum<'_>) {
-        if *given == Datum::Undefined {
+        if matches!(given, Datum::Undefined) {
             return;
         }
         match state {
             State::Unknown | State::Held(None) => {
-                *state = State::Held((*given == Datum::Bool(true)).then_some(at));
+                *state = State::Held((given.as_bool() == Some(true)).then_some(at));
             }
-            State::Held(Some(_)) if *given == Datum::Bool(true) => {}
+            State::Held(Some(_)) if given.as_bool() == Some(true) => {}
             State::Held(since @ Some(_)) => *since = None,
             State::Seen(last) => *last = at,
             State::Constant { value, since, is_changed } => {
@@ -237,7 +234,7 @@ impl<N> Window<N> {
             // Of the others, only the count means something while nothing comes.
             State::Numbers(numbers) if self.function == Function::Count => {
                 let oldest = numbers.present(self.part_ms(), at).next();
-                oldest.map(|oldest| numbers.leaves(oldest, self.part_ms()))
+                oldest.map(|oldest| LogTime::new((oldest + PARTS as u64) * self.part_ms()))
             }
             State::Numbers(_) => None,
         };
@@ -245,77 +242,54 @@ impl<N> Window<N> {
     }
 
     fn part_ms(&self) -> u64 {
-        (self.length_ms / PARTS).max(1)
+        (self.length_ms / PARTS as u64).max(1)
     }
 }
 
+/// The place of a part in the ring.
+fn slot(part: u64) -> usize {
+    (part % PARTS as u64) as usize
+}
+
 impl Numbers {
-    fn time(&self, at_ms: u32) -> LogTime {
-        self.base.plus_ms(at_ms.into())
-    }
-
-    /// When a part leaves the window.
-    fn leaves(&self, part: &Part, part_ms: u64) -> LogTime {
-        LogTime::new((self.time(part.at_ms).get() / part_ms + PARTS) * part_ms)
-    }
-
-    /// Those that are in the window at this time.
-    fn present(&self, part_ms: u64, at: LogTime) -> impl Iterator<Item = &Part> {
-        self.parts.iter().filter(move |part| self.leaves(part, part_ms) > at)
+    /// The parts that have numbers and are in the window at this time, the oldest first.
+    fn present(&self, part_ms: u64, at: LogTime) -> impl Iterator<Item = u64> + Clone {
+        let oldest = (at.max(self.at).get() / part_ms + 1).saturating_sub(PARTS as u64);
+        let end = self.at.get() / part_ms + 1;
+        (oldest..end).filter(|part| self.marks[slot(*part)] > 0)
     }
 
     fn add(&mut self, function: Function, part_ms: u64, at: LogTime, number: f64) {
-        self.forget(part_ms, at);
-        let at_ms = at.since_ms(self.base) as u32;
-        self.newest = (at_ms, number);
-        let begins = self.base.get();
-        let part_of = |at_ms: u32| (begins + u64::from(at_ms)) / part_ms;
-        match self.parts.last_mut().filter(|last| part_of(last.at_ms) == part_of(at_ms)) {
-            Some(last) => {
-                last.count = last.count.saturating_add(1);
-                last.value = match function {
-                    Function::Average => last.value + number,
-                    Function::Minimum => last.value.min(number),
-                    Function::Maximum => last.value.max(number),
-                    Function::For
-                    | Function::Missing
-                    | Function::Changed
-                    | Function::Count
-                    | Function::Rate
-                    | Function::Unusual { .. } => last.value,
-                };
-            }
-            None => self.parts.push(Part { at_ms, count: 1, value: number }),
+        let at = at.max(self.at);
+        let part = at.get() / part_ms;
+        for passed in (self.at.get() / part_ms..part).take(PARTS) {
+            self.marks[slot(passed + 1)] = 0;
         }
-    }
-
-    /// Removes parts that have left the window, and moves the base to the first that is left.
-    fn forget(&mut self, part_ms: u64, at: LogTime) {
-        let kept: Vec<Part> = self.present(part_ms, at).copied().collect();
-        let first = kept.first().map(|first| first.at_ms);
-        if first.is_none() {
-            self.parts.clear();
-            self.base = at;
-        } else if let Some(shift) = first.filter(|first| *first > 0) {
-            self.base = self.time(shift);
-            self.newest.0 = self.newest.0.saturating_sub(shift);
-            self.parts.clear();
-            self.parts.extend(kept.iter().map(|part| Part { at_ms: part.at_ms - shift, ..*part }));
-        }
+        (self.at, self.newest) = (at, number);
+        let (value, mark) = (&mut self.values[slot(part)], &mut self.marks[slot(part)]);
+        (*value, *mark) = match (function, *mark) {
+            (Function::Rate, 0) => (number, (at.get() % part_ms) as u32 + 1),
+            (Function::Rate, _) => return,
+            (_, 0) => (number, 1),
+            (Function::Minimum, count) => (value.min(number), count.saturating_add(1)),
+            (Function::Maximum, count) => (value.max(number), count.saturating_add(1)),
+            (_, count) => (*value + number, count.saturating_add(1)),
+        };
     }
 
     fn value(&self, function: Function, part_ms: u64, at: LogTime) -> Datum<'static> {
-        let parts = || self.present(part_ms, at);
-        let values = || parts().map(|part| part.value);
-        let count = parts().map(|part| f64::from(part.count)).sum::<f64>();
+        let parts = self.present(part_ms, at);
+        let values = parts.clone().map(|part| self.values[slot(part)]);
+        let count = || parts.clone().map(|part| f64::from(self.marks[slot(part)])).sum::<f64>();
         let number = match function {
-            Function::Count => Some(count),
-            Function::Average => Some(values().sum::<f64>() / count),
-            Function::Minimum => values().reduce(f64::min),
-            Function::Maximum => values().reduce(f64::max),
-            Function::Rate => parts().next().map(|first| {
-                let seconds = f64::from(self.newest.0.saturating_sub(first.at_ms)) / 1000.0;
-                (self.newest.1 - first.value) / seconds
+            Function::Count => Some(count()),
+            Function::Average => Some(values.sum::<f64>() / count()),
+            Function::Minimum => values.reduce(f64::min),
+            Function::Maximum => values.reduce(f64::max),
+            Function::Rate => parts.clone().next().map(|first| {
+                let since = first * part_ms + u64::from(self.marks[slot(first)] - 1);
+                let seconds = f64::from(self.at.since_ms(LogTime::new(since)) as u32) / 1000.0;
+                (self.newest - self.values[slot(first)]) / seconds
             }),
             Function::For | Function::Missing | Function::Changed | Function::Unusual { .. } => {
                 None

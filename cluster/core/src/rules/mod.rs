@@ -4,8 +4,10 @@
 //! are those of the log. An [`Engine`] remembers for each device the rules that concern it, so that the messages of others cost a
 //! look into a table. What it decides takes effect with [`StreamChange::RunRules`](crate::change::StreamChange::RunRules).
 
+pub mod common;
 #[cfg(test)]
 mod tests;
+pub mod trial;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,9 +19,10 @@ use crate::ids::{DeviceId, Etag, LogTime, Offset};
 use crate::message::{Source, Sources};
 use crate::query::fleet::Row;
 use crate::query::routing::Message;
-use crate::query::watching::Condition;
+use crate::query::signal::Cached;
+use crate::query::watching::{Condition, Given};
 use crate::run::Remembered;
-use work::{Active, Work};
+use work::{Version, Work};
 
 /// Events after which other rules may concern a device.
 const CHOOSING: Sources = Sources::of(Source::TwinChanges)
@@ -29,13 +32,20 @@ const CHOOSING: Sources = Sources::of(Source::TwinChanges)
 #[derive(Debug)]
 pub struct Engine {
     rules: Vec<Active>,
-    devices: BTreeMap<DeviceId, Vec<Work>>,
+    devices: BTreeMap<DeviceId, Box<[Work]>>,
     /// When to look at a device again, even if no message comes.
     timers: BTreeSet<(LogTime, DeviceId)>,
     /// The time of the newest message, or until when time has been noticed.
     now: LogTime,
     /// Decisions of this part of the stream are committed already.
     is_replay: bool,
+}
+
+/// A version of a rule that is on.
+#[derive(Debug)]
+struct Active {
+    definition: Arc<Definition>,
+    version: Version,
 }
 
 /// What is stored about a device that the engine meets.
@@ -61,11 +71,13 @@ pub struct Decision {
 #[derive(Debug, Clone, PartialEq)]
 pub enum What {
     Raise {
-        definition: Arc<Definition>,
+        /// The version that is on for the device.
+        rule: Arc<Rule>,
         /// That of the rule, and what the functions of its condition have found.
         text: String,
     },
     Escalate(Severity),
+    Deescalate,
     Clear,
 }
 
@@ -85,11 +97,34 @@ pub struct Needs {
     pub twin: bool,
 }
 
+impl Active {
+    fn all(definition: Arc<Definition>) -> Vec<Self> {
+        let active = |(rule, share)| Self {
+            definition: Arc::clone(&definition),
+            version: Version::new(rule, share),
+        };
+        definition.rule().into_iter().flat_map(Rule::versions).map(active).collect()
+    }
+
+    fn key(&self) -> (&str, Etag) {
+        (&self.definition.name, self.definition.origin)
+    }
+
+    fn rule(&self) -> &Arc<Rule> {
+        &self.version.rule
+    }
+
+    fn decision(&self, device: &DeviceId, at: LogTime, cause: Offset, what: What) -> Decision {
+        let Definition { name, origin, .. } = &*self.definition;
+        Decision { device: device.clone(), rule: name.clone(), origin: *origin, at, cause, what }
+    }
+}
+
 impl Engine {
     /// Of the given definitions, those of rules that are on take part. `is_replay`: see [`Engine::go_live`].
     pub fn new(definitions: impl IntoIterator<Item = Arc<Definition>>, is_replay: bool) -> Self {
         Self {
-            rules: definitions.into_iter().filter_map(Active::new).collect(),
+            rules: definitions.into_iter().flat_map(Active::all).collect(),
             devices: BTreeMap::new(),
             timers: BTreeSet::new(),
             now: LogTime::default(),
@@ -99,7 +134,7 @@ impl Engine {
 
     /// The rules that concern a device as it is now.
     pub fn concerning(&self, row: Row<'_>) -> impl Iterator<Item = &Definition> {
-        let rules = self.rules.iter().filter(move |active| active.concerns(row));
+        let rules = self.rules.iter().filter(move |active| active.version.concerns(row));
         rules.map(|active| &*active.definition)
     }
 
@@ -107,36 +142,27 @@ impl Engine {
     pub fn go_live(&mut self) {
         self.is_replay = false;
         for work in self.devices.values_mut().flatten() {
-            work.due = work.next(&self.rules[work.rule].rule, self.now, false);
-        }
-        self.collect_timers();
-    }
-
-    /// The same for rules that no leader has run before: what has lasted long enough already has consequences at once.
-    pub fn go_live_anew(&mut self) {
-        self.go_live();
-        for work in self.devices.values_mut().flatten().filter(|work| work.remembers()) {
-            work.due = Some(self.now);
+            work.schedule(self.rules[work.place()].rule(), self.now, false);
         }
         self.collect_timers();
     }
 
     /// The sources that it needs, also those that tell which devices a rule concerns.
     pub fn sources(&self) -> Sources {
-        let sources = self.rules.iter().map(|active| Sources::of(active.rule.source));
+        let sources = self.rules.iter().map(|active| Sources::of(active.rule().source));
         sources.fold(CHOOSING, Sources::and)
     }
 
     /// How long before a moment to begin a replay, to know all that matters then. What the rules in `saved` remember is known.
     pub fn reach_ms(&self, saved: &[Etag]) -> u64 {
         let unknown = self.rules.iter().filter(|one| !saved.contains(&one.definition.etag));
-        let conditions = unknown.flat_map(|active| active.rule.conditions());
+        let conditions = unknown.flat_map(|active| active.rule().conditions());
         conditions.map(Condition::reach_ms).max().unwrap_or_default()
     }
 
     /// Whether a rule notices the silence of devices. Then the engine must know all devices from the beginning.
     pub fn notices_silence(&self) -> bool {
-        let mut conditions = self.rules.iter().flat_map(|active| active.rule.conditions());
+        let mut conditions = self.rules.iter().flat_map(|active| active.rule().conditions());
         conditions.any(Condition::notices_silence)
     }
 
@@ -174,33 +200,36 @@ impl Engine {
         let Some(row) = row else { return Vec::new() };
         let nothing = Known::default();
         let Known { alarms, remembered } = if former.is_none() { known } else { &nothing };
-        let active = |alarm: &&Alarm| alarm.is_active;
+        let active = |alarm: &&Alarm| alarm.is_active && alarm.common().is_none();
         let mut left: BTreeMap<(&str, Etag), Option<Work>> = match former {
             None => {
                 let alarms = alarms.values().filter(active);
                 alarms.map(|alarm| ((alarm.rule.as_str(), alarm.origin), None)).collect()
             }
             Some(works) => {
-                let keyed = works.into_iter().map(|work| (self.rules[work.rule].key(), Some(work)));
+                let keyed =
+                    works.into_iter().map(|work| (self.rules[work.place()].key(), Some(work)));
                 keyed.collect()
             }
         };
         let mut works = Vec::new();
-        for (place, active) in self.rules.iter().enumerate().filter(|(_, one)| one.concerns(row)) {
+        for (place, active) in
+            self.rules.iter().enumerate().filter(|(_, one)| one.version.concerns(row))
+        {
             let (name, origin) = active.key();
             works.push(left.remove(&(name, origin)).flatten().unwrap_or_else(|| {
                 let known = alarms.get(name).filter(|alarm| alarm.origin == origin);
-                let mut work = Work::begin(place, &active.rule, known, at);
+                let mut work = Work::begin(place, active.rule(), known, at);
                 let etag = active.definition.etag;
-                if let Some(saved) = remembered.iter().find(|saved| saved.rule == etag) {
+                let saved = remembered.iter().find(|saved| saved.rule == etag);
+                if let Some(saved) = saved {
                     work.remember(saved);
                 }
-                work.due = work.next(&active.rule, work.looked, self.is_replay);
+                work.schedule(active.rule(), saved.map_or(at, |saved| saved.at), self.is_replay);
                 work
             }));
         }
-        let is_raised =
-            |work: &Option<Work>| work.as_ref().is_none_or(|work| work.raised.is_some());
+        let is_raised = |work: &Option<Work>| work.as_ref().is_none_or(Work::is_raised);
         let left = left.into_iter().filter(|(_, work)| is_raised(work));
         let clear = |((rule, origin), _): ((&str, Etag), _)| Decision {
             device: device.clone(),
@@ -212,19 +241,16 @@ impl Engine {
         };
         let decisions = left.map(clear).collect();
         self.set_timer(device, None, first_due(&works));
-        self.devices.insert(device.clone(), works);
+        self.devices.insert(device.clone(), works.into());
         decisions
     }
 
     /// What the rules of the device want to know about its items of this source.
     pub fn needs(&self, device: &DeviceId, source: Source) -> Needs {
-        let works = self.devices.get(device).map(Vec::as_slice).unwrap_or_default();
-        let rules = works.iter().map(|work| &self.rules[work.rule].rule);
-        let conditions = rules.filter(|rule| rule.source == source).flat_map(Rule::conditions);
-        conditions.fold(Needs::default(), |needs, condition| Needs {
-            any: true,
-            body: needs.body || condition.needs_body(),
-            twin: needs.twin || condition.needs_twin(),
+        let works = self.devices.get(device).into_iter().flatten();
+        let all = works.filter(|work| work.source == source);
+        all.map(|work| self.rules[work.place()].version.needs).fold(Needs::default(), |all, one| {
+            Needs { any: true, body: all.body || one.body, twin: all.twin || one.twin }
         })
     }
 
@@ -237,33 +263,28 @@ impl Engine {
         cause: Offset,
     ) -> Vec<Decision> {
         // What a saved memory contains already is not taken again.
-        self.look(device, Some(item.message), at, cause, &|work| {
+        self.look(device, Some(&Cached::new(item.message)), at, cause, |work| {
             work.source == item.source && work.through <= cause
         })
     }
 
     /// The versions of the rules that look back in time.
     pub fn remembering(&self) -> Vec<Etag> {
-        let looks_back = |active: &&Active| active.rule.conditions().any(|one| one.reach_ms() > 0);
+        let looks_back =
+            |active: &&Active| active.rule().conditions().any(|one| one.reach_ms() > 0);
         self.rules.iter().filter(looks_back).map(|active| active.definition.etag).collect()
     }
 
     /// Some devices of which the rules remember something that is not saved yet, with all that they remember.
     pub fn take_unsaved(&mut self, most: usize) -> Vec<(DeviceId, Vec<Remembered>)> {
-        let rules = &self.rules;
+        let (rules, now) = (&self.rules, self.now);
         let unsaved = self.devices.iter_mut();
         let unsaved = unsaved.filter(|(_, works)| works.iter().any(|work| !work.is_saved));
         let remembered = |work: &mut Work| {
-            work.is_saved = true;
-            Remembered {
-                rule: rules[work.rule].definition.etag,
-                through: work.through,
-                at: work.looked,
-                when: work.when.clone(),
-                until: work.until.clone(),
-            }
+            let active = &rules[work.place()];
+            work.save(active.rule(), active.definition.etag, now)
         };
-        let all = |(device, works): (&DeviceId, &mut Vec<Work>)| {
+        let all = |(device, works): (&DeviceId, &mut Box<[Work]>)| {
             let works = works.iter_mut();
             let works = works.filter(|work| work.remembers());
             (device.clone(), works.map(remembered).collect())
@@ -281,8 +302,8 @@ impl Engine {
         while let Some((due, device)) =
             self.timers.first().filter(|(due, _)| *due <= until).cloned()
         {
-            let is_due = |work: &Work| work.due.is_some_and(|at| at <= due);
-            decisions.extend(self.look(&device, None, due, cause, &is_due));
+            let is_due = |work: &Work| work.due().is_some_and(|at| at <= due);
+            decisions.extend(self.look(&device, None, due, cause, is_due));
         }
         decisions
     }
@@ -290,19 +311,21 @@ impl Engine {
     fn look(
         &mut self,
         device: &DeviceId,
-        message: Option<&Message<'_>>,
+        message: Given<'_>,
         at: LogTime,
         cause: Offset,
-        is_wanted: &dyn Fn(&Work) -> bool,
+        is_wanted: impl Fn(&Work) -> bool,
     ) -> Vec<Decision> {
         let Some(works) = self.devices.get_mut(device) else { return Vec::new() };
         let due_before = first_due(works);
         let mut decisions = Vec::new();
         for work in works.iter_mut().filter(|work| is_wanted(work)) {
-            let active = &self.rules[work.rule];
-            let what = work.look(active, message, at, self.is_replay);
+            let active = &self.rules[work.place()];
+            let what = work.look(active.rule(), message, at, self.is_replay);
             work.through = if message.is_some() { cause.next() } else { work.through };
-            decisions.extend(what.map(|what| active.decision(device, at, cause, what)));
+            if let Some(what) = what {
+                decisions.push(active.decision(device, at, cause, what));
+            }
         }
         let due = first_due(works);
         if due != due_before {
@@ -314,7 +337,7 @@ impl Engine {
     /// The time was wrong and has gone back.
     fn begin_anew(&mut self, at: LogTime) {
         for work in self.devices.values_mut().flatten() {
-            work.begin_anew(&self.rules[work.rule].rule, at, self.is_replay);
+            work.begin_anew(self.rules[work.place()].rule(), at, self.is_replay);
         }
         self.collect_timers();
     }
@@ -334,5 +357,5 @@ impl Engine {
 }
 
 fn first_due(works: &[Work]) -> Option<LogTime> {
-    works.iter().filter_map(|work| work.due).min()
+    works.iter().filter_map(Work::due).min()
 }

@@ -1,21 +1,25 @@
 //! Tests of whole engines, with messages and times written as short text.
 
+use proptest::prelude::*;
+
+use super::trial::{Backtest, Trial};
 use super::*;
 use crate::change::Condition;
-use crate::definitions::{All, Change, Kind, apply};
+use crate::definitions::{All, Change, Kind, Share, apply};
 use crate::device::Device;
 use crate::document::Value;
 use crate::ids::GenerationId;
 use crate::query::Datum;
+use crate::query::window::{Numbers, State};
 use crate::testing::{object, spec};
 use crate::twin::Twin;
 
-fn rule(members: &[(&str, &str)]) -> Arc<Definition> {
+pub(super) fn rule(members: &[(&str, &str)]) -> Arc<Definition> {
     let member = |(key, text): &(&str, &str)| {
         let value = if text.starts_with('{') {
             Value::Object(object(text))
         } else {
-            Value::Text((*text).to_owned())
+            text.parse().map_or_else(|_| Value::Text((*text).to_owned()), Value::Integer)
         };
         ((*key).to_owned(), value)
     };
@@ -24,6 +28,25 @@ fn rule(members: &[(&str, &str)]) -> Arc<Definition> {
     let change = Change { kind, name, if_match: Condition::Any, document };
     let made = apply(&All::new(), &change, Etag::new(1), LogTime::new(0)).expect("legal");
     Arc::new(made.expect("it is there"))
+}
+
+pub(super) fn records(id: &str, tags: &str) -> (Device, Twin) {
+    let id = id.parse().expect("a legal id");
+    let device = Device::new(id, GenerationId::new(1), &spec(), 0, LogTime::new(0));
+    let twin = Twin::new(Etag::new(1), &object(tags), &object("{}"), LogTime::new(0));
+    (device, twin.expect("legal"))
+}
+
+/// Reads seconds and a body, or seconds alone.
+fn event(text: &str) -> (LogTime, Option<Message<'static>>) {
+    let (seconds, body) = text.split_once(' ').unwrap_or((text, ""));
+    let message = (!body.is_empty()).then(|| Message {
+        properties: BTreeMap::new(),
+        system: &|_| Datum::Undefined,
+        body: Some(Value::Object(object(body))),
+        twin: None,
+    });
+    (LogTime::new(seconds.parse::<u64>().expect("seconds") * 1000), message)
 }
 
 /// An engine with one rule and the device `truck`, and the offset of its next message.
@@ -38,12 +61,9 @@ impl Test {
     }
 
     fn choose(&mut self, tags: &str, known: &Known) -> String {
-        let id: DeviceId = "truck".parse().expect("a legal id");
-        let device = Device::new(id.clone(), GenerationId::new(1), &spec(), 0, LogTime::new(0));
-        let none = crate::document::Object::new();
-        let twin = Twin::new(Etag::new(1), &object(tags), &none, LogTime::new(0));
-        let row = Row { device: &device, twin: &twin.expect("legal") };
-        show(&self.engine.choose(&id, Some(row), known, LogTime::new(0), Offset::new(0)))
+        let (device, twin) = records("truck", tags);
+        let row = Row { device: &device, twin: &twin };
+        show(&self.engine.choose(&device.id, Some(row), known, LogTime::new(0), Offset::new(0)))
     }
 
     /// What follows from a message, written as seconds and body, or from a time alone.
@@ -52,18 +72,11 @@ impl Test {
     }
 
     fn decide(&mut self, event: &str) -> Vec<Decision> {
-        let (seconds, body) = event.split_once(' ').unwrap_or((event, ""));
-        let at = LogTime::new(seconds.parse::<u64>().expect("seconds") * 1000);
+        let (at, message) = self::event(event);
         let cause = Offset::new(self.next);
         let mut decisions = self.engine.advance(at, cause);
-        if !body.is_empty() {
+        if let Some(message) = message {
             self.next += 1;
-            let message = Message {
-                properties: BTreeMap::new(),
-                system: &|_| Datum::Undefined,
-                body: Some(Value::Object(object(body))),
-                twin: None,
-            };
             let item = Item { source: Source::Telemetry, message: &message };
             let truck = "truck".parse().expect("a legal id");
             decisions.extend(self.engine.take(&truck, item, at, cause));
@@ -76,11 +89,12 @@ impl Test {
     }
 }
 
-/// `+` raised, `!` escalated, `-` cleared, each with its second; `.` nothing.
+/// `+` raised, `!` escalated, `~` de-escalated, `-` cleared, each with its second; `.` nothing.
 fn show(decisions: &[Decision]) -> String {
     let sign = |what: &What| match what {
         What::Raise { .. } => '+',
         What::Escalate(_) => '!',
+        What::Deescalate => '~',
         What::Clear => '-',
     };
     let one = |decision: &Decision| format!("{}{}", sign(&decision.what), decision.at.get() / 1000);
@@ -185,18 +199,122 @@ fn what_has_lasted_since_a_wrong_time_begins_anew() {
 }
 
 #[test]
+fn an_alarm_is_deescalated_while_it_gets_better_also_by_a_new_leader() {
+    let members = [("when", "t > 8"), ("until", "t < 6"), ("escalation", "{after:1m,to:critical}")];
+    let mut test = Test::new(&members, false);
+    test.choose("{}", NOTHING);
+    assert_eq!(test.all("0 {t:9}, 61 {t:9}, 70 {t:7}"), "+0 !60 ~70");
+    let (later, expected) = ("71 {t:9}, 140 {t:7}, 141 {t:9}, 150 {t:5}", ". . !141 -150");
+    assert_eq!(test.all(later), expected);
+
+    let continued = |alarm: &Alarm, events| {
+        let alarms = [("warm".to_owned(), alarm.clone())].into();
+        let mut test = Test::new(&members, false);
+        test.choose("{}", &Known { alarms, remembered: Vec::new() });
+        test.all(events)
+    };
+    let mut alarm = crate::alarm::tests::alarm("warm", Etag::new(1));
+    alarm.escalate(Severity::Critical);
+    assert_eq!(continued(&alarm, "70 {t:7}"), "~70");
+    alarm.deescalate(LogTime::new(70_000));
+    assert_eq!(continued(&alarm, later), expected);
+}
+
+#[test]
+fn a_device_gets_either_the_canary_or_the_stable_version() {
+    let percentile = records("truck", "{}").0.id.percentile();
+    for (canary, expected) in [(percentile, ". +2"), (percentile + 1, "+1 .")] {
+        let canary = canary.to_string();
+        let members = [("when", "t > 5"), ("canary", &canary), ("stable", "{when:t>8}")];
+        let mut test = Test::new(&members, false);
+        test.choose("{}", NOTHING);
+        assert_eq!(test.all("1 {t:6}, 2 {t:9}"), expected);
+    }
+}
+
+#[test]
+fn a_text_in_every_second_message_changes_nothing() {
+    for (when, expected) in [
+        ("t > 8", "+0 . . . -4 ."),
+        ("t > 8 for '3s'", ". . . +3 -4 ."),
+        ("avg(t, '1m') > 8", "+0 . . . -4 ."),
+    ] {
+        let mut test = Test::new(&[("when", when)], false);
+        test.choose("{}", NOTHING);
+        let events = "0 {t:9}, 1 {t:warm}, 2 {t:9}, 3 {t:warm}, 4 {t:1}, 5 {t:cold}";
+        assert_eq!(test.all(events), expected, "{when}");
+    }
+}
+
+#[test]
+fn a_rule_with_a_window_needs_at_most_200_bytes_for_a_device() {
+    let sizes = [size_of::<Work>(), size_of::<State>(), size_of::<Numbers>()];
+    let allocated: usize = sizes.iter().map(|size| size.next_multiple_of(16)).sum();
+    assert!(allocated <= 200, "{sizes:?}");
+}
+
+/// A back-test from this second until the last event.
+fn tried(when: &str, since: u64, events: &str) -> Backtest {
+    let definition = rule(&[("when", when)]);
+    let rule = definition.rule().expect("it is one");
+    let mut trial = Trial::new(rule, Share::ALL, LogTime::new(since * 1000));
+    let (device, twin) = records("truck", "{}");
+    let mut end = LogTime::new(0);
+    let mut truck = trial.meet(Row { device: &device, twin: &twin }, end).expect("any device");
+    for (at, message) in events.split(", ").map(event) {
+        end = at;
+        if let Some(message) = message {
+            trial.take(&mut truck, &Cached::new(&message), at);
+        }
+    }
+    trial.leave(truck, end);
+    trial.finish()
+}
+
+fn times(alarms: &[trial::PastAlarm]) -> String {
+    let steps = alarms.iter().flat_map(|alarm| [('+', Some(alarm.raised)), ('-', alarm.cleared)]);
+    steps.filter_map(|(sign, at)| Some(format!("{sign}{}", at?.get() / 1000))).collect()
+}
+
+#[test]
 fn a_test_of_a_rule_notices_at_once_what_has_lasted() {
     for (when, expected) in [
         ("missing(t, '10s')", "+60"),
         ("t > 8 for '10s'", "+60"),
-        ("t > 8 for '10m'", "."),
-        ("t > 8", "."),
+        ("t > 8 for '10m'", ""),
+        ("t > 8", ""),
     ] {
-        let mut test = Test::new(&[("when", when)], true);
-        test.choose("{}", NOTHING);
-        assert_eq!(test.all("1 {t:9}, 60"), ". .", "{when}: it only remembers");
-        test.engine.go_live_anew();
-        assert_eq!(test.all("61"), expected, "{when}");
+        assert_eq!(times(&tried(when, 60, "1 {t:9}, 61").alarms), expected, "{when}");
+    }
+}
+
+#[test]
+fn two_versions_differ_by_the_alarms_that_do_not_overlap() {
+    let events = "1 {t:6}, 2 {t:9}, 3 {t:1}, 4 {t:6}, 5 {t:1}, 6 {t:9}, 16";
+    let (new, old) = (tried("t > 5", 0, events), tried("t > 8", 0, events));
+    let only = |one: &Backtest, other| times(&one.without(other).expect("they are few"));
+    assert_eq!([only(&new, &old), only(&old, &new)], ["+4-5", ""]);
+    assert_eq!((new.alarm_count, new.alarmed_devices, new.longest_ms), (3, 1, 10_000));
+}
+
+proptest! {
+    #[test]
+    fn a_test_decides_as_the_live_rule(
+        when in prop::sample::select(vec![
+            "t > 5", "t > 3 for '5s'", "missing(t, '4s')", "avg(t, '8s') > 5 for '2s'",
+            "count(t, '8s') < 2", "rate(t, '16s') > 0", "NOT changed(t, '3s')",
+        ]),
+        steps in prop::collection::vec((0_u64..7, 0..10), 1..30),
+    ) {
+        let events = steps.iter().scan(0, |second, (pause, value)| {
+            *second += pause;
+            Some(format!("{second} {{t:{value}}}, "))
+        });
+        let events = events.collect::<String>() + "999";
+        let mut live = Test::new(&[("when", when)], false);
+        live.choose("{}", NOTHING);
+        let decided = live.all(&events).replace(['.', ' '], "");
+        prop_assert_eq!(times(&tried(when, 0, &events).alarms), decided);
     }
 }
 

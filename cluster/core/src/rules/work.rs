@@ -1,180 +1,211 @@
 //! One rule at work on one device: what it remembers, whether its alarm is raised, and what follows from a message or from time.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use super::{Decision, What};
-use crate::alarm::Alarm;
-use crate::definitions::{Definition, Rule};
+use super::{Needs, What};
+use crate::alarm::{Alarm, Escalation};
+use crate::definitions::{Rule, Share};
 use crate::device::Status;
-use crate::ids::{DeviceId, Etag, LogTime, Offset};
+use crate::ids::{Etag, LogTime, Offset};
 use crate::message::Source;
 use crate::query::Expression;
 use crate::query::fleet::{Attribute, Row};
-use crate::query::routing::Message;
-use crate::query::watching::Memory;
+use crate::query::watching::{Condition, Given, Memory};
+use crate::query::window::State;
 use crate::run::Remembered;
 
-/// A rule that is on.
+/// A version of a rule, ready to run for a share of the devices.
 #[derive(Debug)]
-pub(super) struct Active {
-    pub(super) definition: Arc<Definition>,
-    pub(super) rule: Rule,
+pub(super) struct Version {
+    pub(super) rule: Arc<Rule>,
+    pub(super) needs: Needs,
+    share: Share,
     devices: Expression<Attribute>,
 }
 
-/// A rule at work on one device.
+/// A rule at work on one device. There is one for each pair, so it is small.
 #[derive(Debug)]
 pub(super) struct Work {
     /// Its place among the rules.
-    pub(super) rule: usize,
+    place: u32,
     pub(super) source: Source,
-    pub(super) when: Memory,
-    pub(super) until: Memory,
-    /// When it has raised the alarm that is still active.
-    pub(super) raised: Option<LogTime>,
-    pub(super) has_escalated: bool,
-    pub(super) due: Option<LogTime>,
-    /// Messages before this are in its memory, which is from this time.
+    /// Those of `when`, then those of `until`.
+    states: Box<[State]>,
+    phase: Phase,
+    /// When the alarm was raised or de-escalated.
+    since: LogTime,
+    due_ms: Option<NonZeroU64>,
+    /// Messages before this are in its memory.
     pub(super) through: Offset,
-    pub(super) looked: LogTime,
     /// Whether its memory is as it was last saved.
     pub(super) is_saved: bool,
 }
 
-impl Active {
-    /// `None`: the definition is no rule that is on.
-    pub(super) fn new(definition: Arc<Definition>) -> Option<Self> {
-        let rule = definition.rule().filter(|rule| rule.is_enabled)?.clone();
-        let devices = Expression::condition(rule.devices.as_deref().unwrap_or_default()).ok()?;
-        Some(Self { definition, rule, devices })
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Normal,
+    Raised,
+    Escalated,
+    Deescalated,
+}
+
+impl Version {
+    pub(super) fn new(rule: &Rule, share: Share) -> Self {
+        let devices = Expression::condition(rule.devices.as_deref().unwrap_or_default());
+        let needs = Needs {
+            any: true,
+            body: rule.conditions().any(Condition::needs_body),
+            twin: rule.conditions().any(Condition::needs_twin),
+        };
+        // The text was checked when the rule was read.
+        let devices = devices.unwrap_or(Expression::Undefined);
+        Self { rule: Arc::new(rule.clone()), needs, share, devices }
     }
 
-    pub(super) fn key(&self) -> (&str, Etag) {
-        (&self.definition.name, self.definition.origin)
-    }
-
-    /// Disabled devices cannot connect, so no rule concerns them.
+    /// Disabled devices cannot connect, so no rule concerns them. The name of a group is reserved for the group's alarm.
     pub(super) fn concerns(&self, row: Row<'_>) -> bool {
         row.device.status == Status::Enabled
-            && self.rule.is_in_canary(&row.device.id)
+            && self.share.has(&row.device.id)
+            && self.rule.group.as_ref().is_none_or(|group| !group.names(&row.device.id))
             && self.devices.holds(&row)
-    }
-
-    pub(super) fn decision(
-        &self,
-        device: &DeviceId,
-        at: LogTime,
-        cause: Offset,
-        what: What,
-    ) -> Decision {
-        let Definition { name, origin, .. } = &*self.definition;
-        Decision { device: device.clone(), rule: name.clone(), origin: *origin, at, cause, what }
     }
 }
 
 impl Work {
     pub(super) fn begin(place: usize, rule: &Rule, known: Option<&Alarm>, at: LogTime) -> Self {
         let active = known.filter(|alarm| alarm.is_active);
+        let (phase, since) = active.map_or((Phase::Normal, at), |alarm| match alarm.escalation {
+            Escalation::None => (Phase::Raised, alarm.raised),
+            Escalation::From(_) => (Phase::Escalated, alarm.raised),
+            Escalation::Ended(at) => (Phase::Deescalated, at),
+        });
         Self {
-            rule: place,
+            place: place as u32,
             source: rule.source,
-            when: rule.when.begin(at),
-            until: rule.until.as_ref().map(|until| until.begin(at)).unwrap_or_default(),
-            raised: active.map(|alarm| alarm.raised),
-            has_escalated: false,
-            due: None,
+            states: rule.conditions().flat_map(|condition| condition.begin(at)).collect(),
+            phase,
+            since,
+            due_ms: None,
             through: Offset::default(),
-            looked: at,
             is_saved: true,
         }
     }
 
+    pub(super) fn place(&self) -> usize {
+        self.place as usize
+    }
+
+    pub(super) fn is_raised(&self) -> bool {
+        self.phase != Phase::Normal
+    }
+
+    /// When to look again, even if no message comes.
+    pub(super) fn due(&self) -> Option<LogTime> {
+        self.due_ms.map(|ms| LogTime::new(ms.get()))
+    }
+
     /// Whether its conditions have functions over time.
     pub(super) fn remembers(&self) -> bool {
-        !self.when.is_empty() || !self.until.is_empty()
+        !self.states.is_empty()
+    }
+
+    /// Its memory, which counts as saved from now on. Time has been noticed until `at`.
+    pub(super) fn save(&mut self, rule: &Rule, etag: Etag, at: LogTime) -> Remembered {
+        self.is_saved = true;
+        let (when, until) = self.states.split_at(rule.when.states());
+        let (when, until) = (Memory(when.to_vec()), Memory(until.to_vec()));
+        Remembered { rule: etag, through: self.through, at, when, until }
     }
 
     /// Continues with a memory that was saved.
     pub(super) fn remember(&mut self, saved: &Remembered) {
-        (self.when, self.until) = (saved.when.clone(), saved.until.clone());
-        (self.through, self.looked) = (saved.through, saved.at);
+        for (state, saved) in self.states.iter_mut().zip(saved.when.0.iter().chain(&saved.until.0))
+        {
+            state.clone_from(saved);
+        }
+        self.through = saved.through;
     }
 
     /// The time was wrong and has gone back to `at`.
     pub(super) fn begin_anew(&mut self, rule: &Rule, at: LogTime, is_replay: bool) {
-        rule.when.begin_anew(&mut self.when, at);
-        if let Some(until) = &rule.until {
-            until.begin_anew(&mut self.until, at);
+        self.change(rule, |condition, states| condition.begin_anew(states, at));
+        self.since = self.since.min(at);
+        self.schedule(rule, at, is_replay);
+    }
+
+    fn change(&mut self, rule: &Rule, change: impl Fn(&Condition, &mut [State])) {
+        if !self.remembers() {
+            return;
         }
-        self.raised = self.raised.map(|raised| raised.min(at));
-        self.looked = at;
-        self.is_saved = !self.remembers();
-        self.due = self.next(rule, at, is_replay);
+        self.is_saved = false;
+        let (of_when, of_until) = self.states.split_at_mut(rule.when.states());
+        change(&rule.when, of_when);
+        if let Some(until) = &rule.until {
+            change(until, of_until);
+        }
     }
 
     pub(super) fn look(
         &mut self,
-        active: &Active,
-        message: Option<&Message<'_>>,
+        rule: &Arc<Rule>,
+        message: Given<'_>,
         at: LogTime,
         is_replay: bool,
     ) -> Option<What> {
-        let rule = &active.rule;
-        self.is_saved = !self.remembers();
-        self.looked = at;
-        rule.when.update(&mut self.when, message, at);
-        if let Some(until) = &rule.until {
-            until.update(&mut self.until, message, at);
+        self.change(rule, |condition, states| condition.update(states, message, at));
+        let what = if is_replay { None } else { self.decide(rule, message, at) };
+        if self.remembers() || rule.escalation.is_some() {
+            self.schedule(rule, at, is_replay);
         }
-        let what = if is_replay { None } else { self.decide(active, message, at) };
-        self.due = self.next(rule, at, is_replay);
         what
     }
 
-    fn decide(
-        &mut self,
-        active: &Active,
-        message: Option<&Message<'_>>,
-        at: LogTime,
-    ) -> Option<What> {
-        let rule = &active.rule;
-        let when = rule.when.holds(&self.when, message, at);
-        let Some(raised) = self.raised else {
-            let holds = when == Some(true);
-            (self.raised, self.has_escalated) = (holds.then_some(at), false);
-            return holds.then(|| What::Raise {
-                definition: Arc::clone(&active.definition),
-                text: self.text(rule),
-            });
-        };
-        let has_ended = match &rule.until {
-            Some(until) => until.holds(&self.until, message, at) == Some(true),
+    fn decide(&mut self, rule: &Arc<Rule>, message: Given<'_>, at: LogTime) -> Option<What> {
+        let (of_when, of_until) = self.states.split_at(rule.when.states());
+        let when = rule.when.holds(of_when, message, at);
+        let has_ended = || match &rule.until {
+            Some(until) => until.holds(of_until, message, at) == Some(true),
             None => when == Some(false),
         };
-        if has_ended {
-            self.raised = None;
-            return Some(What::Clear);
-        }
-        let (after_ms, severity) = rule.escalation.filter(|_| !self.has_escalated)?;
-        self.has_escalated = raised.plus_ms(after_ms) <= at;
-        self.has_escalated.then_some(What::Escalate(severity))
+        let (phase, what) = match (self.phase, when) {
+            (Phase::Normal, Some(true)) => {
+                (Phase::Raised, What::Raise { rule: Arc::clone(rule), text: text(rule, of_when) })
+            }
+            (Phase::Normal, _) => return None,
+            _ if has_ended() => (Phase::Normal, What::Clear),
+            (Phase::Escalated, Some(false)) => (Phase::Deescalated, What::Deescalate),
+            // A second escalation needs the condition and the whole time again, so that a value near the limit does not flap.
+            (Phase::Raised, _) | (Phase::Deescalated, Some(true)) => {
+                let is_due = |(after_ms, _): &(u64, _)| self.since.plus_ms(*after_ms) <= at;
+                (Phase::Escalated, What::Escalate(rule.escalation.filter(is_due)?.1))
+            }
+            (Phase::Escalated | Phase::Deescalated, _) => return None,
+        };
+        (self.phase, self.since) = (phase, at);
+        Some(what)
     }
 
-    /// The text of an alarm that is raised now.
-    fn text(&self, rule: &Rule) -> String {
-        let findings = rule.when.findings(&self.when);
-        let parts = [rule.text.as_str(), &findings];
-        parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
+    /// Sets [`Work::due`] to a time after `at`.
+    pub(super) fn schedule(&mut self, rule: &Rule, at: LogTime, is_replay: bool) {
+        let (of_when, of_until) = self.states.split_at(rule.when.states());
+        let until = rule.until.as_ref().and_then(|until| until.due(of_until, at));
+        let escalation = rule.escalation.filter(|_| self.phase == Phase::Raised && !is_replay);
+        // It may be overdue after a failover.
+        let escalation =
+            escalation.map(|(after_ms, _)| self.since.plus_ms(after_ms).max(at.next()));
+        let due = earlier(earlier(rule.when.due(of_when, at), until), escalation);
+        self.due_ms = due.and_then(|due| NonZeroU64::new(due.get()));
     }
+}
 
-    /// When to look again, even if no message comes.
-    pub(super) fn next(&self, rule: &Rule, at: LogTime, is_replay: bool) -> Option<LogTime> {
-        let until = rule.until.as_ref().and_then(|until| until.due(&self.until, at));
-        let escalation = rule.escalation.filter(|_| !self.has_escalated && !is_replay);
-        let escalation = escalation.zip(self.raised).map(|((after_ms, _), raised)| {
-            // It may be overdue after a failover.
-            raised.plus_ms(after_ms).max(at.plus_ms(1))
-        });
-        [rule.when.due(&self.when, at), until, escalation].into_iter().flatten().min()
-    }
+fn earlier(one: Option<LogTime>, other: Option<LogTime>) -> Option<LogTime> {
+    if one.is_some() && other.is_some() { one.min(other) } else { one.or(other) }
+}
+
+/// The text of an alarm that is raised now.
+fn text(rule: &Rule, memory: &[State]) -> String {
+    let findings = rule.when.findings(memory);
+    let parts = [rule.text.as_str(), &findings];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
 }

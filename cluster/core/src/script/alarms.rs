@@ -26,6 +26,8 @@ impl Command<'_> {
         let handling = match self.verb {
             "raise" => return Some(self.decide(Verdict::Raise(Box::new(self.raise())))),
             "escalate" => return Some(self.decide(Verdict::Escalate(self.severity()))),
+            "ease" => return Some(self.decide(Verdict::Deescalate)),
+            "deescalate" => Handling::Deescalate,
             "normal" => return Some(self.decide(Verdict::Clear)),
             "acknowledge" => Handling::Acknowledge,
             "clear" => Handling::Clear,
@@ -56,6 +58,7 @@ impl Command<'_> {
             desired: self.document("desired"),
             at_most: Budget { count: self.field("most").unwrap_or(9) as u32, per_ms: 1000 },
             is_halted: self.says("halted"),
+            group: None,
         }
     }
 }

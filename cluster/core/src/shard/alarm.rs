@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::ids::{Etag, LogTime, Offset};
+use crate::ids::{DeviceId, Etag, LogTime, Offset};
 use crate::refusal::Refusal;
 
 /// The longest comment, and the longest name of a person, in characters.
@@ -43,6 +43,38 @@ pub struct Alarm {
     /// What became of the command and of the change of desired properties.
     pub response: Response,
     pub spending: Spending,
+    pub escalation: Escalation,
+    pub grouping: Grouping,
+}
+
+/// Whether the severity of an alarm is still that of its rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Escalation {
+    None,
+    /// It is escalated, and had this severity before.
+    From(Severity),
+    /// It was de-escalated at this time.
+    Ended(LogTime),
+}
+
+/// How an alarm relates to others with the same cause (`docs/decisions/0026`).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Grouping {
+    Alone,
+    /// People are not told of it, because the alarm of this group stands for it, or may soon.
+    HeldBy(DeviceId),
+    /// It is the alarm of a group.
+    Common(Common),
+}
+
+/// What the alarm of a group knows about those that it stands for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Common {
+    /// Grows by one with each change of the others, so that a repeated or outdated change has no effect.
+    pub revision: u64,
+    pub count: u64,
+    /// The first of their devices.
+    pub devices: Vec<DeviceId>,
 }
 
 /// Who did something, and when.
@@ -127,6 +159,8 @@ impl Spending {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Handling {
     Acknowledge,
+    /// Gives it its first severity again, and acknowledges it.
+    Deescalate,
     /// The rule raises it again only after its condition has ended.
     Clear,
     /// `None` ends it.
@@ -152,10 +186,15 @@ pub enum Step {
     Shelved,
     Assigned,
     Commented,
+    Deescalated,
+    /// Its condition holds, and it is held by its group. If it turns out to be alone, it is raised later.
+    Held,
+    /// The alarm of a group stands for other devices than before.
+    Updated,
 }
 
 impl Step {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 10] = [
         Self::Raised,
         Self::Escalated,
         Self::Cleared,
@@ -163,6 +202,9 @@ impl Step {
         Self::Shelved,
         Self::Assigned,
         Self::Commented,
+        Self::Deescalated,
+        Self::Held,
+        Self::Updated,
     ];
 
     pub fn name(self) -> &'static str {
@@ -174,11 +216,82 @@ impl Step {
             Self::Shelved => "shelved",
             Self::Assigned => "assigned",
             Self::Commented => "commented",
+            Self::Deescalated => "de-escalated",
+            Self::Held => "held",
+            Self::Updated => "updated",
         }
     }
 }
 
 impl Alarm {
+    /// An alarm that is raised now, without texts.
+    pub(crate) fn new(rule: &str, origin: Etag, severity: Severity, at: LogTime) -> Self {
+        Self {
+            rule: rule.to_owned(),
+            origin,
+            severity,
+            text: String::new(),
+            advice: String::new(),
+            raised: at,
+            cause: Offset::default(),
+            is_active: true,
+            cleared: None,
+            acknowledged: None,
+            shelved_until: None,
+            assignee: String::new(),
+            comments: Vec::new(),
+            response: Response::None,
+            spending: Spending::default(),
+            escalation: Escalation::None,
+            grouping: Grouping::Alone,
+        }
+    }
+
+    /// The group that holds it.
+    pub fn held_by(&self) -> Option<&DeviceId> {
+        if let Grouping::HeldBy(group) = &self.grouping { Some(group) } else { None }
+    }
+
+    /// `None`: it is the alarm of a device.
+    pub fn common(&self) -> Option<&Common> {
+        if let Grouping::Common(common) = &self.grouping { Some(common) } else { None }
+    }
+
+    /// The severity that it had before, while it is escalated.
+    pub fn escalated_from(&self) -> Option<Severity> {
+        if let Escalation::From(severity) = self.escalation { Some(severity) } else { None }
+    }
+
+    pub(crate) fn escalates_to(&self, severity: Severity) -> bool {
+        self.is_open() && self.acknowledged.is_none() && self.severity < severity
+    }
+
+    /// `None`: nothing has changed.
+    pub(crate) fn escalate(&mut self, severity: Severity) -> Option<Step> {
+        self.escalates_to(severity).then(|| {
+            self.escalation = Escalation::From(self.escalated_from().unwrap_or(self.severity));
+            self.severity = severity;
+            Step::Escalated
+        })
+    }
+
+    /// `None`: nothing has changed.
+    pub(crate) fn deescalate(&mut self, at: LogTime) -> Option<Step> {
+        self.severity = self.escalated_from().filter(|_| self.is_open())?;
+        self.escalation = Escalation::Ended(at);
+        Some(Step::Deescalated)
+    }
+
+    /// Its condition has ended. `None`: a person has cleared it before, so there is nothing to tell.
+    pub(crate) fn end(&mut self, cause: Offset, at: LogTime) -> Option<Step> {
+        self.is_active = false;
+        self.is_open().then(|| {
+            self.clear("", at);
+            self.cause = cause;
+            Step::Cleared
+        })
+    }
+
     pub fn is_open(&self) -> bool {
         self.cleared.is_none()
     }
@@ -206,6 +319,13 @@ impl Alarm {
             Handling::Acknowledge => {
                 self.acknowledged = Some(note(""));
                 Step::Acknowledged
+            }
+            Handling::Deescalate => {
+                let step = self.deescalate(at);
+                let step =
+                    step.ok_or_else(|| Refusal::AlarmNotEscalated { rule: self.rule.clone() })?;
+                self.acknowledged = Some(note(""));
+                step
             }
             Handling::Clear => {
                 self.clear(by, at);
@@ -246,23 +366,7 @@ pub(crate) mod tests {
 
     /// An active alarm.
     pub(crate) fn alarm(rule: &str, origin: Etag) -> Alarm {
-        Alarm {
-            rule: rule.to_owned(),
-            origin,
-            severity: Severity::Medium,
-            text: String::new(),
-            advice: String::new(),
-            raised: LogTime::new(0),
-            cause: Offset::new(0),
-            is_active: true,
-            cleared: None,
-            acknowledged: None,
-            shelved_until: None,
-            assignee: String::new(),
-            comments: Vec::new(),
-            response: Response::None,
-            spending: Spending::default(),
-        }
+        Alarm::new(rule, origin, Severity::Medium, LogTime::new(0))
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! Borrowing a record mutably marks it as touched, so that no operation can forget to have it written.
 
-use crate::alarm::Alarms;
+use crate::alarm::{Alarm, Alarms};
 use crate::change::{DeviceChange, Done, Effect, Message};
 use crate::device::Device;
 use crate::event::{Event, Happened};
@@ -58,6 +58,11 @@ impl<'a> Subject<'a> {
     /// The alarms of the device, if that exists.
     pub(crate) fn alarms(&self) -> Result<&Alarms, Refusal> {
         self.device().map(|_| self.records.alarms.as_ref().expect(LOADED))
+    }
+
+    /// The alarm of a rule. Groups have alarms, too, so no device needs to exist.
+    pub(crate) fn alarm(&self, rule: &str) -> Option<&Alarm> {
+        self.records.alarms.as_ref().expect(LOADED).get(rule)
     }
 
     pub(crate) fn alarms_mut(&mut self) -> &mut Alarms {

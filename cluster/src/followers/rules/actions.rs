@@ -1,7 +1,6 @@
 //! What a decision does to a device, as a change of its shard.
 
 use bytes::Bytes;
-use drover_core::definitions::Rule;
 use drover_core::document::Value;
 use drover_core::ids::{CommandId, DeviceId};
 use drover_core::mailbox::{Ack, Expiry, NewCommand};
@@ -15,43 +14,33 @@ use crate::wire::message::Content;
 /// The application property that names the rule of an automatic command.
 const RULE: &str = "rule";
 
-/// `is_halted`: no rule may send commands or change twins.
+/// `group`: that of the device, if it holds a new alarm. `is_halted`: no rule may send commands or change twins.
 pub(super) fn decide(
     decision: &Decision,
+    group: Option<DeviceId>,
     commands: &CommandSettings,
     is_halted: bool,
 ) -> (DeviceId, Decide) {
     let Decision { device, rule, origin, cause, what, .. } = decision;
     let verdict = match what {
-        What::Raise { definition, text } => match definition.rule() {
-            Some(spec) => {
-                Verdict::Raise(Box::new(raise(decision, spec, text, commands, is_halted)))
-            }
-            None => Verdict::Clear,
-        },
+        What::Raise { rule, text } => {
+            let command = rule.command.as_ref().map(|body| command(decision, body, commands));
+            Verdict::Raise(Box::new(Raise {
+                severity: rule.severity,
+                text: text.clone(),
+                advice: rule.advice.clone(),
+                command: command.map(Box::new),
+                desired: rule.desired.clone(),
+                at_most: rule.at_most,
+                is_halted,
+                group,
+            }))
+        }
+        What::Deescalate => Verdict::Deescalate,
         What::Escalate(severity) => Verdict::Escalate(*severity),
         What::Clear => Verdict::Clear,
     };
     (device.clone(), Decide { rule: rule.clone(), origin: *origin, cause: *cause, verdict })
-}
-
-fn raise(
-    decision: &Decision,
-    rule: &Rule,
-    text: &str,
-    commands: &CommandSettings,
-    is_halted: bool,
-) -> Raise {
-    let command = rule.command.as_ref().map(|body| command(decision, body, commands));
-    Raise {
-        severity: rule.severity,
-        text: text.to_owned(),
-        advice: rule.advice.clone(),
-        command: command.map(Box::new),
-        desired: rule.desired.clone(),
-        at_most: rule.at_most,
-        is_halted,
-    }
 }
 
 fn command(decision: &Decision, body: &Value, commands: &CommandSettings) -> NewCommand {

@@ -1,12 +1,13 @@
 //! A reading of a shard's stream by the rules: where they are, what they remember, and what they have decided.
 
 use std::mem;
+use std::ops::Range;
 
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, GroupId, LogTime, Offset, ShardId};
 use drover_core::message::StoredMessage;
 use drover_core::query::fleet::Row;
-use drover_core::rules::{Decision, Engine, Item, Known};
+use drover_core::rules::{Decision, Engine, Item, Known, What};
 use drover_core::run::{Progress, Remembered, Saved};
 use drover_core::twin::Twin;
 
@@ -42,8 +43,9 @@ pub(super) struct Reading<'s> {
     committed_until: LogTime,
     /// Up to where everything that the rules remember is saved.
     saved: Offset,
-    /// Whether any of the last items concerned a rule.
-    is_concerned: bool,
+    /// Items since the last one that concerned a rule.
+    in_vain: usize,
+    passed: Passed,
     decisions: Vec<Decision>,
 }
 
@@ -53,6 +55,21 @@ pub(super) struct Due {
     pub(super) next: Offset,
     pub(super) until: LogTime,
     pub(super) decisions: Vec<Decision>,
+}
+
+/// A part of the stream that the rules are done with.
+#[derive(Debug)]
+pub(super) struct Passed {
+    pub(super) offsets: Range<Offset>,
+    /// The items that concerned a rule, and the time of the first.
+    pub(super) read: u64,
+    pub(super) oldest: Option<LogTime>,
+}
+
+impl From<Offset> for Passed {
+    fn from(start: Offset) -> Self {
+        Self { offsets: start..start, read: 0, oldest: None }
+    }
 }
 
 impl<'s> Reading<'s> {
@@ -89,7 +106,8 @@ impl<'s> Reading<'s> {
             committed: live_from,
             committed_until: noticed,
             saved: saved.from,
-            is_concerned: true,
+            in_vain: 0,
+            passed: Passed::from(live_from),
             decisions: Vec::new(),
         };
         reading.meet_devices(looks_back_to)?;
@@ -149,7 +167,7 @@ impl<'s> Reading<'s> {
             sources: self.engine.sources(),
         };
         let page = stream::read(self.storage, self.shard, self.next, limit)?;
-        self.is_concerned &= page.next == self.next;
+        self.in_vain += page.next.get().saturating_sub(self.next.get()) as usize;
         for stored in &page.messages {
             if !self.is_live && stored.offset >= self.live_from {
                 self.go_live();
@@ -173,7 +191,7 @@ impl<'s> Reading<'s> {
             let what = format!("the rules of shard {} are ahead of its stream", self.shard);
             return Err(Error::Corrupt { what });
         }
-        Ok(has_more)
+        Ok(has_more && (self.next < now.next || !self.is_live))
     }
 
     fn go_live(&mut self) {
@@ -198,7 +216,11 @@ impl<'s> Reading<'s> {
         if !needs.any {
             return Ok(());
         }
-        self.is_concerned = true;
+        self.in_vain = 0;
+        if self.is_live {
+            self.passed.read += 1;
+            self.passed.oldest.get_or_insert(*at);
+        }
         let row = if needs.twin { self.row(device)? } else { None };
         let row = row.as_ref().map(|(device, twin)| Row { device, twin });
         let decided = with_message(stored, needs.body, row, |message| {
@@ -232,8 +254,29 @@ impl<'s> Reading<'s> {
         Ok(())
     }
 
+    /// The group that holds the alarm which this decision raises.
+    pub(super) fn group_of(&self, decision: &Decision) -> Result<Option<DeviceId>, Error> {
+        let What::Raise { rule, .. } = &decision.what else { return Ok(None) };
+        let Some(group) = &rule.group else { return Ok(None) };
+        let row = self.row(&decision.device)?;
+        Ok(row.as_ref().and_then(|(device, twin)| group.of(Row { device, twin })))
+    }
+
+    /// Whether any of the last items concerned a rule.
     pub(super) fn is_concerned(&self) -> bool {
-        self.is_concerned
+        self.in_vain < ITEMS_AT_ONCE
+    }
+
+    /// How many items before this offset it has not read.
+    pub(super) fn left(&self, end: Offset) -> u64 {
+        end.get().saturating_sub(self.next.get())
+    }
+
+    /// What it has read since the last call.
+    pub(super) fn take_passed(&mut self) -> Passed {
+        let end = self.next.max(self.live_from);
+        self.passed.offsets.end = end;
+        mem::replace(&mut self.passed, Passed::from(end))
     }
 
     /// When time alone may have consequences.

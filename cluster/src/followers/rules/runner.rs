@@ -10,12 +10,13 @@ use drover_core::stream::Stream;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use super::reading::{Due, Reading};
+use super::reading::{Due, Passed, Reading};
 use super::{Rules, actions};
 use crate::clock::Clock as _;
 use crate::error::unreadable;
-use crate::metrics;
+use crate::followers::metrics;
 use crate::raft::group::Group;
+use crate::shard::follower_states::RULES;
 use crate::shard::serve::change_own;
 use crate::shard::shared::Shared;
 use crate::storage::{self, at_length, state};
@@ -23,6 +24,9 @@ use crate::wire::request::Failure;
 
 /// How often to read a stream whose last items concerned no rule.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// So many items at once mean that the shard is busy. Then the rules read larger batches, after this pause.
+const BUSY_ITEMS: u64 = 16;
+const BUSY_PAUSE: Duration = Duration::from_millis(5);
 /// How often the position is saved while the rules decide nothing. A new leader reads no more than this again, besides what the
 /// rules look back at.
 const NOTE_EVERY: Duration = Duration::from_secs(2);
@@ -84,15 +88,19 @@ impl Runner {
         let mut reading = at_length(|| Reading::begin(store, self.shard, &self.rules, progress))?;
         let (mut noted_at, mut saved_at) = (Instant::now(), Instant::now());
         loop {
-            end.mark_unchanged();
-            let has_more = at_length(|| reading.step())?;
+            let is_busy = reading.left(*end.borrow_and_update()) >= BUSY_ITEMS;
+            let is_due = reading.due().is_some_and(|due| due <= self.shared.clock.now());
+            // Handing this thread's other tasks over takes longer than a few items do.
+            let has_more =
+                if is_busy || is_due { at_length(|| reading.step()) } else { reading.step() }?;
             let is_old = reading.is_ahead() && noted_at.elapsed() >= NOTE_EVERY;
             while reading.has_decided() || is_old && reading.is_ahead() {
-                if !self.commit(&mut reading).await {
+                if !self.commit(&mut reading).await? {
                     return Ok(Ended::Overtaken);
                 }
                 noted_at = Instant::now();
             }
+            self.report(reading.take_passed());
             if saved_at.elapsed() >= SAVE_EVERY {
                 if !self.save(&mut reading).await {
                     return Ok(Ended::Overtaken);
@@ -109,23 +117,35 @@ impl Runner {
                 self.propose(run(reading.runs)).await;
                 return Ok(Ended::Finished);
             }
+            if !reading.is_concerned() {
+                sleep(LOOK_EVERY).await;
+            } else if is_busy {
+                sleep(BUSY_PAUSE).await;
+            }
             let is_late = tokio::select! {
                 grown = end.changed() => match grown {
-                    Ok(()) => {
-                        // Messages that concern no rule should cost little.
-                        sleep(if reading.is_concerned() { Duration::ZERO } else { LOOK_EVERY }).await;
-                        false
-                    }
+                    Ok(()) => false,
                     Err(_) => return Ok(Ended::Finished),
                 },
                 () = self.until_due(&reading) => true,
                 () = sleep(NOTE_EVERY), if reading.is_ahead() => false,
             };
             // Without new items, only an entry moves the time of the log.
-            if is_late && !self.commit(&mut reading).await {
+            if is_late && !self.commit(&mut reading).await? {
                 return Ok(Ended::Overtaken);
             }
         }
+    }
+
+    /// Tells operators how far the rules are. Their decisions are committed.
+    fn report(&self, Passed { offsets, read, oldest }: Passed) {
+        let delay_ms = oldest.map_or(0, |oldest| self.shared.clock.now().since_ms(oldest));
+        if read > 0 {
+            metrics::rules_read(read, delay_ms);
+        }
+        self.shared
+            .follower_states
+            .change(self.shard, RULES, |state| state.delays.add(offsets, delay_ms));
     }
 
     /// Until time alone may have consequences.
@@ -139,13 +159,16 @@ impl Runner {
     }
 
     /// Commits decisions, or only the position. False: another run was committed before.
-    async fn commit(&self, reading: &mut Reading<'_>) -> bool {
+    async fn commit(&self, reading: &mut Reading<'_>) -> Result<bool, storage::Error> {
         let Due { next, until, decisions } = reading.take_due();
         let commands = &self.shared.config.commands;
-        let decide = |decision| actions::decide(decision, commands, self.rules.is_halted);
-        let decisions: Vec<_> = decisions.iter().map(decide).collect();
+        let decide = |decision| {
+            let group = reading.group_of(decision)?;
+            Ok(actions::decide(decision, group, commands, self.rules.is_halted))
+        };
+        let decisions = decisions.iter().map(decide).collect::<Result<Vec<_>, storage::Error>>()?;
         metrics::rules_decided(decisions.len());
-        self.propose_next(reading, Run { next: Some(next), until, decisions, ..run(0) }).await
+        Ok(self.propose_next(reading, Run { next: Some(next), until, decisions, ..run(0) }).await)
     }
 
     /// Saves what the rules remember. False: another run was committed before.

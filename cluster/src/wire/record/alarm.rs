@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 use drover_core::alarm::{
-    Alarm, Alarms, Budget, Handling, Note, Response, Severity, Spending, Step,
+    Alarm, Alarms, Budget, Common, Escalation, Grouping, Handling, Note, Response, Severity,
+    Spending, Step,
 };
-use drover_core::ids::{Etag, LogTime, Offset};
-use drover_core::operations::{Decide, HandleAlarm, Raise, Verdict};
-use drover_proto::record::{self, decide_alarm, handle_alarm};
+use drover_core::ids::{DeviceId, Etag, LogTime, Offset};
+use drover_core::operations::{Decide, Gather, HandleAlarm, Raise, Verdict};
+use drover_proto::record::{self, alarm, decide_alarm, handle_alarm};
 
+use super::device::device_id;
 use super::mailbox::{new_command_from_record, new_command_to_record};
 use super::value::{object_from_record, object_to_record};
 use super::{decode, encode, required};
@@ -49,6 +51,18 @@ pub(super) fn alarm_to_record(alarm: &Alarm) -> record::Alarm {
         refusal: refusal.to_owned(),
         spent: alarm.spending.count,
         spent_since_ms: alarm.spending.since.get(),
+        escalation: match alarm.escalation {
+            Escalation::None => None,
+            Escalation::From(from) => {
+                Some(alarm::Escalation::EscalatedFrom(severity_to_record(from)))
+            }
+            Escalation::Ended(at) => Some(alarm::Escalation::DeescalatedMs(at.get())),
+        },
+        grouping: match &alarm.grouping {
+            Grouping::Alone => None,
+            Grouping::HeldBy(group) => Some(alarm::Grouping::HeldBy(group.to_string())),
+            Grouping::Common(common) => Some(alarm::Grouping::Common(common_to_record(common))),
+        },
     }
 }
 
@@ -77,7 +91,29 @@ pub(super) fn alarm_from_record(alarm: record::Alarm) -> Result<Alarm, Invalid> 
         comments: alarm.comments.into_iter().map(note).collect(),
         response,
         spending: Spending { since, count: alarm.spent },
+        escalation: match alarm.escalation {
+            None => Escalation::None,
+            Some(alarm::Escalation::EscalatedFrom(from)) => {
+                Escalation::From(severity_from_record(from)?)
+            }
+            Some(alarm::Escalation::DeescalatedMs(at)) => Escalation::Ended(LogTime::new(at)),
+        },
+        grouping: match alarm.grouping {
+            None => Grouping::Alone,
+            Some(alarm::Grouping::HeldBy(group)) => Grouping::HeldBy(device_id(&group)?),
+            Some(alarm::Grouping::Common(common)) => Grouping::Common(common_from_record(common)?),
+        },
     })
+}
+
+fn common_to_record(common: &Common) -> record::CommonAlarm {
+    let devices = common.devices.iter().map(DeviceId::to_string).collect();
+    record::CommonAlarm { revision: common.revision, count: common.count, devices }
+}
+
+fn common_from_record(common: record::CommonAlarm) -> Result<Common, Invalid> {
+    let devices = common.devices.iter().map(|id| device_id(id)).collect::<Result<_, _>>()?;
+    Ok(Common { revision: common.revision, count: common.count, devices })
 }
 
 fn note_to_record(note: &Note) -> record::Note {
@@ -95,6 +131,14 @@ pub(super) fn decide_to_record(decide: &Decide) -> record::DecideAlarm {
             decide_alarm::Verdict::Escalate(severity_to_record(*severity))
         }
         Verdict::Clear => decide_alarm::Verdict::Clear(true),
+        Verdict::Deescalate => decide_alarm::Verdict::Deescalate(true),
+        Verdict::Release => decide_alarm::Verdict::Release(true),
+        Verdict::Gather(gather) => decide_alarm::Verdict::Gather(record::GatherAlarms {
+            severity: severity_to_record(gather.severity),
+            text: gather.text.clone(),
+            advice: gather.advice.clone(),
+            common: Some(common_to_record(&gather.common)),
+        }),
     };
     record::DecideAlarm {
         rule: decide.rule.clone(),
@@ -111,6 +155,14 @@ pub(super) fn decide_from_record(decide: record::DecideAlarm) -> Result<Decide, 
             Verdict::Escalate(severity_from_record(severity)?)
         }
         decide_alarm::Verdict::Clear(_) => Verdict::Clear,
+        decide_alarm::Verdict::Deescalate(_) => Verdict::Deescalate,
+        decide_alarm::Verdict::Release(_) => Verdict::Release,
+        decide_alarm::Verdict::Gather(gather) => Verdict::Gather(Box::new(Gather {
+            severity: severity_from_record(gather.severity)?,
+            text: gather.text,
+            advice: gather.advice,
+            common: common_from_record(required("gather.common", gather.common)?)?,
+        })),
     };
     let (origin, cause) = (Etag::new(decide.origin), Offset::new(decide.cause));
     Ok(Decide { rule: decide.rule, origin, cause, verdict })
@@ -126,6 +178,7 @@ fn raise_to_record(raise: &Raise) -> record::RaiseAlarm {
         count_max: raise.at_most.count,
         per_ms: raise.at_most.per_ms,
         halted: raise.is_halted,
+        held_by: raise.group.as_ref().map(DeviceId::to_string),
     }
 }
 
@@ -138,12 +191,14 @@ fn raise_from_record(raise: record::RaiseAlarm) -> Result<Raise, Invalid> {
         desired: raise.desired.map(object_from_record).transpose()?,
         at_most: Budget { count: raise.count_max, per_ms: raise.per_ms },
         is_halted: raise.halted,
+        group: raise.held_by.as_deref().map(device_id).transpose()?,
     })
 }
 
 pub(super) fn handle_to_record(handle: &HandleAlarm) -> record::HandleAlarm {
     let handling = match &handle.handling {
         Handling::Acknowledge => handle_alarm::Handling::Acknowledge(true),
+        Handling::Deescalate => handle_alarm::Handling::Deescalate(true),
         Handling::Clear => handle_alarm::Handling::Clear(true),
         Handling::Shelve { until } => {
             handle_alarm::Handling::ShelveUntilMs(until.map_or(0, LogTime::get))
@@ -158,6 +213,7 @@ pub(super) fn handle_to_record(handle: &HandleAlarm) -> record::HandleAlarm {
 pub(super) fn handle_from_record(handle: record::HandleAlarm) -> Result<HandleAlarm, Invalid> {
     let handling = match required("handle_alarm.handling", handle.handling)? {
         handle_alarm::Handling::Acknowledge(_) => Handling::Acknowledge,
+        handle_alarm::Handling::Deescalate(_) => Handling::Deescalate,
         handle_alarm::Handling::Clear(_) => Handling::Clear,
         handle_alarm::Handling::ShelveUntilMs(until) => {
             Handling::Shelve { until: (until > 0).then(|| LogTime::new(until)) }
@@ -199,6 +255,9 @@ pub(super) fn step_to_record(step: Step) -> record::AlarmStep {
         Step::Shelved => record::AlarmStep::Shelved,
         Step::Assigned => record::AlarmStep::Assigned,
         Step::Commented => record::AlarmStep::Commented,
+        Step::Deescalated => record::AlarmStep::Deescalated,
+        Step::Held => record::AlarmStep::Held,
+        Step::Updated => record::AlarmStep::Updated,
     }
 }
 
@@ -211,6 +270,9 @@ pub(super) fn step_from_record(step: record::AlarmStep) -> Result<Step, Invalid>
         record::AlarmStep::Shelved => Ok(Step::Shelved),
         record::AlarmStep::Assigned => Ok(Step::Assigned),
         record::AlarmStep::Commented => Ok(Step::Commented),
+        record::AlarmStep::Deescalated => Ok(Step::Deescalated),
+        record::AlarmStep::Held => Ok(Step::Held),
+        record::AlarmStep::Updated => Ok(Step::Updated),
         record::AlarmStep::Unspecified => Err(Invalid::new("alarm.step", "is not known")),
     }
 }

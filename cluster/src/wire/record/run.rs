@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_core::ids::{DeviceId, Etag, LogTime, Offset};
 use drover_core::operations::Decide;
 use drover_core::query::watching::Memory;
-use drover_core::query::window::{Numbers, Part, State};
+use drover_core::query::window::{Numbers, State};
 use drover_core::run::{Remembered, Run, Saved};
 use drover_proto::record::{self, window_state};
 
@@ -130,7 +130,9 @@ fn state_from_record(state: record::WindowState) -> Result<State, Invalid> {
             since: LogTime::new(constant.since_ms),
             is_changed: constant.changed,
         },
-        window_state::Kind::Numbers(numbers) => State::Numbers(numbers_from_record(&numbers)),
+        window_state::Kind::Numbers(numbers) => {
+            State::Numbers(Box::new(numbers_from_record(numbers)))
+        }
         window_state::Kind::Baseline(known) => {
             State::Baseline(Box::new(baseline::from_record(known)?))
         }
@@ -138,26 +140,19 @@ fn state_from_record(state: record::WindowState) -> Result<State, Invalid> {
 }
 
 fn numbers_to_record(numbers: &Numbers) -> window_state::Numbers {
-    let part = |Part { at_ms, count, value }: &Part| {
-        let (at_ms, count, value) = (*at_ms, *count, *value);
-        window_state::Part { at_ms, count, value }
-    };
     window_state::Numbers {
-        base_ms: numbers.base.get(),
-        parts: numbers.parts.iter().map(part).collect(),
-        newest_ms: numbers.newest.0,
-        newest: numbers.newest.1,
+        newest: numbers.newest,
+        newest_at_ms: numbers.at.get(),
+        values: numbers.values.into(),
+        marks: numbers.marks.into(),
     }
 }
 
-fn numbers_from_record(numbers: &window_state::Numbers) -> Numbers {
-    let part = |part: &window_state::Part| {
-        let window_state::Part { at_ms, count, value } = *part;
-        Part { at_ms, count, value }
-    };
+fn numbers_from_record(numbers: window_state::Numbers) -> Numbers {
     Numbers {
-        base: LogTime::new(numbers.base_ms),
-        parts: numbers.parts.iter().map(part).collect(),
-        newest: (numbers.newest_ms, numbers.newest),
+        newest: numbers.newest,
+        at: LogTime::new(numbers.newest_at_ms),
+        values: numbers.values.try_into().unwrap_or_default(),
+        marks: numbers.marks.try_into().unwrap_or_default(),
     }
 }

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use drover_core::alarm::{Alarm, Budget, Handling, Note, Response, Severity, Spending, Step};
+use drover_core::alarm::{
+    Alarm, Budget, Common, Escalation, Grouping, Handling, Note, Response, Severity, Spending, Step,
+};
 use drover_core::change::{DeviceChange, StreamChange};
 use drover_core::event::Event;
 use drover_core::ids::{Etag, LogTime, Offset};
-use drover_core::operations::{Decide, HandleAlarm, Raise, Verdict};
+use drover_core::operations::{Decide, Gather, HandleAlarm, Raise, Verdict};
 use drover_core::query::baseline::{Baseline, Finding, Peak};
 use drover_core::query::watching::Memory;
-use drover_core::query::window::{Numbers, Part, State};
+use drover_core::query::window::{Numbers, State};
 use drover_core::run::{Remembered, Run, Saved};
 use proptest::prelude::*;
 
@@ -39,12 +41,28 @@ fn response() -> impl Strategy<Value = Response> {
     ]
 }
 
+fn common() -> impl Strategy<Value = Common> {
+    (any::<[u64; 2]>(), prop::collection::vec(device_id(), 0..3))
+        .prop_map(|([revision, count], devices)| Common { revision, count, devices })
+}
+
 pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
     let names = (".{0,4}", ".{0,4}", ".{0,4}", ".{0,4}", severity(), response());
     let notes =
         (prop::option::of(note()), prop::option::of(note()), prop::collection::vec(note(), 0..3));
     let numbers = (any::<[u64; 4]>(), any::<(bool, u32)>(), prop::option::of(time()));
-    (names, notes, numbers).prop_map(|(names, notes, numbers)| {
+    let escalation = prop_oneof![
+        Just(Escalation::None),
+        severity().prop_map(Escalation::From),
+        time().prop_map(Escalation::Ended)
+    ];
+    let grouping = prop_oneof![
+        Just(Grouping::Alone),
+        device_id().prop_map(Grouping::HeldBy),
+        common().prop_map(Grouping::Common)
+    ];
+    let all = (names, notes, numbers, (escalation, grouping).boxed());
+    all.prop_map(|(names, notes, numbers, (escalation, grouping))| {
         let (rule, text, advice, assignee, severity, response) = names;
         let (cleared, acknowledged, comments) = notes;
         let ([origin, raised, cause, since], (is_active, count), shelved_until) = numbers;
@@ -64,6 +82,8 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             comments,
             response,
             spending: Spending { since: LogTime::new(since), count },
+            escalation,
+            grouping,
         }
     })
 }
@@ -75,9 +95,9 @@ pub(super) fn event() -> impl Strategy<Value = Event> {
 
 fn raise() -> impl Strategy<Value = Raise> {
     let command = prop::option::of(mailbox::new_command().prop_map(Box::new));
-    let texts = (severity(), ".{0,3}", ".{0,3}");
+    let texts = (severity(), ".{0,3}", ".{0,3}", prop::option::of(device_id()));
     (texts, command, prop::option::of(object()), any::<(u32, u64, bool)>()).prop_map(
-        |((severity, text, advice), command, desired, (count, per_ms, is_halted))| Raise {
+        |((severity, text, advice, group), command, desired, (count, per_ms, is_halted))| Raise {
             severity,
             text,
             advice,
@@ -85,6 +105,7 @@ fn raise() -> impl Strategy<Value = Raise> {
             desired,
             at_most: Budget { count, per_ms },
             is_halted,
+            group,
         },
     )
 }
@@ -94,6 +115,11 @@ fn decide() -> impl Strategy<Value = Decide> {
         raise().prop_map(|raise| Verdict::Raise(Box::new(raise))),
         severity().prop_map(Verdict::Escalate),
         Just(Verdict::Clear),
+        Just(Verdict::Deescalate),
+        Just(Verdict::Release),
+        (severity(), ".{0,3}", ".{0,3}", common()).prop_map(|(severity, text, advice, common)| {
+            Verdict::Gather(Box::new(Gather { severity, text, advice, common }))
+        }),
     ];
     (".{0,3}", any::<[u64; 2]>(), verdict).prop_map(|(rule, [origin, cause], verdict)| Decide {
         rule,
@@ -106,6 +132,7 @@ fn decide() -> impl Strategy<Value = Decide> {
 pub(super) fn change() -> impl Strategy<Value = DeviceChange> {
     let handling = prop_oneof![
         Just(Handling::Acknowledge),
+        Just(Handling::Deescalate),
         Just(Handling::Clear),
         prop::option::of((1..u64::MAX).prop_map(LogTime::new))
             .prop_map(|until| Handling::Shelve { until }),
@@ -121,19 +148,15 @@ pub(super) fn change() -> impl Strategy<Value = DeviceChange> {
 }
 
 fn state() -> impl Strategy<Value = State> {
-    let part = (any::<u32>(), any::<u32>(), -9.0..9.0).prop_map(|(at_ms, count, value)| Part {
-        at_ms,
-        count,
-        value,
-    });
-    let parts = (time(), prop::collection::vec(part, 0..3), (any::<u32>(), -9.0..9.0));
+    let numbers = (prop::array::uniform8(-9.0..9.0), any::<[u32; 8]>(), -9.0..9.0, time())
+        .prop_map(|(values, marks, newest, at)| Box::new(Numbers { values, marks, newest, at }));
     prop_oneof![
         Just(State::Unknown),
         prop::option::of(time()).prop_map(State::Held),
         time().prop_map(State::Seen),
         (any::<Option<u64>>(), time(), any::<bool>())
             .prop_map(|(value, since, is_changed)| State::Constant { value, since, is_changed }),
-        parts.prop_map(|(base, parts, newest)| State::Numbers(Numbers { base, parts, newest })),
+        numbers.prop_map(State::Numbers),
         baseline().prop_map(|baseline| State::Baseline(Box::new(baseline))),
     ]
 }

@@ -22,6 +22,9 @@
   const EVENTS_MAX = 1_000;
   const WORDS: Record<string, (alarm: Alarm) => string> = {
     escalateAlarm: ({ severity }) => `It became ${SEVERITIES[severity]}: nobody had acknowledged it`,
+    deescalateAlarm: ({ severity }) => `It is ${SEVERITIES[severity]} again`,
+    holdAlarm: () => 'It waited for other devices of its group',
+    updateAlarm: ({ deviceCount }) => `It stands for ${counted(deviceCount, 'device')}`,
     acknowledgeAlarm: ({ acknowledged }) => `${acknowledged?.by || 'Somebody'} acknowledged it`,
     clearAlarm: ({ cleared }) => (cleared?.by ? `${cleared.by} cleared it` : 'It returned to normal'),
     shelveAlarm: ({ shelvedUntil }) => (shelvedUntil ? `Shelved until ${time(shelvedUntil)}` : 'Taken back from the shelf'),
@@ -57,12 +60,13 @@
   });
   const steps = $derived((history.value ?? []).filter(({ at, kind, alarm: then }) => kind !== 'raiseAlarm' && then.raised === alarm.raised && at <= range.end));
   const before = $derived((history.value ?? []).filter(({ at, kind }) => kind === 'raiseAlarm' && at < alarm.raised).length);
+  const isCommon = $derived(Boolean(rule?.groupBy && alarm.device.startsWith('@')) || alarm.deviceCount > 0);
   const advice = $derived(alarm.advice.split(/\n+/).filter(Boolean));
   const place = $derived(Object.entries(tags ?? {}).find(([tag]) => /^(area|site|building|location|line)$/i.test(tag))?.[1]);
   const did = $derived.by(() => {
     const command = rule?.command ? `the command ${short(rule.command, 80)}` : rule?.desired ? 'the new desired properties' : 'its command';
     const answers: Record<string, string> = {
-      '': 'It only raises alarms.', done: `It sent the device ${command}.`, halted: 'Nothing to the device: automatic commands are stopped.',
+      '': isCommon ? 'It raised one alarm for the group. The log of each device has the rest.' : 'It only raises alarms.', done: `It sent the device ${command}.`, halted: 'Nothing to the device: automatic commands are stopped.',
       'over budget': 'Nothing to the device: it has done so too often already.',
     };
     return answers[alarm.response] ?? `The device could not take ${command}: ${alarm.response}.`;
@@ -71,7 +75,7 @@
 
 <aside aria-label="The chosen alarm">
   <div class="row top"><Mark severity={alarm.severity} state={stateOf(alarm)} size={18} /><h2 class="grow">{short(title(alarm), 160)}</h2></div>
-  <p class="mid where"><a class="mono" href={device(alarm.device)}>{short(alarm.device, 60)}{alarm.module && `/${alarm.module}`}</a> &nbsp;{short([nameOf(tags), place].filter(Boolean).join(', '), 120)}</p>
+  <p class="mid where"><a class="mono" href={isCommon ? undefined : device(alarm.device)}>{short(alarm.device, 60)}{alarm.module && `/${alarm.module}`}</a> &nbsp;{short([nameOf(tags), place].filter(Boolean).join(', '), 120)}</p>
   {#if name}
     <div class="row reading"><span class="grow cut">{readingTitle(name)}</span>{#if !alarm.cleared && range.isLive}<span><b class="big">{measured.main?.value}</b> <span class="dim">{measured.main?.unit}</span></span>{/if}</div>
     <Chart
@@ -95,6 +99,10 @@
   </ol>
   {#if before}<p class="dim again">It also came {counted(before, 'time')} before, since {time(Math.max(range.start, range.end - 7 * DAY))}.</p>{/if}
 
+  {#if alarm.deviceCount}
+    <h3>One cause at {counted(alarm.deviceCount, 'device')}</h3>
+    <p>{#each alarm.devices as id, i (id)}{i ? ', ' : ''}<a class="mono" href={device(id.split('/')[0] ?? id)}>{short(id, 40)}</a>{/each}{alarm.deviceCount > alarm.devices.length ? ', …' : ''}</p>
+  {/if}
   {#if advice.length}
     <h3>What to do</h3>
     {#if advice.length > 1}<ol class="advice">{#each advice as line, i (i)}<li>{line}</li>{/each}</ol>{:else}<p>{advice[0]}</p>{/if}

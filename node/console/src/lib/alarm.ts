@@ -40,6 +40,10 @@ export interface Alarm {
   comments: Note[];
   /** What the rule did to the device: empty, `done`, `over budget`, `halted`, or why the device could not take it. */
   response: string;
+  isEscalated: boolean;
+  /** Of the alarm of a group, whose name is in `device`: the first devices that it stands for, and how many there are. */
+  devices: string[];
+  deviceCount: number;
 }
 
 /** Filled: nobody has it. Outline: somebody has it. Dashed: it ended before anybody had it. */
@@ -84,6 +88,7 @@ export function alarm(listed: Listed): Alarm {
   return {
     key: keyOf(device, module, rule), device, module, rule, text, advice, assignee, response,
     severity: severityOf(AlarmSeverity[listed.severity]), raised: ms(listed.raised) ?? 0,
+    isEscalated: Boolean(listed.escalatedFrom), devices: listed.devices, deviceCount: Number(listed.deviceCount),
     cleared: note(listed.cleared), acknowledged: note(listed.acknowledged), shelvedUntil: ms(listed.shelvedUntil),
     comments: listed.comments.flatMap((comment) => note(comment) ?? []),
   };
@@ -95,7 +100,7 @@ export const severityOf = (name: string | undefined): Severity => ALL_SEVERITIES
 export interface Step {
   key: string;
   at: number;
-  /** `raiseAlarm`, `escalateAlarm`, `clearAlarm`, `acknowledgeAlarm`, `shelveAlarm`, `assignAlarm` or `commentAlarm`. */
+  /** Its `opType`, such as `raiseAlarm`. */
   kind: string;
   alarm: Alarm;
 }
@@ -113,6 +118,7 @@ export function step(message: Message): Step {
     alarm: {
       key: keyOf(device, module, rule), device, module, rule, text: text('text'), advice: text('advice'), assignee: text('assignee'), response: text('response'),
       severity: severityOf(text('severity')), raised: time(document.raisedTime),
+      isEscalated: Boolean(document.escalatedFrom), devices: Array.isArray(document.devices) ? document.devices.map(String) : [], deviceCount: Number(document.deviceCount ?? 0),
       cleared: note(document.cleared), acknowledged: note(document.acknowledged), shelvedUntil: document.shelvedUntil ? time(document.shelvedUntil) : undefined,
       comments: Array.isArray(comments) ? comments.flatMap((comment) => note(comment) ?? []) : [],
     },

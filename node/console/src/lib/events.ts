@@ -24,6 +24,7 @@ const ENDINGS: Record<string, string> = {
 
 const ALARMS: Record<string, string> = {
   raiseAlarm: 'raised', escalateAlarm: 'escalated', clearAlarm: 'ended', acknowledgeAlarm: 'somebody acknowledged', shelveAlarm: 'somebody shelved', assignAlarm: 'somebody assigned', commentAlarm: 'somebody commented',
+  deescalateAlarm: 'de-escalated', holdAlarm: 'its group holds', updateAlarm: 'updated',
 };
 
 export function entry(message: Message): Entry {

@@ -43,7 +43,7 @@ export class Measured {
     return [...this.#values].flatMap(([name, value]) => (typeof value === 'number' ? [{ name, value: String(value), unit: unitOf(name, this.#values) }] : []));
   }
 
-  /** The reading that the rule looks at. If the rule may not be read, it is known only if there is a single one. */
+  /** The reading that the rule looks at. If the rule is gone, it is known only if there is a single one. */
   get main(): Figure | undefined {
     const rule = this.#rule(), { figures } = this;
     if (!rule) return figures.length === 1 ? figures[0] : undefined;

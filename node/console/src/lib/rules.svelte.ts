@@ -2,7 +2,6 @@
 import { severityOf, type Severity } from './alarm';
 import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
 import { hub } from './hub.svelte';
-import { session } from './session.svelte';
 import { ms } from './time.svelte';
 
 /** The members of a rule. All are texts, as somebody types them: `command` and `desired` are JSON. */
@@ -20,6 +19,9 @@ export interface Draft {
   atMost: string;
   escalateAfter: string;
   escalateTo: string;
+  groupBy: string;
+  groupAtLeast: string;
+  groupWait: string;
 }
 
 export interface Rule extends Draft {
@@ -29,6 +31,8 @@ export interface Rule extends Draft {
   isOn: boolean;
   /** For how many per cent of the devices it is on. */
   share: number;
+  /** The version that is on for the other devices. */
+  stable?: Draft;
 }
 
 /** The only definition that stops automatic commands, as `drover rules stop` makes it. */
@@ -37,6 +41,7 @@ const PAGE = 1_000;
 export const SOURCES = ['telemetry', 'twin-changes', 'lifecycle', 'connections', 'commands'];
 export const NEW: Draft = {
   name: '', when: '', until: '', devices: '', source: 'telemetry', alarm: 'medium', text: '', advice: '', command: '', desired: '', atMost: '', escalateAfter: '', escalateTo: 'critical',
+  groupBy: '', groupAtLeast: '', groupWait: '',
 };
 
 /** The members of a JSON object as they are written, so that numbers keep their digits. */
@@ -53,26 +58,33 @@ function members(text: string): Map<string, string> {
   return found;
 }
 
-export function rule({ name, etag, changed, document }: Definition): Rule {
+export function rule({ name, etag, changed, document }: Pick<Definition, 'name' | 'etag' | 'changed' | 'document'>): Rule {
   const raw = members(document), read = (key: string): unknown => JSON.parse(raw.get(key) ?? 'null');
   const text = (key: string, usual = '') => String(read(key) ?? usual);
   const escalation = read('escalation') as { after: string; to: string } | null;
+  const group = read('group') as { by: string; atLeast?: number; wait?: string } | null, stable = raw.get('stable');
   return {
     name, etag, changed: ms(changed) ?? 0, severity: severityOf(text('alarm', 'medium')), isOn: read('enabled') !== false, share: Number(read('canary') ?? 100),
     when: text('when'), until: text('until'), devices: text('devices'), source: text('source', 'telemetry'), alarm: text('alarm', 'medium'), text: text('text'), advice: text('advice'),
     command: raw.get('command') ?? '', desired: raw.get('desired') ?? '', atMost: text('atMost'), escalateAfter: escalation?.after ?? '', escalateTo: escalation?.to ?? 'critical',
+    groupBy: group?.by ?? '', groupAtLeast: String(group?.atLeast ?? ''), groupWait: group?.wait ?? '', stable: stable ? rule({ name, etag, changed, document: stable }) : undefined,
   };
 }
 
-/** The document of a rule. Members that are empty are left out. */
-export function document(draft: Draft, isOn: boolean, share: number): string {
+/** The document of a rule. `stable`: the version for the devices outside of the share. */
+export const document = (draft: Draft, isOn: boolean, share: number, stable?: Draft): string =>
+  version(draft, [['enabled', String(isOn)], ['canary', String(share)], ...(stable && share < 100 ? [['stable', version(stable, [])]] : [])]);
+
+/** Members that are empty are left out. */
+function version(draft: Draft, more: string[][]): string {
   const { when, until, devices, source, alarm, text, advice, atMost, escalateAfter, escalateTo } = draft;
   const texts = Object.entries({ when, until, devices, source, alarm, text, advice, atMost }).filter(([key, value]) => value.trim() || key === 'when');
   const written = texts.map(([key, value]) => [key, JSON.stringify(value.trim())]);
   if (draft.command.trim()) written.push(['command', json(draft.command)]);
   if (draft.desired.trim()) written.push(['desired', json(draft.desired)]);
   if (escalateAfter.trim()) written.push(['escalation', JSON.stringify({ after: escalateAfter.trim(), to: escalateTo })]);
-  written.push(['enabled', String(isOn)], ['canary', String(share)]);
+  if (draft.groupBy.trim()) written.push(['group', JSON.stringify({ by: draft.groupBy.trim(), atLeast: draft.groupAtLeast.trim() ? Number(draft.groupAtLeast) : undefined, wait: draft.groupWait.trim() || undefined })]);
+  written.push(...more);
   return `{${written.map(([key, value]) => `${JSON.stringify(key)}:${value}`).join(',')}}`;
 }
 
@@ -90,7 +102,7 @@ const EDITED = Object.keys(NEW) as (keyof Draft)[];
 export const isSame = (one: Draft, other: Draft): boolean => EDITED.every((key) => one[key].trim() === other[key].trim());
 export const draftOf = (rule: Draft): Draft => Object.fromEntries(EDITED.map((key) => [key, rule[key]])) as unknown as Draft;
 
-/** The rules of the hub, and whether automatic commands are stopped. Only those who manage the hub may read them. */
+/** The rules of the hub, and whether automatic commands are stopped. */
 class Rules {
   all = $state.raw<Rule[]>();
   error = $state.raw<unknown>();
@@ -113,8 +125,7 @@ class Rules {
 
   async read(): Promise<void> {
     try {
-      const may = session.may('cluster-admin');
-      const [found, halts] = may ? await Promise.all([definitions('rule'), definitions(HALT.kind)]) : [[], []];
+      const [found, halts] = await Promise.all([definitions('rule'), definitions(HALT.kind)]);
       [this.all, this.#halts, this.error] = [found.map(rule), halts, undefined];
     } catch (error) {
       this.error = error;
@@ -123,7 +134,8 @@ class Rules {
 
   /** `present`: the version that is replaced. */
   async put(draft: Draft, isOn: boolean, share: number, present: Rule | undefined): Promise<Rule> {
-    const made = await hub.definitions.putDefinition({ kind: 'rule', name: draft.name.trim(), document: document(draft, isOn, share), ifMatch: present?.etag ?? '0' });
+    const stable = !present?.isOn ? undefined : present.share < 100 ? present.stable : present;
+    const made = await hub.definitions.putDefinition({ kind: 'rule', name: draft.name.trim(), document: document(draft, isOn, share, stable), ifMatch: present?.etag ?? '0' });
     await this.read();
     return rule(made);
   }

@@ -126,10 +126,10 @@
 
 {#if range.isLive && alarms.isRead && !known.length}
   <div class="empty">
-    {#if session.may('cluster-admin') && rules.all?.length}
+    {#if rules.all?.length}
       <p>{counted(rules.all.length, 'rule')} {verb(rules.all.length, 'watches', 'watch')} the devices. {#if rules.all.every(({ isOn }) => !isOn)}All are off: <a href="/rules">switch one on</a>.{:else}An alarm appears here by itself.{/if}</p>
     {:else}
-      <p>Alarms come from rules: a condition, such as a temperature above 8 for five minutes, and what to do about it. {#if session.may('cluster-admin')}<a href="/rules?new=1">Make the first rule</a>, or paste this:{:else}Whoever manages the hub makes them:{/if}</p>
+      <p>Alarms come from rules: a condition, such as a temperature above 8 for five minutes, and what to do about it. {#if session.may('service-connect')}<a href="/rules?new=1">Make the first rule</a>, or paste this:{:else}Whoever manages the hub makes them:{/if}</p>
       <Paste text={EXAMPLE} />
     {/if}
   </div>

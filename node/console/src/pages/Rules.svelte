@@ -47,8 +47,8 @@
   <Head {answer}>
     {#snippet detail()}{#if rules.halt}Rules still raise alarms, and send nothing to devices.{rules.halt.reason ? ` ${short(rules.halt.reason, 200)}.` : ''}{:else}A rule watches devices, raises alarms, and can send commands.{/if}{/snippet}
     {#snippet actions()}
-      {#if rules.halt}<Act needs="cluster-admin" go press={() => run(() => rules.resume())}>Allow automatic commands</Act>
-      {:else if all.some((rule) => acts(rule))}<Act needs="cluster-admin" press={() => run(() => rules.stop(`Stopped by ${session.who}`))}>Stop automatic commands</Act>{/if}
+      {#if rules.halt}<Act needs="service-connect" go press={() => run(() => rules.resume())}>Allow automatic commands</Act>
+      {:else if all.some((rule) => acts(rule))}<Act needs="service-connect" press={() => run(() => rules.stop(`Stopped by ${session.who}`))}>Stop automatic commands</Act>{/if}
       <a class="btn" class:go={!rules.halt} href="/rules?new=1">New rule</a>
     {/snippet}
   </Head>

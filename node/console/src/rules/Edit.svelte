@@ -19,6 +19,7 @@
   import Chart from '../parts/Chart.svelte';
   import Head from '../parts/Head.svelte';
   import Problem from '../parts/Problem.svelte';
+  import Canary from './Canary.svelte';
   import Sentence from './Sentence.svelte';
   import Tested from './Tested.svelte';
 
@@ -132,14 +133,14 @@
   {#snippet detail()}{#if present}{present.text ? `${short(present.text, 100)}. ` : ''}{/if}{status}{#if present && isChanged}{' '}Your changes are a draft until you save them.{/if}{/snippet}
   {#snippet actions()}
     {#if present?.isOn}
-      <Act needs="cluster-admin" press={() => put(false, 100)} {off}>Turn off</Act>
-      {#if present.share < 100}<Act needs="cluster-admin" go press={() => put(true, 100)} {off}>Turn on for all</Act>
-      {:else if isChanged}<Act needs="cluster-admin" press={() => put(true, 10)} {off}>Try on a tenth</Act>{/if}
-      {#if isChanged}<Act needs="cluster-admin" go={present.share === 100} press={() => put(true, present.share)} {off}>Replace the version that is on</Act>{/if}
+      <Act needs="service-connect" press={() => put(false, 100)} {off}>Turn off</Act>
+      {#if present.share < 100}<Act needs="service-connect" go press={() => put(true, 100)} {off}>Turn on for all</Act>
+      {:else if isChanged}<Act needs="service-connect" press={() => put(true, 10)} {off}>Try on a tenth</Act>{/if}
+      {#if isChanged}<Act needs="service-connect" go={present.share === 100} press={() => put(true, present.share)} {off}>Replace the version that is on</Act>{/if}
     {:else if !name || present}
-      {#if isChanged || !name}<Act needs="cluster-admin" press={() => put(false, 100)} {off}>Save, off</Act>{/if}
-      <Act needs="cluster-admin" press={() => put(true, 10)} {off}>Try on a tenth</Act>
-      <Act needs="cluster-admin" go press={() => put(true, 100)} {off}>Turn on</Act>
+      {#if isChanged || !name}<Act needs="service-connect" press={() => put(false, 100)} {off}>Save, off</Act>{/if}
+      <Act needs="service-connect" press={() => put(true, 10)} {off}>Try on a tenth</Act>
+      <Act needs="service-connect" go press={() => put(true, 100)} {off}>Turn on</Act>
     {/if}
   {/snippet}
 </Head>
@@ -158,12 +159,13 @@
       {#if test.draft && !wrong}<div class="note fact"><b>Tried on what is stored.</b> {counted(test.draft.items, 'message')} of {counted(test.draft.devices, 'device')}, read in {(test.draft.took / 1_000).toFixed(1)} s. Nothing was sent to any device.</div>{/if}
       {#if present}
         <p class="end">
-          {#if isAsked}<span class="grow">Its open alarms are cleared, too.</span><Act needs="cluster-admin" press={remove}>Delete {present.name}</Act><button type="button" class="btn" onclick={() => (isAsked = false)}>Keep it</button>
-          {:else}<Act needs="cluster-admin" bare press={() => (isAsked = true)}>Delete this rule</Act>{#if isChanged}<button type="button" class="btn bare" onclick={() => basis && (draft = draftOf(basis))}>Discard my changes</button>{/if}{/if}
+          {#if isAsked}<span class="grow">Its open alarms are cleared, too.</span><Act needs="service-connect" press={remove}>Delete {present.name}</Act><button type="button" class="btn" onclick={() => (isAsked = false)}>Keep it</button>
+          {:else}<Act needs="service-connect" bare press={() => (isAsked = true)}>Delete this rule</Act>{#if isChanged}<button type="button" class="btn bare" onclick={() => basis && (draft = draftOf(basis))}>Discard my changes</button>{/if}{/if}
         </p>
       {/if}
     </section>
     <section aria-label="What it would have done" bind:clientWidth={width}>
+      {#if present?.isOn && present.share < 100}<Canary rule={present} back={(stable) => ((draft = draftOf(stable)), put(true, 100))} />{/if}
       {#if reading}
         <div class="row"><h2 class="grow cut">{title(reading)}, {short(shown, 60)}</h2></div>
         <Chart name={title(reading)} unit={unitOf(reading, values)} buckets={series.buckets} every={series.every} limits={lines} summary height={268} />

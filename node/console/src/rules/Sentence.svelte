@@ -17,7 +17,7 @@
   const FUNCTIONS = ["for '5m'", 'missing(', 'changed(', 'avg(', 'min(', 'max(', 'count(', 'rate('];
   const WATCHED: Record<string, string> = { telemetry: 'what it measures', 'twin-changes': 'its twin', lifecycle: 'its identity', connections: 'its connection', commands: 'its commands' };
   let isMore = $state(false);
-  const hasMore = $derived(isMore || Boolean(draft.desired || draft.escalateAfter || draft.source !== 'telemetry'));
+  const hasMore = $derived(isMore || Boolean(draft.desired || draft.escalateAfter || draft.groupBy || draft.source !== 'telemetry'));
 
   // `4/h` as two fields.
   const most = $derived(/^\s*(\d*)\s*\/\s*([mhd])/.exec(draft.atMost));
@@ -67,11 +67,21 @@
       <select id="to" class="input short" bind:value={draft.escalateTo}>{#each Object.values(SEVERITIES) as name (name)}<option>{name}</option>{/each}</select>
     </div>
     {@render wrong('escalation')}
+    <span>Group by</span>
+    <div><Editor bind:text={draft.groupBy} language="query" line label="What devices with one cause have in common" hint="no groups, or: tags.site" names={attributes} />{@render wrong('group')}</div>
+    {#if draft.groupBy}
+      <label for="least">if</label>
+      <div class="row">
+        <input id="least" class="input figure" bind:value={draft.groupAtLeast} inputmode="numeric" placeholder="3">
+        <label for="wait">fail in</label>
+        <input id="wait" class="input figure" bind:value={draft.groupWait} placeholder="30s" spellcheck="false">
+      </div>
+    {/if}
     <label for="source">Watch</label>
     <div><select id="source" class="input" bind:value={draft.source}>{#each SOURCES as name (name)}<option value={name}>{WATCHED[name]}</option>{/each}</select></div>
   {:else}
     <span></span>
-    <div><button type="button" class="btn bare" onclick={() => (isMore = true)}>More: desired properties, escalation, events</button></div>
+    <div><button type="button" class="btn bare" onclick={() => (isMore = true)}>More: desired properties, escalation, groups, events</button></div>
   {/if}
 </div>
 

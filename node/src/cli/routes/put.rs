@@ -41,6 +41,12 @@ pub(in crate::cli) struct Put {
     /// How many seconds of events go into one file, at most.
     #[arg(long, value_name = "SECONDS")]
     every: Option<u32>,
+    /// How long a web address may take to answer. The default is 30.
+    #[arg(long, value_name = "SECONDS")]
+    answer_within: Option<u32>,
+    /// After an outage, each shard sends at most so many events a second more than come in. The default is 5000, for files 1000000.
+    #[arg(long, value_name = "RATE")]
+    catch_up: Option<u32>,
     /// Begin with the oldest events that the hub still has, instead of those that come from now on.
     #[arg(long)]
     from_beginning: bool,
@@ -76,6 +82,8 @@ impl Put {
         set("password", password.map(Value::from));
         set("format", self.format.as_deref().map(Value::from));
         set("every", self.every.map(Value::from));
+        set("timeout", self.answer_within.map(Value::from));
+        set("catchUp", self.catch_up.map(Value::from));
         set("start", self.from_beginning.then(|| "beginning".into()));
         set("condition", self.condition.as_deref().map(Value::from));
         set("headers", (!headers.is_empty()).then(|| headers.into()));

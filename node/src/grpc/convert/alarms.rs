@@ -2,7 +2,8 @@
 
 use drover_cluster::core::alarm::{Alarm, Handling, Note, Response, Severity, Step};
 use drover_cluster::core::ids::{DeviceId, LogTime};
-use drover_cluster::hub::backtest::{Backtest, PastAlarm};
+use drover_cluster::core::rules::trial::{Backtest, PastAlarm};
+use drover_cluster::hub::backtest::Comparison;
 use drover_proto::admin::handle_alarm_request::Handling as Given;
 use drover_proto::admin::{self, AlarmSeverity};
 
@@ -11,9 +12,14 @@ use crate::grpc::status::Invalid;
 
 pub(crate) fn alarm(device: &DeviceId, alarm: Alarm) -> admin::Alarm {
     let (device_id, module_id) = names(device);
+    let named = alarm.common().into_iter().flat_map(|common| &common.devices);
     admin::Alarm {
         device_id,
         module_id,
+        escalated_from: alarm.escalated_from().map(severity).unwrap_or_default().into(),
+        held_by: alarm.held_by().map(DeviceId::to_string).unwrap_or_default(),
+        device_count: alarm.common().map_or(0, |common| common.count),
+        devices: named.map(DeviceId::to_string).collect(),
         rule: alarm.rule,
         severity: severity(alarm.severity).into(),
         text: alarm.text,
@@ -63,6 +69,7 @@ pub(crate) fn change(
 pub(crate) fn handling(given: Option<Given>, now: LogTime) -> Result<Handling, Invalid> {
     Ok(match given {
         Some(Given::Acknowledge(_)) => Handling::Acknowledge,
+        Some(Given::Deescalate(_)) => Handling::Deescalate,
         Some(Given::Clear(_)) => Handling::Clear,
         Some(Given::ShelveUntil(until)) => {
             let until = log_time("shelve_until", &until)?;
@@ -74,7 +81,8 @@ pub(crate) fn handling(given: Option<Given>, now: LogTime) -> Result<Handling, I
         }
         Some(Given::Comment(text)) => Handling::Comment { text },
         None => {
-            let problem = "use one of acknowledge, clear, shelve_until, assign, comment";
+            let problem =
+                "use one of acknowledge, deescalate, clear, shelve_until, assign, comment";
             return Err(Invalid::new("handling", problem));
         }
     })
@@ -88,6 +96,28 @@ pub(crate) fn backtest(test: Backtest) -> admin::TestRuleResponse {
         alarms: test.alarms.into_iter().map(past_alarm).collect(),
         actions: test.actions,
         held_back: test.held_back,
+        alarmed_devices: test.alarmed_devices,
+        longest_ms: test.longest_ms,
+    }
+}
+
+pub(crate) fn comparison(comparison: Comparison) -> admin::CompareRuleResponse {
+    let Comparison { since, candidate, present, rest } = comparison;
+    let nothing = Backtest::default();
+    let other = present.as_ref().unwrap_or(&nothing);
+    let only = |one: &Backtest, other: &Backtest| {
+        Some(one.without(other)?.into_iter().map(past_alarm).collect())
+    };
+    let both = only(&candidate, other).zip(only(other, &candidate));
+    admin::CompareRuleResponse {
+        difference: both.map(|(only_candidate, only_present)| admin::RuleDifference {
+            only_candidate,
+            only_present,
+        }),
+        candidate: Some(backtest(candidate)),
+        present: present.map(backtest),
+        rest: rest.map(backtest),
+        since: Some(timestamp(since)),
     }
 }
 

@@ -94,7 +94,9 @@ pub(crate) fn trace(trace: Trace, message: admin::Message) -> admin::MessageTrac
     }
 }
 
-fn reader(Reader { kind, name, passage, behind, problem }: Reader) -> admin::MessageReader {
+fn reader(
+    Reader { kind, name, passage, behind, problem, within_ms }: Reader,
+) -> admin::MessageReader {
     let kind = match kind {
         ReaderKind::Rule => Kind::Rule,
         ReaderKind::Route => Kind::Route,
@@ -108,7 +110,14 @@ fn reader(Reader { kind, name, passage, behind, problem }: Reader) -> admin::Mes
         Passage::TooOld => State::TooOld,
         Passage::Paused => State::Paused,
     };
-    admin::MessageReader { kind: kind.into(), name, state: state.into(), behind, problem }
+    admin::MessageReader {
+        kind: kind.into(),
+        name,
+        state: state.into(),
+        behind,
+        problem,
+        within_ms,
+    }
 }
 
 pub(crate) fn problems(found: ProblemsOfDevice) -> admin::ListDeviceProblemsResponse {

@@ -3,17 +3,19 @@
 use std::sync::Arc;
 
 use super::{Activity, Facts, Mail, Operation, UpdateTwin};
-use crate::alarm::{Alarm, Budget, Handling, Response, Severity, Spending, Step, forget_old};
+use crate::alarm::{
+    Alarm, Budget, Common, Grouping, Handling, Response, Severity, Spending, Step, forget_old,
+};
 use crate::change::{Condition, TwinUpdate};
 use crate::command::NewCommand;
 use crate::document::Object;
 use crate::event::Event;
-use crate::ids::{Etag, Offset};
+use crate::ids::{DeviceId, Etag, LogTime, Offset};
 use crate::refusal::Refusal;
 use crate::subject::Subject;
 
-/// A rule has decided something about the device. Only [`StreamChange::RunRules`](crate::change::StreamChange::RunRules) causes
-/// it, together with the position up to which the rules have read.
+/// A rule has decided something about a device, or about a group. It comes with
+/// [`StreamChange::RunRules`](crate::change::StreamChange::RunRules), or from [`common::plan`](crate::rules::common::plan).
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decide {
     pub rule: String,
@@ -32,6 +34,22 @@ pub enum Verdict {
     Escalate(Severity),
     /// The condition has ended, or the rule does not apply any more.
     Clear,
+    /// The condition that has raised the alarm is false again, and the one that clears it does not hold yet.
+    Deescalate,
+    /// The held alarm with this cause is not part of a common one, so people are told of it.
+    Release,
+    /// Raises or updates the alarm of a group. Without devices, clears it.
+    Gather(Box<Gather>),
+}
+
+/// The content of a group's alarm.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Gather {
+    pub severity: Severity,
+    pub text: String,
+    pub advice: String,
+    /// Has no effect unless its revision is the next one.
+    pub common: Common,
 }
 
 /// The content of an alarm, and what the rule does to the device.
@@ -46,6 +64,8 @@ pub struct Raise {
     pub at_most: Budget,
     /// All automatic commands are stopped.
     pub is_halted: bool,
+    /// The group that holds the alarm. The rule acts on the device all the same.
+    pub group: Option<DeviceId>,
 }
 
 /// A person does something with an alarm.
@@ -67,43 +87,67 @@ impl Operation for Decide {
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
-        let at = subject.at;
-        let known = subject.alarms()?.get(&self.rule);
-        // The alarm of a former rule with this name says nothing about this one.
-        let known = known.filter(|known| known.origin == self.origin).cloned();
-        let is_active = known.as_ref().is_some_and(|known| known.is_active);
-        let (step, alarm) = match &self.verdict {
-            Verdict::Raise(_) if is_active => return Ok(()),
-            Verdict::Raise(raise) => {
-                let spending = known.map(|known| known.spending).unwrap_or_default();
-                (Step::Raised, self.raise(raise, spending, subject))
-            }
-            Verdict::Escalate(severity) => match known {
-                Some(known) if known.escalates_to(*severity) => {
-                    (Step::Escalated, Alarm { severity: *severity, ..known })
-                }
-                Some(_) | None => return Ok(()),
-            },
-            Verdict::Clear => {
-                let Some(mut known) = known.filter(|known| known.is_active) else { return Ok(()) };
-                known.is_active = false;
-                if !known.is_open() {
-                    // A person has cleared it before. From now on the rule can raise it again.
-                    subject.alarms_mut().insert(self.rule.clone(), known);
-                    return Ok(());
-                }
-                known.clear("", at);
-                known.cause = self.cause;
-                (Step::Cleared, known)
-            }
+        let known = subject.alarm(&self.rule).cloned();
+        let changed = if let Verdict::Gather(gather) = &self.verdict {
+            self.gather(gather, known, subject.at)
+        } else {
+            subject.check_known(&self.rule)?;
+            // The alarm of a former rule with this name says nothing about this one.
+            self.decide(known.filter(|known| known.origin == self.origin), subject)
         };
-        forget_old(subject.alarms_mut(), at);
-        subject.store(step, alarm);
+        if let Some((step, alarm)) = changed {
+            let at = subject.at;
+            forget_old(subject.alarms_mut(), at);
+            subject.store(step, alarm);
+        }
         Ok(())
     }
 }
 
+/// An alarm after a change, and the step to tell of, if any. `None`: nothing changes.
+type Changed = Option<(Option<Step>, Alarm)>;
+
 impl Decide {
+    fn decide(&self, known: Option<Alarm>, subject: &mut Subject<'_>) -> Changed {
+        let spending = known.as_ref().map(|known| known.spending).unwrap_or_default();
+        let Some(mut alarm) = known.filter(|known| known.is_active) else {
+            let Verdict::Raise(raise) = &self.verdict else { return None };
+            subject.device().ok()?;
+            let step = if raise.group.is_some() { Step::Held } else { Step::Raised };
+            return Some((Some(step), self.raise(raise, spending, subject)));
+        };
+        let is_held = alarm.held_by().is_some();
+        let step = match &self.verdict {
+            Verdict::Escalate(severity) => Some(alarm.escalate(*severity)?).filter(|_| !is_held),
+            Verdict::Deescalate => Some(alarm.deescalate(subject.at)?).filter(|_| !is_held),
+            Verdict::Clear => alarm.end(self.cause, subject.at),
+            Verdict::Release if is_held && alarm.is_open() && alarm.cause == self.cause => {
+                alarm.grouping = Grouping::Alone;
+                Some(Step::Raised)
+            }
+            Verdict::Release | Verdict::Raise(_) | Verdict::Gather(_) => return None,
+        };
+        Some((step, alarm))
+    }
+
+    fn gather(&self, gather: &Gather, known: Option<Alarm>, at: LogTime) -> Changed {
+        let Gather { severity, text, advice, common } = gather.clone();
+        let revision = known.as_ref().and_then(Alarm::common).map_or(0, |known| known.revision);
+        if common.revision != revision.wrapping_add(1) {
+            return None;
+        }
+        let (step, alarm) = match known.filter(|known| known.is_active) {
+            None if common.count == 0 => return None,
+            None => {
+                let new = Alarm::new(&self.rule, self.origin, severity, at);
+                (Some(Step::Raised), Alarm { text, advice, ..new })
+            }
+            Some(mut known) if common.count == 0 => (known.end(self.cause, at), known),
+            Some(known) => (known.is_open().then_some(Step::Updated), Alarm { text, ..known }),
+        };
+        Some((step, Alarm { grouping: Grouping::Common(common), ..alarm }))
+    }
+
     fn raise(&self, raise: &Raise, spending: Spending, subject: &mut Subject<'_>) -> Alarm {
         let mut spending = spending;
         let acts = raise.command.is_some() || raise.desired.is_some();
@@ -120,21 +164,13 @@ impl Decide {
             }
         };
         Alarm {
-            rule: self.rule.clone(),
-            origin: self.origin,
-            severity: raise.severity,
             text: raise.text.clone(),
             advice: raise.advice.clone(),
-            raised: subject.at,
             cause: self.cause,
-            is_active: true,
-            cleared: None,
-            acknowledged: None,
-            shelved_until: None,
-            assignee: String::new(),
-            comments: Vec::new(),
             response,
             spending,
+            grouping: raise.group.clone().map_or(Grouping::Alone, Grouping::HeldBy),
+            ..Alarm::new(&self.rule, self.origin, raise.severity, subject.at)
         }
     }
 }
@@ -154,12 +190,6 @@ impl Raise {
     }
 }
 
-impl Alarm {
-    fn escalates_to(&self, severity: Severity) -> bool {
-        self.is_open() && self.acknowledged.is_none() && self.severity < severity
-    }
-}
-
 impl Operation for HandleAlarm {
     type Answer = ();
 
@@ -168,21 +198,29 @@ impl Operation for HandleAlarm {
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
-        let known = subject.alarms()?.get(&self.rule).cloned();
+        subject.check_known(&self.rule)?;
+        let known = subject.alarm(&self.rule).cloned();
         let mut alarm = known.ok_or_else(|| Refusal::AlarmNotFound {
             device: subject.id.clone(),
             rule: self.rule.clone(),
         })?;
         let step = alarm.handle(&self.handling, &self.by, subject.at)?;
-        subject.store(step, alarm);
+        subject.store(Some(step), alarm);
         Ok(())
     }
 }
 
 impl Subject<'_> {
-    /// Stores an alarm after a change, and tells of it.
-    fn store(&mut self, step: Step, alarm: Alarm) {
+    /// Refuses an id that is neither a device nor a group with an alarm of this rule.
+    fn check_known(&self, rule: &str) -> Result<(), Refusal> {
+        if self.alarm(rule).is_some() { Ok(()) } else { self.device().map(drop) }
+    }
+
+    /// Stores an alarm after a change, and tells of the step.
+    fn store(&mut self, step: Option<Step>, alarm: Alarm) {
         self.alarms_mut().insert(alarm.rule.clone(), alarm.clone());
-        self.notify(Event::AlarmChanged { step, alarm: Arc::new(alarm) });
+        if let Some(step) = step {
+            self.notify(Event::AlarmChanged { step, alarm: Arc::new(alarm) });
+        }
     }
 }

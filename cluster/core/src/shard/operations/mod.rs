@@ -13,7 +13,7 @@ mod supplement;
 mod telemetry;
 mod uploads;
 
-pub use alarms::{Decide, HandleAlarm, Raise, Verdict};
+pub use alarms::{Decide, Gather, HandleAlarm, Raise, Verdict};
 pub use commands::{
     CancelCommand, FetchCommand, Lock, PurgeCommands, Purged, Queued, RunCommandTimers,
     SettleCommand, SettleFetched,

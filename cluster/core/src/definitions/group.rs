@@ -1,0 +1,78 @@
+//! Groups of a rule: devices that fail together, such as those at one site or behind one gateway.
+//!
+//! ```json
+//! {"by": "tags.site", "atLeast": 3, "wait": "30s"}
+//! ```
+
+use std::fmt::Write as _;
+
+use super::{Members, violation};
+use crate::document::{Object, Value, Violation};
+use crate::ids::DeviceId;
+use crate::query::fleet::{Attribute, Row};
+use crate::query::{Name as _, Path, window};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupBy {
+    by: Attribute,
+    /// How the names of its groups begin: `@site=`.
+    prefix: String,
+    /// So many alarms in one group have a common cause.
+    pub at_least: u32,
+    /// How long the alarm of a device waits for those of others.
+    pub wait_ms: u64,
+}
+
+impl GroupBy {
+    pub(super) fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::of(document);
+        let path = Path::parse(members.text("by")?.unwrap_or_default()).ok();
+        let by = path.and_then(|path| Attribute::resolve(&path.segments).ok());
+        let by = by.ok_or_else(|| {
+            violation("by", "name what the devices have in common, such as tags.site")
+        })?;
+        let wait = members.text("wait")?.unwrap_or("30s");
+        let group = Self {
+            prefix: format!("@{}=", escaped(&by.name())),
+            by,
+            at_least: members.number("atLeast", 3, 2..=1_000_000)?,
+            wait_ms: window::length(wait).map_err(|wrong| violation("wait", wrong))?,
+        };
+        members.end()?;
+        Ok(group)
+    }
+
+    /// The name of a device's group, such as `@site=north`. It has the form of a device's id, so that the group has a shard, alarms
+    /// and a log as a device has. `None`: the device has no text or integer there, or one that is too long for an id.
+    pub fn of(&self, row: Row<'_>) -> Option<DeviceId> {
+        let value = match row.value(&self.by)? {
+            Value::Text(text) => escaped(&text),
+            Value::Integer(number) => number.to_string(),
+            Value::Null
+            | Value::Bool(_)
+            | Value::Decimal(_)
+            | Value::Array(_)
+            | Value::Object(_) => {
+                return None;
+            }
+        };
+        format!("{}{value}", self.prefix).parse().ok()
+    }
+
+    /// Whether this is the name of one of its groups.
+    pub fn names(&self, id: &DeviceId) -> bool {
+        id.as_str().starts_with(&self.prefix)
+    }
+}
+
+/// With percent-encoding, as in URLs.
+fn escaped(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut escaped, byte| {
+        if byte.is_ascii_alphanumeric() || b"-._:".contains(&byte) {
+            escaped.push(byte.into());
+        } else {
+            write!(escaped, "%{byte:02X}").expect("a string takes everything");
+        }
+        escaped
+    })
+}

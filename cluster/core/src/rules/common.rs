@@ -1,0 +1,176 @@
+//! One alarm for a common cause (`docs/decisions/0026`).
+//!
+//! A pure planner: the held alarms of all shards and the alarms of their groups go in, decisions come out. Each decision names the
+//! state that it is about, so a repeated one has no effect. Carrying them out is the work of `keepers::common_alarms`.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::alarm::{Alarm, Common};
+use crate::definitions::{Definition, GroupBy, Rule};
+use crate::ids::{DeviceId, Etag, LogTime, Offset};
+use crate::operations::{Decide, Gather, Verdict};
+
+/// Devices that the alarm of a group names. All are counted.
+const NAMED_MAX: usize = 10;
+/// Alarms can be newer than the beginning of a survey, but not by more than this.
+const AHEAD_MS_MAX: u64 = 600_000;
+
+/// The alarms that have to do with groups, by group and rule.
+#[derive(Debug, Default)]
+pub struct Survey {
+    groups: BTreeMap<(DeviceId, String), Group>,
+    /// Some alarms are missing, because their shard did not answer.
+    is_partial: bool,
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    /// It may have ended.
+    alarm: Option<Alarm>,
+    held: Vec<Held>,
+}
+
+#[derive(Debug)]
+struct Held {
+    device: DeviceId,
+    origin: Etag,
+    raised: LogTime,
+    cause: Offset,
+}
+
+impl Survey {
+    /// Takes any alarm, and keeps it if it matters.
+    pub fn add(&mut self, device: DeviceId, alarm: Alarm) {
+        let Alarm { origin, raised, cause, .. } = alarm;
+        if let Some(group) = alarm.held_by().filter(|_| alarm.is_open()) {
+            let group = self.groups.entry((group.clone(), alarm.rule.clone())).or_default();
+            group.held.push(Held { device, origin, raised, cause });
+        } else if alarm.common().is_some() {
+            let group = self.groups.entry((device, alarm.rule.clone())).or_default();
+            group.alarm = Some(alarm);
+        }
+    }
+
+    /// Some shards did not answer. Leaves out the groups that are stored there. The alarms of the others stay as they are, once
+    /// they are raised.
+    pub fn lacks(&mut self, is_there: impl Fn(&DeviceId) -> bool) {
+        self.groups.retain(|(group, _), _| !is_there(group));
+        self.is_partial = true;
+    }
+
+    /// Whether nothing is to be decided until another alarm is held.
+    pub fn is_settled(&self) -> bool {
+        let is_settled = |group: &Group| group.held.is_empty() && group.active().is_none();
+        !self.is_partial && self.groups.values().all(is_settled)
+    }
+}
+
+/// What to do now. `rules`: all that are defined.
+pub fn plan(survey: &Survey, rules: &[Arc<Definition>], now: LogTime) -> Vec<(DeviceId, Decide)> {
+    let mut decisions = Vec::new();
+    for ((id, name), group) in &survey.groups {
+        let terms = rules.iter().find(|rule| rule.name == *name).and_then(|rule| terms(rule, id));
+        let decide = |origin, cause, verdict| Decide { rule: name.clone(), origin, cause, verdict };
+        if let Some((origin, verdict)) = group.verdict(terms, survey, now) {
+            decisions.push((id.clone(), decide(origin, Offset::default(), verdict)));
+            continue;
+        }
+        // The alarms of a rule that is gone or off are cleared by their shards.
+        let is_on = |held: &&Held| {
+            let rule = rules.iter().find(|rule| rule.origin == held.origin);
+            rule.and_then(|rule| rule.rule()).is_some_and(|rule| rule.is_enabled)
+        };
+        let wait_ms = terms.map_or(0, |terms| terms.by.wait_ms);
+        for held in group.overdue(wait_ms, now).filter(is_on) {
+            decisions
+                .push((held.device.clone(), decide(held.origin, held.cause, Verdict::Release)));
+        }
+    }
+    decisions
+}
+
+/// The version of a rule that forms a group.
+#[derive(Clone, Copy)]
+struct Terms<'a> {
+    origin: Etag,
+    rule: &'a Rule,
+    by: &'a GroupBy,
+}
+
+fn terms<'a>(definition: &'a Definition, group: &DeviceId) -> Option<Terms<'a>> {
+    definition.rule()?.versions().find_map(|(rule, _)| {
+        let by = rule.group.as_deref().filter(|by| by.names(group))?;
+        Some(Terms { origin: definition.origin, rule, by })
+    })
+}
+
+impl Group {
+    fn active(&self) -> Option<&Alarm> {
+        self.alarm.as_ref().filter(|alarm| alarm.is_active)
+    }
+
+    /// What happens to the alarm of the group, and the origin of its rule.
+    fn verdict(
+        &self,
+        terms: Option<Terms<'_>>,
+        survey: &Survey,
+        now: LogTime,
+    ) -> Option<(Etag, Verdict)> {
+        let known = self.alarm.as_ref().and_then(Alarm::common);
+        let revision = known.map_or(0, |known| known.revision).wrapping_add(1);
+        let wanted = terms.and_then(|terms| self.wanted(terms, revision));
+        let Some(alarm) = self.active() else {
+            return Some((terms?.origin, Verdict::Gather(wanted?)));
+        };
+        let terms = terms.filter(|terms| terms.origin == alarm.origin);
+        if let Some((after_ms, severity)) = terms.and_then(|terms| terms.rule.escalation)
+            && has_passed(after_ms, alarm.raised, now)
+            && alarm.escalates_to(severity)
+        {
+            return Some((alarm.origin, Verdict::Escalate(severity)));
+        }
+        let wanted = wanted.filter(|_| terms.is_some()).unwrap_or_else(|| {
+            let common = Common { revision, count: 0, devices: Vec::new() };
+            let (text, advice) = (String::new(), String::new());
+            Box::new(Gather { severity: alarm.severity, text, advice, common })
+        });
+        let is_same = |known: &Common| Common { revision, ..known.clone() } == wanted.common;
+        let is_news = wanted.common.count == 0 || alarm.is_open() && !known.is_some_and(is_same);
+        (is_news && !survey.is_partial).then_some((alarm.origin, Verdict::Gather(wanted)))
+    }
+
+    /// `None`: too few devices are concerned.
+    fn wanted(&self, Terms { origin, rule, by }: Terms<'_>, revision: u64) -> Option<Box<Gather>> {
+        let held = self.held.iter().filter(|held| held.origin == origin);
+        let mut devices: Vec<_> = held.map(|held| held.device.clone()).collect();
+        let count = devices.len() as u64;
+        devices.sort_unstable();
+        devices.truncate(NAMED_MAX);
+        let separator = if rule.text.is_empty() { "" } else { ": " };
+        (count >= by.at_least.into()).then(|| {
+            Box::new(Gather {
+                severity: rule.severity,
+                text: format!("{count} devices{separator}{}", rule.text),
+                advice: rule.advice.clone(),
+                common: Common { revision, count, devices },
+            })
+        })
+    }
+
+    /// The held alarms that have waited in vain. After the end of the group's alarm, its last devices get the same time to recover.
+    fn overdue(&self, wait_ms: u64, now: LogTime) -> impl Iterator<Item = &Held> {
+        let is_over = self.alarm.as_ref().is_none_or(|alarm| {
+            alarm.cleared.as_ref().is_some_and(|cleared| has_passed(wait_ms, cleared.at, now))
+        });
+        self.held.iter().filter(move |held| is_over && has_passed(wait_ms, held.raised, now))
+    }
+}
+
+/// Also true for a time that a wrong clock has stamped. Waiting for it would hide an alarm.
+fn has_passed(length_ms: u64, since: LogTime, now: LogTime) -> bool {
+    since.plus_ms(length_ms) <= now || since > now.plus_ms(AHEAD_MS_MAX)
+}

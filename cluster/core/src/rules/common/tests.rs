@@ -1,0 +1,180 @@
+//! Tests of the planner together with the operations that it plans.
+
+use super::*;
+use crate::alarm::{Budget, Handling, Severity};
+use crate::change::DeviceChange;
+use crate::event::Event;
+use crate::ids::GenerationId;
+use crate::message::Item;
+use crate::operations::{Create, HandleAlarm, Raise};
+use crate::query::fleet::Row;
+use crate::rules::tests::{records, rule};
+use crate::shard::{Records, Stream, apply_device};
+use crate::testing::spec;
+
+const NORTH: &str = "@site=north";
+
+fn id(text: &str) -> DeviceId {
+    text.parse().expect("a legal id")
+}
+
+/// The devices `a` to `e` at one site. Three of them are a common cause, and each waits for 30 seconds.
+#[derive(Default)]
+struct Site {
+    rules: Vec<Arc<Definition>>,
+    records: BTreeMap<DeviceId, Records>,
+    stream: Stream,
+    now: LogTime,
+    /// All decisions so far.
+    planned: Vec<(DeviceId, Decide)>,
+    is_partial: bool,
+}
+
+impl Site {
+    fn new() -> Self {
+        let escalation = ("escalation", "{after:1h,to:critical}");
+        let rules = vec![rule(&[("when", "x"), ("group", "{by:tags.site}"), escalation])];
+        let mut site = Self { rules, ..Self::default() };
+        site.each("a b c d e", Create { generation: GenerationId::new(1), spec: spec() });
+        site
+    }
+
+    /// Applies a change to each device, and answers the steps of alarms.
+    fn each(&mut self, devices: &str, change: impl Into<DeviceChange>) -> Vec<String> {
+        let (change, mut told) = (change.into(), Vec::new());
+        for device in devices.split(' ').map(id) {
+            let records = self.records.entry(device.clone()).or_default();
+            records.alarms.get_or_insert_default();
+            let applied = apply_device(records, &mut self.stream, &device, &change, self.now);
+            applied.outcome.expect("accepted");
+            for item in applied.appended {
+                if let Item::Event(Event::AlarmChanged { step, alarm }) = item {
+                    told.push(format!("{device} {} {}", step.name(), alarm.text).trim().to_owned());
+                }
+            }
+        }
+        told
+    }
+
+    fn decide(&mut self, devices: &str, verdict: Verdict) -> Vec<String> {
+        let (rule, origin, cause) = ("warm".to_owned(), Etag::new(1), self.stream.next);
+        self.each(devices, Decide { rule, origin, cause, verdict })
+    }
+
+    fn fail(&mut self, devices: &str) {
+        let raise = Raise {
+            severity: Severity::Medium,
+            text: String::new(),
+            advice: String::new(),
+            command: None,
+            desired: None,
+            at_most: Budget { count: 1, per_ms: 1 },
+            is_halted: false,
+            group: Some(id(NORTH)),
+        };
+        let told = self.decide(devices, Verdict::Raise(Box::new(raise)));
+        assert!(told.iter().all(|told| told.ends_with("held")), "{told:?}");
+    }
+
+    /// One round at this second. All earlier decisions come again, as from former leaders.
+    fn at(&mut self, second: u64) -> String {
+        self.now = LogTime::new(second * 1000);
+        let mut survey = Survey::default();
+        for (device, records) in &self.records {
+            for (_, alarm) in records.alarms.iter().flatten() {
+                survey.add(device.clone(), alarm.clone());
+            }
+        }
+        if self.is_partial {
+            survey.lacks(|_| false);
+        }
+        self.planned.extend(plan(&survey, &self.rules, self.now));
+        let all = self.planned.clone().into_iter();
+        let told = all.flat_map(|(device, decide)| self.each(device.as_str(), decide));
+        told.collect::<Vec<_>>().join(", ")
+    }
+}
+
+#[test]
+fn a_site_that_is_down_is_one_alarm_and_a_device_that_stays_down_is_another() {
+    let mut site = Site::new();
+    site.fail("a b");
+    assert_eq!(site.at(10), "");
+    site.fail("c d");
+    assert_eq!(site.at(11), "@site=north raised 4 devices");
+    site.fail("e");
+    assert_eq!(site.at(100), "@site=north updated 5 devices");
+    assert_eq!(site.at(200), "");
+    site.decide("a b c", Verdict::Clear);
+    assert_eq!(site.at(201), "@site=north cleared 5 devices");
+    site.decide("d", Verdict::Clear);
+    assert_eq!([230, 231, 232].map(|second| site.at(second)), ["", "e raised", ""]);
+    site.decide("e", Verdict::Clear);
+    site.fail("c d e");
+    assert_eq!(site.at(233), "@site=north raised 3 devices");
+}
+
+#[test]
+fn devices_that_fail_one_by_one_have_their_own_alarms() {
+    let mut site = Site::new();
+    for (device, second) in [("a", 30), ("b", 60), ("c", 90)] {
+        site.fail(device);
+        assert_eq!(site.at(second - 1), "");
+        assert_eq!(site.at(second), format!("{device} raised"));
+    }
+}
+
+fn down() -> Site {
+    let mut site = Site::new();
+    site.fail("a b c");
+    assert_eq!(site.at(1), "@site=north raised 3 devices");
+    site
+}
+
+#[test]
+fn only_the_common_alarm_tells_of_an_escalation() {
+    let mut site = down();
+    assert_eq!(site.decide("a b c", Verdict::Escalate(Severity::Critical)), [""; 0]);
+    let told = [3600, 3601, 3602].map(|second| site.at(second));
+    assert_eq!(told, ["", "@site=north escalated 3 devices", ""]);
+}
+
+#[test]
+fn a_common_alarm_that_a_person_has_cleared_hides_nothing() {
+    let mut site = down();
+    let (rule, by) = ("warm".to_owned(), "ann".to_owned());
+    site.each(NORTH, HandleAlarm { rule, by, handling: Handling::Clear });
+    let told = [2, 31, 32].map(|second| site.at(second));
+    assert_eq!(told, ["", "a raised, b raised, c raised", ""]);
+}
+
+#[test]
+fn a_shard_that_does_not_answer_ends_no_alarm() {
+    let mut site = down();
+    site.records.remove(&id("a"));
+    site.is_partial = true;
+    assert_eq!(site.at(100), "");
+}
+
+#[test]
+fn a_common_alarm_ends_with_the_groups_of_its_rule() {
+    let ungrouped = vec![rule(&[("when", "x")])];
+    for (rules, then) in [(vec![], ""), (ungrouped, "a raised, b raised, c raised")] {
+        let mut site = Site { rules, ..down() };
+        assert_eq!([2, 3].map(|second| site.at(second)), ["@site=north cleared 3 devices", then]);
+    }
+}
+
+#[test]
+fn a_group_is_named_by_any_text_or_integer() {
+    let definition = rule(&[("when", "x"), ("group", "{by:tags.site}")]);
+    let by = terms(&definition, &id(NORTH)).expect("it has groups").by;
+    for (tags, name) in [
+        ("{site:Köln/2}", Some("@site=K%C3%B6ln%2F2")),
+        ("{site:7}", Some("@site=7")),
+        ("{}", None),
+    ] {
+        let (device, twin) = records("a", tags);
+        assert_eq!(by.of(Row { device: &device, twin: &twin }), name.map(id));
+    }
+}

@@ -1,0 +1,189 @@
+//! Feeds the stream of one shard to a [`Trial`]: the columns of segments where they are enough, and messages elsewhere.
+
+use std::collections::BTreeMap;
+
+use drover_core::change::Refusal;
+use drover_core::definitions::Rule;
+use drover_core::device::Device;
+use drover_core::ids::{DeviceId, GroupId, LogTime, Offset, ShardId};
+use drover_core::message::{Sources, StoredMessage};
+use drover_core::query::fleet::Row;
+use drover_core::query::signal::{Cached, Cells};
+use drover_core::query::watching::Condition;
+use drover_core::rules::trial::{Trial, Tried};
+use drover_core::twin::Twin;
+
+use super::columns::{Table, Wanted};
+use crate::error::{Error, unexpected};
+use crate::followers::filter::with_message;
+use crate::followers::metrics;
+use crate::hub::cluster::Cluster;
+use crate::hub::streams::ReadLimits;
+use crate::storage::{Storage, at_length, state, stream};
+use crate::wire::request::{Answer, Request};
+
+const ITEMS_AT_ONCE: u32 = 10_000;
+const BYTES_AT_ONCE: u32 = 4 * 1024 * 1024;
+const DEVICES_AT_ONCE: u32 = 1_000;
+
+type Records = Box<(Device, Twin)>;
+
+pub(super) struct Replay<'a> {
+    cluster: &'a Cluster,
+    shard: ShardId,
+    /// The end of the test.
+    end: Offset,
+    /// This node's replica, if it has applied everything up to the end.
+    current: Option<&'a dyn Storage>,
+    rule: &'a Rule,
+    trial: &'a mut Trial,
+    /// With their records, if the rule reads twins. `None`: the rule does not concern it, or it is deleted.
+    devices: BTreeMap<DeviceId, Option<(Tried, Option<Records>)>>,
+}
+
+fn row((device, twin): &(Device, Twin)) -> Row<'_> {
+    Row { device, twin }
+}
+
+impl<'a> Replay<'a> {
+    pub(super) fn new(
+        cluster: &'a Cluster,
+        shard: ShardId,
+        end: Offset,
+        rule: &'a Rule,
+        trial: &'a mut Trial,
+    ) -> Self {
+        let current = cluster.local_store(shard).filter(|store| {
+            state::stream(*store, GroupId::Shard(shard)).is_ok_and(|stream| stream.next >= end)
+        });
+        Self { cluster, shard, end, current, rule, trial, devices: BTreeMap::new() }
+    }
+
+    /// `until`: the time of the end.
+    pub(super) async fn run(mut self, until: LogTime) -> Result<(), Error> {
+        let looks_back_to = self.trial.looks_back_to();
+        if self.rule.conditions().any(Condition::notices_silence) {
+            self.meet_all(looks_back_to).await?;
+        }
+        let wanted = Wanted::of(self.rule);
+        let mut next = self.cluster.offset_at(self.shard, looks_back_to).await?;
+        // The end of the last segment that was opened.
+        let mut opened = next;
+        while next < self.end {
+            let wanted = wanted.as_ref().filter(|_| next >= opened);
+            let found = wanted.and_then(|wanted| at_length(|| self.segment(wanted, next)));
+            opened = found.as_ref().map_or(opened, |(end, _)| *end);
+            next = match found.and_then(|(_, table)| table) {
+                Some(table) => self.take_table(&table).await.map(|()| opened)?,
+                None => self.take_page(next).await?,
+            };
+            // Nothing above has to wait, and a caller that has gone must be able to end the test.
+            tokio::task::yield_now().await;
+        }
+        for (device, _) in self.devices.into_values().flatten() {
+            self.trial.leave(device, until);
+        }
+        Ok(())
+    }
+
+    /// The end of the segment with this offset, and its rows from there on if columns are enough.
+    fn segment(&self, wanted: &Wanted, from: Offset) -> Option<(Offset, Option<Table>)> {
+        let store = self.cluster.local_store(self.shard)?;
+        let segment = stream::segment_at(store, self.shard, from).ok()??;
+        Some((segment.end(), wanted.read(&segment, &(from..self.end))))
+    }
+
+    async fn take_table(&mut self, table: &Table) -> Result<(), Error> {
+        let Table { devices, times, columns } = table;
+        for (id, rows) in devices {
+            self.meet(id, times[rows.start]).await?;
+        }
+        at_length(|| {
+            for (id, rows) in devices {
+                let Some(Some((device, records))) = self.devices.get_mut(id) else { continue };
+                let twin = records.as_deref().map(row);
+                for (row, at) in rows.clone().zip(&times[rows.clone()]) {
+                    self.trial.take(device, &Cells { columns, row, twin }, *at);
+                }
+            }
+        });
+        metrics::tested_rows(devices.iter().map(|(_, rows)| rows.len()).sum());
+        Ok(())
+    }
+
+    /// Answers where to go on.
+    async fn take_page(&mut self, from: Offset) -> Result<Offset, Error> {
+        let limits = ReadLimits {
+            messages_max: ITEMS_AT_ONCE,
+            bytes_max: BYTES_AT_ONCE,
+            wait_ms: 0,
+            sources: Sources::of(self.rule.source),
+        };
+        let mut page = self.cluster.read_stream(self.shard, from, limits).await?;
+        page.messages.retain(|stored| stored.offset < self.end);
+        for stored in &page.messages {
+            self.meet(&stored.device, stored.at).await?;
+        }
+        at_length(|| page.messages.iter().for_each(|stored| self.take(stored)));
+        metrics::tested_messages(page.messages.len());
+        Ok(if page.next > from { page.next } else { self.end })
+    }
+
+    fn take(&mut self, stored: &StoredMessage) {
+        let Some(Some((device, records))) = self.devices.get_mut(&stored.device) else { return };
+        with_message(stored, self.trial.needs().body, records.as_deref().map(row), |message| {
+            self.trial.take(device, &Cached::new(message), stored.at);
+        });
+    }
+
+    /// Begins to watch a device that is new to the test, if the rule concerns it as it is now.
+    async fn meet(&mut self, id: &DeviceId, at: LogTime) -> Result<(), Error> {
+        if !self.devices.contains_key(id) {
+            let met = self.records(id).await?.map(Box::new).and_then(|records| {
+                let device = self.trial.meet(row(&records), at)?;
+                Some((device, self.trial.needs().twin.then_some(records)))
+            });
+            self.devices.insert(id.clone(), met);
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(())
+    }
+
+    /// `None`: the device was deleted since.
+    async fn records(&self, id: &DeviceId) -> Result<Option<(Device, Twin)>, Error> {
+        let group = GroupId::Shard(self.shard);
+        let local =
+            |store| state::device(store, group, id).ok()?.zip(state::twin(store, group, id).ok()?);
+        if let Some(both) = self.current.and_then(local) {
+            return Ok(Some(both));
+        }
+        let both = async { Ok((self.cluster.device(id).await?, self.cluster.twin(id).await?)) };
+        match both.await {
+            Err(error) if error == Error::Refused(Refusal::not_found(id)) => Ok(None),
+            both => both.map(Some),
+        }
+    }
+
+    async fn meet_all(&mut self, at: LogTime) -> Result<(), Error> {
+        let mut after = None;
+        loop {
+            let request = Request::Devices { after: after.take(), limit: DEVICES_AT_ONCE };
+            let Answer::Devices { devices, more } = self.cluster.read(self.shard, request).await?
+            else {
+                return Err(unexpected(self.shard));
+            };
+            for device in &devices {
+                // A device that was disabled could not send.
+                let at = at.max(device.status_updated);
+                self.meet(&device.id, at).await?;
+                for module in &device.modules {
+                    self.meet(&device.id.module(module), at).await?;
+                }
+            }
+            after = devices.last().map(|device| device.id.clone());
+            if !more {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! The progress of followers between nodes.
+
+use drover_core::definitions::{Delivery, Health};
+use drover_core::delays::{Delays, Stretch};
+use drover_core::ids::{LogTime, Offset};
+use drover_proto::cluster as proto;
+
+/// The progress of a follower of a shard.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FollowerSummary {
+    pub next: Offset,
+    /// The end of the stream.
+    pub end: Offset,
+    pub state: FollowerState,
+}
+
+/// What only the memory of the shard's leader has about a follower.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FollowerState {
+    /// Why the follower makes no progress; empty while it does.
+    pub problem: String,
+    /// When the first attempt failed since the last success.
+    pub since: Option<LogTime>,
+    pub delivery: Option<Delivery>,
+    pub delays: Delays,
+}
+
+impl FollowerState {
+    pub fn health(&self, now: LogTime) -> Health {
+        Health::of(self.since, self.delivery, now)
+    }
+
+    /// Ends a problem. `delivery`: how the last messages have arrived.
+    pub(crate) fn recover(&mut self, delivery: Option<Delivery>) {
+        (self.problem, self.since, self.delivery) = (String::new(), None, delivery);
+    }
+}
+
+pub(super) fn of_summary(FollowerSummary { next, end, state }: FollowerSummary) -> proto::Follower {
+    let stretch = |Stretch { offsets, delay_ms }| proto::Stretch {
+        from: offsets.start.get(),
+        until: offsets.end.get(),
+        delay_ms,
+    };
+    proto::Follower {
+        next: next.get(),
+        end: end.get(),
+        problem: state.problem,
+        since_ms: state.since.map(LogTime::get),
+        late: state.delivery.map(|delivery| delivery == Delivery::Late),
+        stretches: state.delays.0.into_iter().map(stretch).collect(),
+    }
+}
+
+pub(super) fn summary(follower: proto::Follower) -> FollowerSummary {
+    let stretch = |proto::Stretch { from, until, delay_ms }| Stretch {
+        offsets: Offset::new(from)..Offset::new(until),
+        delay_ms,
+    };
+    let state = FollowerState {
+        problem: follower.problem,
+        since: follower.since_ms.map(LogTime::new),
+        delivery: follower
+            .late
+            .map(|is_late| if is_late { Delivery::Late } else { Delivery::Timely }),
+        delays: Delays(follower.stretches.into_iter().map(stretch).collect()),
+    };
+    FollowerSummary { next: Offset::new(follower.next), end: Offset::new(follower.end), state }
+}
