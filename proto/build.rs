@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/admin/v1/backups.proto",
         "drover/admin/v1/definitions.proto",
         "drover/admin/v1/queries.proto",
+        "drover/admin/v1/jobs.proto",
         "drover/admin/v1/readings.proto",
         "drover/admin/v1/past.proto",
         "drover/admin/v1/alarms.proto",

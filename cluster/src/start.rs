@@ -17,8 +17,8 @@ use crate::followers;
 use crate::hub::Cluster;
 use crate::hub::session::{CLOSING_MAX, close_dropped};
 use crate::keepers::{
-    announce, balance, common_alarms, dispatch, drain, heartbeat, mover, retain, seal, upgrade,
-    zones,
+    announce, balance, common_alarms, dispatch, drain, fleet, heartbeat, mover, retain, seal,
+    upgrade, zones,
 };
 use crate::raft::groups::{Groups, GroupsConfig};
 use crate::raft::peers::{IncomingQueue, Peers};
@@ -119,6 +119,7 @@ fn keep(cluster: &Cluster) {
     cluster.spawn(mover::run(cluster.detached()));
     cluster.spawn(balance::run(cluster.detached()));
     cluster.spawn(upgrade::run(cluster.detached()));
+    cluster.spawn(fleet::run(cluster.detached()));
     cluster.spawn(zones::run(cluster.detached()));
 }
 

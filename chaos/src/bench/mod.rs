@@ -12,6 +12,7 @@ mod definitions;
 pub mod figures;
 mod https;
 mod hub;
+mod jobs;
 mod members;
 mod noise;
 mod queries;
@@ -75,6 +76,8 @@ pub enum Row {
     Definitions,
     /// Fleet queries over 100,000 devices, and what their index costs.
     Queries,
+    /// A job that patches 100,000 twins, and telemetry meanwhile.
+    Jobs,
     /// Telemetry while older messages become segments, and the size of those.
     Sealing,
     /// Questions about a week of readings, and what they cost the devices.
@@ -142,6 +145,7 @@ impl Sitting {
         https::all(&mut sitting).await;
         commands::all(&mut sitting).await;
         queries::all(&mut sitting).await;
+        jobs::all(&mut sitting).await;
         sealing::all(&mut sitting).await;
         analysis::all(&mut sitting).await;
         rules::all(&mut sitting).await;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::figures::{Figure, Figures, System};
-use super::{Row, analysis, console, https, rules, sealing};
+use super::{Row, analysis, console, https, jobs, rules, sealing};
 
 /// A claim about a measured value, with its bound.
 struct Claim {
@@ -93,7 +93,7 @@ fn figure_line(figures: &Figures, figure: &Figure) -> String {
 }
 
 /// Claims about messages a second.
-fn throughput_claims(figures: &Figures) -> [Claim; 6] {
+fn throughput_claims(figures: &Figures) -> [Claim; 7] {
     use System::{Drover1, Drover3, Etcd, Nats};
     let get = |row, system, metric| figures.get(row, system, metric);
     let rate = |row, system| get(row, system, "a second");
@@ -115,6 +115,11 @@ fn throughput_claims(figures: &Figures) -> [Claim; 6] {
             "reported patches to etcd's puts, 128 clients",
             1.0,
             ratio(rate(Row::Reported, Drover3), puts),
+        ),
+        at_least(
+            "telemetry while a job patches 100,000 twins, to telemetry alone",
+            0.7,
+            ratio(get(Row::Jobs, Drover3, jobs::BESIDE), get(Row::Jobs, Drover3, jobs::ALONE)),
         ),
         at_least(
             "telemetry over HTTPS to MQTT with one in flight",

@@ -3,6 +3,7 @@
 use drover_proto::admin::alarms_client::AlarmsClient;
 use drover_proto::admin::commands_client::CommandsClient;
 use drover_proto::admin::definitions_client::DefinitionsClient;
+use drover_proto::admin::jobs_client::JobsClient;
 use drover_proto::admin::methods_client::MethodsClient;
 use drover_proto::admin::queries_client::QueriesClient;
 use drover_proto::admin::readings_client::ReadingsClient;
@@ -21,6 +22,7 @@ type Service = InterceptedService<Channel, Credential>;
 pub struct Backend {
     pub alarms: AlarmsClient<Service>,
     pub commands: CommandsClient<Service>,
+    pub jobs: JobsClient<Service>,
     pub methods: MethodsClient<Service>,
     pub definitions: DefinitionsClient<Service>,
     pub queries: QueriesClient<Service>,
@@ -39,6 +41,7 @@ impl Backend {
         Self {
             alarms: AlarmsClient::new(service.clone()),
             commands: CommandsClient::new(service.clone()),
+            jobs: JobsClient::new(service.clone()),
             methods: MethodsClient::new(service.clone()),
             definitions: DefinitionsClient::new(service.clone()),
             queries: QueriesClient::new(service.clone()),

@@ -234,7 +234,8 @@ impl Faults {
             | Table::Mailbox
             | Table::Index
             | Table::Segment
-            | Table::Alarm => keys::all(group),
+            | Table::Alarm
+            | Table::Job => keys::all(group),
         };
         let (place, count) = (draw.random_range(0..usize::MAX), draw.random_range(1..=ROTTEN_MAX));
         let rotten = machine.disk.rot(table, &range, place, count);

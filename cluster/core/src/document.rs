@@ -237,7 +237,7 @@ fn out_of_range(integer: &str) -> Violation {
 
 /// The size that counts towards a section's limit: keys, strings without control characters, 8 for a number, 4 for a
 /// boolean, nothing for `null`.
-fn size(object: &Object) -> usize {
+pub fn size(object: &Object) -> usize {
     object.iter().map(|(key, value)| key.len() + size_of_value(value)).sum()
 }
 

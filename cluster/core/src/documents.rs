@@ -2,6 +2,7 @@
 
 use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
+use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 
 use crate::alarm::{Alarm, Note, Response, Severity};
@@ -39,6 +40,12 @@ pub fn iso_time(at: LogTime) -> String {
         .ok()
         .and_then(|time| time.format(ISO_TIME).ok())
         .unwrap_or_else(|| format!("{at} ms after 1970"))
+}
+
+/// Reads a time in the format of RFC 3339. A time before 1970 counts as the earliest log time.
+pub fn parse_time(text: &str) -> Option<LogTime> {
+    let ms = OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos() / 1_000_000;
+    Some(LogTime::new(ms.try_into().unwrap_or_default()))
 }
 
 /// Versions count writes from 1, so they stay far below the end of `i64`.

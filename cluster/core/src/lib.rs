@@ -22,8 +22,8 @@ pub mod timekeeper;
 
 pub use meta::{access, leaders, level, membership, moves, placement};
 pub use shard::{
-    alarm, change, delivery, device, event, feedback, mailbox, message, method, module, operations,
-    presence, provisioning, run, setbacks, shares, source_limits, stream, twin, upload,
+    alarm, change, delivery, device, event, feedback, job, mailbox, message, method, module,
+    operations, presence, provisioning, run, setbacks, shares, source_limits, stream, twin, upload,
 };
 pub(crate) use shard::{command, subject};
 

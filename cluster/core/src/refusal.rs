@@ -206,6 +206,8 @@ refusals! {
             "the identity has changed since the credential was checked: authenticate again";
         /// Of a query with `GROUP BY`.
         TooManyGroups { limit: u64 } => Exhausted, "TOO_MANY_GROUPS", "the query has too many groups, at most {limit} with 16 MiB are possible: narrow it with WHERE";
+        JobStepOutdated
+            => Conflict, "JOB_STEP_OUTDATED", "the job has taken another step: plan again from its progress";
         InvalidTwin { path: String, problem: String } => Invalid, "INVALID_TWIN", "{path}: {problem}";
         CursorBehind { group: String, current: Offset }
             => Precondition, "CURSOR_BEHIND",

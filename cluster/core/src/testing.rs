@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use crate::change::{DeviceChange, DeviceSpec};
+use crate::change::{Condition, DeviceChange, DeviceSpec};
 use crate::decimal::Decimal;
+use crate::definitions::{self, All, Kind};
 use crate::device::{Authentication, Key, Status};
 use crate::document::{Object, Value};
-use crate::ids::{DeviceId, LogTime, NodeId, ShardCount};
+use crate::ids::{DeviceId, Etag, LogTime, NodeId, ShardCount};
 use crate::level::Levels;
 use crate::membership::Membership;
-use crate::meta::{Member, Meta};
+use crate::meta::{Member, Meta, MetaRefusal};
 use crate::module::needs_owner;
 use crate::placement;
 use crate::shard::{Applied, Records, Stream, apply_device};
@@ -41,6 +42,20 @@ pub(crate) fn apply_all(
         all.extend(apply_all(records, stream, &id, &change, at));
     }
     all
+}
+
+/// Puts a definition, as the shell does.
+pub(crate) fn define(
+    all: &mut All,
+    kind: Kind,
+    name: &str,
+    document: Object,
+) -> Result<(), MetaRefusal> {
+    let (name, document) = (name.to_owned(), Some(document));
+    let change = definitions::Change { kind, name, if_match: Condition::Any, document };
+    let made = definitions::apply(all, &change, Etag::new(all.len() as u64 + 1), LogTime::new(1))?;
+    all.insert((kind, change.name), made.expect("it was not deleted").into());
+    Ok(())
 }
 
 /// Reads a document written as JSON without quotes: `{a:1,b:[x,0.5,null],c:{d:true}}`.

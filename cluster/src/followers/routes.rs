@@ -133,8 +133,10 @@ async fn forget_deleted(shared: &Shared, routes: &[Arc<Definition>]) {
                 continue;
             }
         };
-        // This node may not know a new route yet.
-        let is_gone = |name: &String| !known.contains(name) && origin(name) <= Some(newest);
+        // This node may not know a new route yet. Cursors without an origin belong to no route.
+        let is_gone = |name: &String| {
+            !known.contains(name) && origin(name).is_some_and(|origin| origin <= newest)
+        };
         for name in names.into_iter().filter(is_gone) {
             // A cursor that could not be removed is found again next time.
             let forget = Change::Stream(StreamChange::Follow { follower: name, next: None });

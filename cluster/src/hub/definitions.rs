@@ -134,7 +134,7 @@ impl Cluster {
         self.spawn(followers::run(self.shared.arc(), hub.into(), make));
     }
 
-    fn applied(&self) -> Result<Definitions, Error> {
+    pub(super) fn applied(&self) -> Result<Definitions, Error> {
         self.meta().ok_or(Error::NotInitialized)?;
         Ok(self.shared.groups.definitions())
     }

@@ -219,7 +219,7 @@ impl Moment {
             (taken, bytes) = (taken + 1, bytes + row.len());
             result.rows.push(row);
             if result.rows.len() == limit || bytes >= PAGE_BYTES_MAX {
-                result.next = Some(Place { shard, after: Some(device.clone()), taken });
+                result.next = Some(Place { shard, after: Some(device.clone()), taken, job: None });
                 break;
             }
         }

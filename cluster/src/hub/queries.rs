@@ -8,7 +8,7 @@ use drover_core::change::Refusal;
 use drover_core::ids::{DeviceId, ShardId};
 use drover_core::message::{Live, Sources};
 use drover_core::query::fleet::Row;
-use drover_core::query::{Found, Groups, Page, Query};
+use drover_core::query::{Found, Groups, JobQuery, Page, Query};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::sleep;
 
@@ -19,14 +19,14 @@ use crate::wire::json;
 use crate::wire::request::{Answer, Request};
 
 /// Shards that one query asks at the same time.
-const SHARDS_AT_ONCE: usize = 4;
+pub(super) const SHARDS_AT_ONCE: usize = 4;
 /// Groups of one query. All of them are in memory.
 const GROUPS_MAX: usize = 10_000;
 const GROUP_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A page ends when its rows have so many bytes.
 pub(super) const PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Rows that are asked of a shard at once for a live query.
-const ROWS_AT_ONCE: u32 = 1000;
+pub(super) const ROWS_AT_ONCE: u32 = 1000;
 
 /// Devices that a live query looks at one by one.
 const TOUCHED_MAX: usize = 1_000;
@@ -41,6 +41,8 @@ pub struct Place {
     pub after: Option<DeviceId>,
     /// Rows of the pages before, for `TOP`.
     pub taken: u64,
+    /// The job, in a query of `devices.jobs`.
+    pub job: Option<String>,
 }
 
 /// A page of a query's result.
@@ -62,15 +64,18 @@ impl Cluster {
     /// Devices or modules that match a statement of the query language (Azure IoT Hub: query language). Linearizable: sees every change
     /// that was acknowledged before the call. `limit`: 1 to 1000. A query that aggregates has one page, with all of its groups.
     pub async fn query(&self, text: &str, from: Option<Place>, limit: u32) -> Result<Rows, Error> {
-        let query = parse(text)?;
         let limit = check_limit(limit)?;
+        if let Some(query) = JobQuery::parse(text) {
+            return self.query_jobs(&query.map_err(invalid)?, from, limit as usize).await;
+        }
+        let query = parse(text)?;
         let shard_count = self.meta().ok_or(Error::NotInitialized)?.shard_count;
         let shards = shard_count.shards();
         if query.aggregates() {
             return self.groups(text, &query, shards.collect()).await;
         }
         let (first, mut after, taken) = match from {
-            Some(Place { shard, after, taken }) => (Some(shard), after, taken),
+            Some(Place { shard, after, taken, .. }) => (Some(shard), after, taken),
             None => (None, None, 0),
         };
         let left = query.top.unwrap_or(u64::MAX).saturating_sub(taken);
@@ -105,7 +110,7 @@ impl Cluster {
                     Some(_) => Some(shard),
                     None => ShardId::new(shard.number() + 1, shard_count),
                 };
-                let place = shard.map(|shard| Place { shard, after: next, taken });
+                let place = shard.map(|shard| Place { shard, after: next, taken, job: None });
                 result.next = place.filter(|_| query.top.is_none_or(|top| taken < top));
                 break;
             }
@@ -222,7 +227,7 @@ pub(super) fn parse(text: &str) -> Result<Query, Error> {
     Query::parse(text).map_err(invalid)
 }
 
-fn invalid(problem: impl ToString) -> Error {
+pub(super) fn invalid(problem: impl ToString) -> Error {
     Error::Invalid { field: "query".to_owned(), problem: problem.to_string() }
 }
 

@@ -5,13 +5,13 @@
 use std::ops::Bound;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use drover_core::definitions::{self, All, Change, Definition, Kind, Trust};
+use drover_core::definitions::{self, All, Change, Definition, Kind, Ranking, Trust};
 use drover_core::ids::{Etag, LogTime};
 use drover_core::meta::MetaRefusal;
 use tokio::sync::watch;
 
 use crate::storage::{Error, Order, ScanLimit, Storage, Table, Write, keys, state};
-use crate::wire::record;
+use crate::wire::{json, record};
 
 const EVERYTHING: ScanLimit = ScanLimit { records: usize::MAX, bytes: usize::MAX };
 
@@ -47,6 +47,11 @@ impl Definitions {
         let rest = all.range((Bound::Excluded(from), Bound::Unbounded));
         let rest = rest.take_while(|((of, _), _)| *of == kind).take(limit);
         rest.map(|(_, definition)| Arc::clone(definition)).collect()
+    }
+
+    /// The configurations in the order of their precedence.
+    pub fn ranking(&self) -> Ranking {
+        Ranking::new(self.list(Kind::Configuration, None, usize::MAX), json::render_object)
     }
 
     /// The `ETag` of the newest change, for callers that wait for one.

@@ -133,6 +133,7 @@ pub fn table_number(table: Table) -> u8 {
         Table::Index => 7,
         Table::Segment => 8,
         Table::Alarm => 9,
+        Table::Job => 10,
     }
 }
 

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use drover_core::change::{Batch, Change, DeviceChange, Effect, Outcome, StreamChange, Thinning};
 use drover_core::definitions;
 use drover_core::ids::{DeviceId, Etag, GroupId, LogTime, Offset};
+use drover_core::job::Step;
 use drover_core::meta::{self, Meta, MetaChange, MetaRefusal};
 use drover_core::mutants::{Mutation, is_planted};
 use drover_core::shard::{Applied, Records, apply_device, apply_stream};
@@ -34,7 +35,9 @@ use super::types::{LogId, Proposal, Snapshot, SnapshotMeta, StoredMembership, Ty
 use super::working_set::WorkingSet;
 use crate::storage::segments::cut;
 use crate::storage::segments::seal::Replacement;
-use crate::storage::{self, Error, Order, ScanLimit, Storage, Table, Write, fleet, keys, state};
+use crate::storage::{
+    self, Error, Order, ScanLimit, Storage, Table, Write, fleet, jobs, keys, state,
+};
 use crate::wire::record;
 
 /// Collected writes are stored at this number, so that a long replay does not fill memory.
@@ -204,6 +207,12 @@ impl StateMachine {
             Change::Device(id, change) => return self.apply_device(chunk, &id, &change, at),
             Change::Stream(change) => change,
         };
+        if let StreamChange::RunJob(step) = &change {
+            return self.apply_job(chunk, step, at);
+        }
+        if let StreamChange::ForgetJobs { before } = change {
+            self.writes.push(jobs::forget(self.group, before));
+        }
         let Applied {
             outcome,
             mut effects,
@@ -233,6 +242,28 @@ impl StateMachine {
             self.writes.push(mailbox::drop_feedback(self.group, before));
         }
         Ok((outcome, effects))
+    }
+
+    /// Applies a step of a job together with its changes of devices, and records their outcomes.
+    fn apply_job(
+        &mut self,
+        chunk: &mut ChunkBuilder,
+        step: &Step,
+        at: LogTime,
+    ) -> Result<(Outcome, Vec<Effect>), Error> {
+        let mut progress = jobs::progress(&*self.storage, &self.writes, self.group, &step.job)?;
+        let (mut outcomes, mut effects) = (Vec::new(), Vec::new());
+        if let Err(refusal) = progress.check(step) {
+            return Ok((Err(refusal), effects));
+        }
+        for (id, change) in step.follows() {
+            let (outcome, more) = self.apply_device(chunk, &id, &change, at)?;
+            outcomes.push(outcome);
+            effects.extend(more);
+        }
+        let tasks = progress.advance(step, &outcomes, at);
+        self.writes.extend(jobs::writes(self.group, &step.job, &progress, &tasks));
+        Ok((Ok(().into()), effects))
     }
 
     /// Applies a change of one identity, and the changes of others that follow from it.

@@ -176,6 +176,7 @@ fn read(shared: &Shared, shard: ShardId, request: &Request) -> Result<Response, 
             let alarms = rules::alarms_after(store, group, after.as_ref(), *limit as usize)?;
             Answer::Alarms(alarms)
         }
+        Request::Job(read) => Answer::Job(Box::new(storage::jobs::read(store, group, read)?)),
         Request::StreamState => Answer::Stream(state::stream(store, group)?.into()),
         Request::Follower(name) => Answer::Follower(follower(shared, shard, name)?),
         Request::Commands { device, after, limit, with_bodies } => {
@@ -190,6 +191,7 @@ fn read(shared: &Shared, shard: ShardId, request: &Request) -> Result<Response, 
         | Request::Invoke(_)
         | Request::ReportCall(_)
         | Request::NodeSummary
+        | Request::Ranking
         | Request::DeviceProblems(_) => {
             return Ok(Err(Failure::Invalid {
                 field: "request".to_owned(),
@@ -376,9 +378,10 @@ pub(crate) async fn read_for_peer(
             Ok(Answer::DeviceProblems(shared.device_problems.of(&device)))
         }
         (GroupId::Meta, Request::Change(entry)) => shared.change_meta_here(entry).await,
+        (GroupId::Meta, Request::Ranking) => shared.ranking_here().await,
         (GroupId::Meta, _) => Err(Failure::Invalid {
             field: "request".to_owned(),
-            problem: "the meta group takes changes only".to_owned(),
+            problem: "it is no request for the meta group".to_owned(),
         }),
         (GroupId::Shard(shard), request) => read_here(&shared, shard, &request, deadline).await,
     };

@@ -102,6 +102,13 @@ impl Shared {
         Some(ShardId::of(device, count))
     }
 
+    /// The digest of the configurations, if this node leads the meta group.
+    pub(crate) async fn ranking_here(&self) -> Response {
+        let group = self.groups.get(GroupId::Meta).ok_or(Failure::NotLeader { leader: None })?;
+        group.read_barrier().await.map_err(failure_of)?;
+        Ok(Answer::Ranking(self.groups.definitions().ranking().digest()))
+    }
+
     /// Proposes an encoded change of the meta group at this node.
     pub(crate) async fn change_meta_here(&self, entry: Bytes) -> Response {
         let Some(group) = self.groups.get(GroupId::Meta) else {

@@ -20,6 +20,8 @@
 //! | `Alarm` | `0x00`, as in `Device` | `record.v1.Alarms` |
 //! | `Alarm` | `0x01`, as in `Device` | `record.v1.Remembered`: what rules remember of the device |
 //! | `Alarm` | `0x02` | `record.v1.SavedRules` |
+//! | `Job` | start, name, `0x00` | `record.v1.JobProgress` |
+//! | `Job` | start, name, `0x00`, device id | `record.v1.JobTask` |
 //! | `Index` | hash of a tag and its value, device id | empty: the device has this tag |
 //! | `Segment` | first offset, version, number | a piece of the file |
 //! | `Segment` | first offset, version, `0xffffffff` | `record.v1.SegmentRuns` |
@@ -34,6 +36,7 @@
 use std::ops::Range;
 
 use drover_core::ids::{CommandId, CommandSequence, DeviceId, GroupId, LogTime, Offset};
+use drover_core::job::JobKey;
 use drover_core::message::Source;
 use drover_core::query::index::Term;
 
@@ -158,6 +161,33 @@ pub fn about_rules_device(key: &[u8]) -> Option<DeviceId> {
 
 pub fn saved_rules(group: GroupId) -> Vec<u8> {
     with(group, &[&[2]])
+}
+
+pub fn job(group: GroupId, job: &JobKey) -> Vec<u8> {
+    with(group, &[&job.start.get().to_be_bytes(), job.name.as_bytes(), &[0]])
+}
+
+/// All keys of the jobs that started before a time.
+pub fn jobs_before(group: GroupId, before: LogTime) -> Range<Vec<u8>> {
+    all(group).start..with(group, &[&before.get().to_be_bytes()])
+}
+
+pub fn task(group: GroupId, job: &JobKey, device: &DeviceId) -> Vec<u8> {
+    [&self::job(group, job), device.as_str().as_bytes()].concat()
+}
+
+/// The keys of a job's tasks after `after`. With `device`, they reach from that device to its last module.
+pub fn tasks(
+    group: GroupId,
+    job: &JobKey,
+    device: Option<&DeviceId>,
+    after: Option<&DeviceId>,
+) -> Range<Vec<u8>> {
+    let key = |id: Option<&DeviceId>, end: &[u8]| {
+        [&self::job(group, job), id.map_or("", DeviceId::as_str).as_bytes(), end].concat()
+    };
+    key(after, &[0]).max(key(device, &[]))
+        ..key(device, if device.is_some() { b"0" } else { &[0xff] })
 }
 
 pub fn chunk(group: GroupId, first: Offset) -> Vec<u8> {

@@ -23,6 +23,7 @@ pub mod fleet;
 pub mod followers;
 mod identity;
 mod import;
+pub mod jobs;
 pub mod keys;
 pub mod mailbox;
 pub mod readings;
@@ -73,10 +74,12 @@ pub enum Table {
     Segment,
     /// Alarms, and what rules remember, by device.
     Alarm,
+    /// The progress of jobs, and their tasks by device.
+    Job,
 }
 
 impl Table {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Log,
         Self::Group,
         Self::Device,
@@ -87,9 +90,10 @@ impl Table {
         Self::Index,
         Self::Segment,
         Self::Alarm,
+        Self::Job,
     ];
     /// The tables that a snapshot of a group contains.
-    pub const APPLIED: [Self; 9] = [
+    pub const APPLIED: [Self; 10] = [
         Self::Group,
         Self::Device,
         Self::Twin,
@@ -99,6 +103,7 @@ impl Table {
         Self::Index,
         Self::Segment,
         Self::Alarm,
+        Self::Job,
     ];
 }
 

@@ -147,5 +147,6 @@ pub(super) fn name(table: Table) -> &'static str {
         Table::Index => "index",
         Table::Segment => "segment",
         Table::Alarm => "alarm",
+        Table::Job => "job",
     }
 }

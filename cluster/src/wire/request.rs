@@ -14,6 +14,7 @@ use drover_core::feedback::FeedbackPage;
 use drover_core::ids::{
     CommandSequence, DeviceId, Etag, GroupId, LogTime, NodeId, Offset, SessionEpoch, Version,
 };
+use drover_core::job;
 use drover_core::mailbox::Command;
 use drover_core::message::{Sources, StreamPage};
 use drover_core::meta::{Meta, MetaEntry};
@@ -108,6 +109,10 @@ pub enum Request {
     ReportCall(Box<Reported>),
     /// The position of a follower of the shard.
     Follower(String),
+    /// The progress and the tasks of a job.
+    Job(Box<job::Read>),
+    /// The digest of the configurations, from the leader of the meta group.
+    Ranking,
     /// Alarms of one device, or of up to `limit` devices and modules that have any.
     Alarms {
         device: Option<DeviceId>,
@@ -144,6 +149,8 @@ pub enum Answer {
     /// The definition's present `ETag`, or its last one if it was deleted.
     Defined(Etag),
     Follower(FollowerSummary),
+    Job(Box<job::Page>),
+    Ranking(u64),
     Rows(Box<Page>),
     Readings(ReadingsPage),
     Alarms(Vec<(DeviceId, Alarms)>),
@@ -300,6 +307,8 @@ pub fn encode_request(request: &Request) -> Bytes {
         Request::Invoke(invoke) => Asked::InvokeMethod(method::of_invoke(invoke)),
         Request::ReportCall(reported) => Asked::ReportCall(method::of_reported(reported)),
         Request::Follower(name) => Asked::ReadFollower(name.clone()),
+        Request::Job(read) => Asked::ReadJob(record::job::read_to_record(read)),
+        Request::Ranking => Asked::ReadRanking(true),
         Request::Alarms { device, after, limit } => Asked::ReadAlarms(proto::ReadAlarms {
             device: device.as_ref().map(text).unwrap_or_default(),
             after: after.as_ref().map(text).unwrap_or_default(),
@@ -375,6 +384,10 @@ pub fn decode_request(encoded: Bytes) -> Result<Request, Unreadable> {
             Request::ReportCall(Box::new(reported))
         }
         Asked::ReadFollower(name) => Request::Follower(name),
+        Asked::ReadJob(read) => {
+            Request::Job(Box::new(record::job::read_from_record(read).map_err(unreadable)?))
+        }
+        Asked::ReadRanking(_) => Request::Ranking,
         Asked::ReadAlarms(read) => {
             let (device, after) = (given(read.device)?, given(read.after)?);
             Request::Alarms { device, after, limit: read.limit }
@@ -412,6 +425,8 @@ pub fn encode_response(response: Response) -> Bytes {
         Ok(Answer::Node(node)) => Answered::Node(of_node(node)),
         Ok(Answer::Meta(meta)) => Answered::Meta(record::meta_to_bytes(&meta)),
         Ok(Answer::Defined(etag)) => Answered::Defined(etag.get()),
+        Ok(Answer::Job(page)) => Answered::Job(record::job::page_to_record(&page)),
+        Ok(Answer::Ranking(digest)) => Answered::Ranking(digest),
         Ok(Answer::Follower(summary)) => Answered::Follower(follower::of_summary(summary)),
         Ok(Answer::Rows(page)) => Answered::Query(query::of_page(*page)),
         Ok(Answer::Readings(page)) => Answered::Readings(readings::of_page(page)),
@@ -479,6 +494,8 @@ fn answer(kind: Answered) -> Option<Response> {
         Answered::CallReported(_) => Answer::CallReported,
         Answered::Node(node) => Answer::Node(node_summary(node)?),
         Answered::Defined(etag) => Answer::Defined(Etag::new(etag)),
+        Answered::Job(page) => Answer::Job(Box::new(record::job::page_from_record(page).ok()?)),
+        Answered::Ranking(digest) => Answer::Ranking(digest),
         Answered::Follower(summary) => Answer::Follower(follower::summary(summary)),
         Answered::Meta(meta) => Answer::Meta(Box::new(record::meta_from_bytes(meta).ok()?)),
         done @ (Answered::Finished(_)
@@ -562,6 +579,8 @@ fn done(kind: Answered) -> Option<Done> {
         | Answered::CallReported(_)
         | Answered::Defined(_)
         | Answered::Follower(_)
+        | Answered::Job(_)
+        | Answered::Ranking(_)
         | Answered::Query(_)
         | Answered::Readings(_)
         | Answered::Alarms(_)
@@ -589,6 +608,8 @@ impl Answer {
             | Self::Node(_)
             | Self::Defined(_)
             | Self::Follower(_)
+            | Self::Job(_)
+            | Self::Ranking(_)
             | Self::Rows(_)
             | Self::Readings(_)
             | Self::Alarms(_)

@@ -28,7 +28,7 @@ use drover_core::operations::{
 use drover_core::run::Progress;
 use drover_core::setbacks::{Setback, Setbacks};
 use drover_core::stream::Stream;
-use drover_core::twin::{Metadata, Section, Twin};
+use drover_core::twin::{Configured, Metadata, Section, Twin};
 use proptest::prelude::*;
 
 pub(crate) fn object() -> impl Strategy<Value = Object> {
@@ -341,6 +341,7 @@ pub(crate) fn twin() -> impl Strategy<Value = Twin> {
             tags: tags.into(),
             desired,
             reported,
+            configured: Configured { targeted: vec![etag.to_string()], applied: Some(version) },
         },
     )
 }

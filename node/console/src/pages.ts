@@ -23,6 +23,8 @@ export const GROUPS: Page[][] = [
   [
     { name: 'Rules', path: '/rules', letter: 'R', needs: 'service-read', load: () => import('./pages/Rules.svelte') },
     { name: 'Commands', path: '/commands', letter: 'C', needs: 'service-read', load: () => import('./pages/Commands.svelte') },
+    { name: 'Jobs', path: '/jobs', letter: 'J', needs: 'service-read', load: () => import('./pages/Jobs.svelte') },
+    { name: 'Configurations', path: '/configurations', letter: 'F', needs: 'service-read', load: () => import('./pages/Configurations.svelte') },
   ],
   [
     { name: 'Query', path: '/query', letter: 'Q', needs: 'service-read', load: () => import('./pages/Query.svelte') },

@@ -13,8 +13,10 @@ use drover_proto::admin::authorities_client::AuthoritiesClient;
 use drover_proto::admin::backups_client::BackupsClient;
 use drover_proto::admin::cluster_client::ClusterClient;
 use drover_proto::admin::commands_client::CommandsClient;
+use drover_proto::admin::configurations_client::ConfigurationsClient;
 use drover_proto::admin::definitions_client::DefinitionsClient;
 use drover_proto::admin::devices_client::DevicesClient;
+use drover_proto::admin::jobs_client::JobsClient;
 use drover_proto::admin::members_client::MembersClient;
 use drover_proto::admin::messages_client::MessagesClient;
 use drover_proto::admin::methods_client::MethodsClient;
@@ -153,6 +155,18 @@ impl Client {
     pub(crate) fn readings(&self) -> ReadingsClient<Authorized> {
         let (channel, credential) = (self.channel.clone(), self.credential.clone());
         ReadingsClient::with_interceptor(channel, credential)
+            .max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn jobs(&self) -> JobsClient<Authorized> {
+        let (channel, credential) = (self.channel.clone(), self.credential.clone());
+        JobsClient::with_interceptor(channel, credential)
+            .max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn configurations(&self) -> ConfigurationsClient<Authorized> {
+        let (channel, credential) = (self.channel.clone(), self.credential.clone());
+        ConfigurationsClient::with_interceptor(channel, credential)
             .max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 

@@ -58,7 +58,7 @@ pub(super) async fn call(
     }
 }
 
-fn show(definition: &Definition, out: &mut Output<'_>) -> Result<(), Failure> {
+pub(super) fn show(definition: &Definition, out: &mut Output<'_>) -> Result<(), Failure> {
     match out.form() {
         Form::Json => out.json(&whole(definition)),
         Form::People => out.document(&Printed::document(&definition.document)),
@@ -77,7 +77,7 @@ fn list(definitions: &[Definition], out: &mut Output<'_>) -> Result<(), Failure>
     out.table(&table)
 }
 
-fn whole(definition: &Definition) -> Printed {
+pub(super) fn whole(definition: &Definition) -> Printed {
     let mut shown = Printed::from(json!({
         "kind": definition.kind,
         "name": definition.name,

@@ -7,9 +7,9 @@ use clap::{Args, Subcommand};
 use super::client::HubArguments;
 use super::output::Output;
 use super::{
-    Failure, alarms, authorities, cluster, commands, console, cursors, definitions, devices,
-    enrollments, import, messages, methods, modules, policies, query, readings, routes, rules, sql,
-    twins,
+    Failure, alarms, authorities, cluster, commands, configurations, console, cursors, definitions,
+    devices, enrollments, import, jobs, messages, methods, modules, policies, query, readings,
+    routes, rules, sql, twins,
 };
 
 #[derive(Debug, Subcommand)]
@@ -36,6 +36,10 @@ pub(super) enum Command {
     Commands(With<commands::Command>),
     /// Direct methods: call a connected device.
     Methods(With<methods::Command>),
+    /// Jobs: patch the twins or call a method of many devices, now or later.
+    Jobs(With<jobs::Command>),
+    /// Configurations: desired properties for all devices that match, also for new ones.
+    Configurations(With<configurations::Command>),
     /// Cursors: how far consumer groups have read.
     Cursors(With<cursors::Command>),
     /// Certificate authorities whose devices may connect.
@@ -121,6 +125,14 @@ async fn carry_out(command: Command) -> Result<(), Failure> {
         Command::Methods(With { connection, command }) => {
             let out = &mut Output::new(&mut stdout, connection.form());
             methods::call(command, &connection, out).await
+        }
+        Command::Jobs(With { connection, command }) => {
+            let out = &mut Output::new(&mut stdout, connection.form());
+            jobs::call(command, &connection, out).await
+        }
+        Command::Configurations(With { connection, command }) => {
+            let out = &mut Output::new(&mut stdout, connection.form());
+            configurations::call(command, &connection, out).await
         }
         Command::Cursors(With { connection, command }) => {
             let out = &mut Output::new(&mut stdout, connection.form());

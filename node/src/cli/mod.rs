@@ -12,6 +12,7 @@ mod client;
 mod cluster;
 mod commands;
 mod config;
+mod configurations;
 mod console;
 mod copies;
 mod credentials;
@@ -28,6 +29,7 @@ mod files;
 mod follow;
 mod hub;
 mod import;
+mod jobs;
 mod json;
 mod members;
 mod messages;
@@ -264,6 +266,9 @@ mod tests {
         "drover routes resume erp",
         "drover query --saved stale",
         "drover console --ttl 1h",
+        "drover jobs patch slower --devices * --desired {}",
+        "drover jobs call night reboot --devices * --within 2h",
+        "drover configurations put north --devices * --desired {} --label by=ann",
         "drover readings pump",
         "drover sql SELECT*FROM\u{a0}devices",
         "drover sql SELECT*FROM\u{a0}devices --csv",

@@ -126,7 +126,7 @@ fn health(health: Health) -> admin::Health {
     }
 }
 
-fn definition(definition: &definitions::Definition) -> Definition {
+pub(super) fn definition(definition: &definitions::Definition) -> Definition {
     Definition {
         kind: definition.kind.name().to_owned(),
         name: definition.name.clone(),

@@ -21,10 +21,12 @@ mod browser;
 mod calls;
 mod cluster;
 mod commands;
+mod configurations;
 pub(crate) mod convert;
 mod cursors;
 mod definitions;
 mod devices;
+mod jobs;
 mod listener;
 mod members;
 mod messages;
@@ -52,8 +54,10 @@ use drover_proto::admin::authorities_server::AuthoritiesServer;
 use drover_proto::admin::backups_server::BackupsServer;
 use drover_proto::admin::cluster_server::ClusterServer;
 use drover_proto::admin::commands_server::CommandsServer;
+use drover_proto::admin::configurations_server::ConfigurationsServer;
 use drover_proto::admin::definitions_server::DefinitionsServer;
 use drover_proto::admin::devices_server::DevicesServer;
+use drover_proto::admin::jobs_server::JobsServer;
 use drover_proto::admin::members_server::MembersServer;
 use drover_proto::admin::messages_server::MessagesServer;
 use drover_proto::admin::methods_server::MethodsServer;
@@ -227,6 +231,8 @@ fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
         moments: moments.clone(),
     };
     let readings = readings::ReadingsService { cluster: cluster.clone() };
+    let jobs = jobs::JobsService { cluster: cluster.clone() };
+    let configurations = configurations::ConfigurationsService { cluster: cluster.clone() };
     let past = past::PastService { cluster: cluster.clone() };
     let alarms =
         alarms::AlarmsService { cluster: cluster.clone(), readers: readers.clone(), moments };
@@ -254,6 +260,8 @@ fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
         .add_service(DefinitionsServer::new(definitions).max_decoding_message_size(bytes_max))
         .add_service(QueriesServer::new(queries).max_decoding_message_size(bytes_max))
         .add_service(ReadingsServer::new(readings).max_decoding_message_size(bytes_max))
+        .add_service(JobsServer::new(jobs).max_decoding_message_size(bytes_max))
+        .add_service(ConfigurationsServer::new(configurations).max_decoding_message_size(bytes_max))
         .add_service(PastServer::new(past).max_decoding_message_size(bytes_max))
         .add_service(AlarmsServer::new(alarms).max_decoding_message_size(bytes_max))
         .add_service(SqlServer::new(sql).max_decoding_message_size(bytes_max))
@@ -289,6 +297,8 @@ async fn watch_health(cluster: Cluster, reporter: HealthReporter) {
         "drover.admin.v1.Definitions",
         "drover.admin.v1.Queries",
         "drover.admin.v1.Readings",
+        "drover.admin.v1.Jobs",
+        "drover.admin.v1.Configurations",
         "drover.admin.v1.Past",
         "drover.admin.v1.Alarms",
         "drover.admin.v1.Sql",

@@ -33,7 +33,7 @@ pub(super) fn operations() -> Vec<Operation> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Request {
+pub(super) struct Request {
     method_name: String,
     payload: Option<Box<RawValue>>,
     connect_timeout_in_seconds: Option<u64>,
@@ -69,17 +69,22 @@ async fn command(call: Call) -> Answer {
 }
 
 async fn invoke(call: &Call, request: Request) -> Result<MethodResponse, Problem> {
-    let name = request.method_name.parse();
-    let payload = request.payload.as_deref().map_or("null", RawValue::get);
-    let connect_s = request.connect_timeout_in_seconds.unwrap_or_default();
-    let response_s = request.response_timeout_in_seconds.unwrap_or(RESPONSE_S_DEFAULT);
-    let method = MethodCall {
-        name: name.map_err(|problem| invalid(format!("methodName: {problem}")))?,
-        payload: Bytes::copy_from_slice(payload.as_bytes()),
-        connect_timeout: wait(CONNECT_TIMEOUT, connect_s, 0)?,
-        response_timeout: wait(RESPONSE_TIMEOUT, response_s, RESPONSE_S_MIN)?,
-    };
-    Ok(call.cluster().invoke_method(&call.identity()?, method).await?)
+    Ok(call.cluster().invoke_method(&call.identity()?, request.checked()?).await?)
+}
+
+impl Request {
+    pub(super) fn checked(self) -> Result<MethodCall, Problem> {
+        let name = self.method_name.parse();
+        let payload = self.payload.as_deref().map_or("null", RawValue::get);
+        let connect_s = self.connect_timeout_in_seconds.unwrap_or_default();
+        let response_s = self.response_timeout_in_seconds.unwrap_or(RESPONSE_S_DEFAULT);
+        Ok(MethodCall {
+            name: name.map_err(|problem| invalid(format!("methodName: {problem}")))?,
+            payload: Bytes::copy_from_slice(payload.as_bytes()),
+            connect_timeout: wait(CONNECT_TIMEOUT, connect_s, 0)?,
+            response_timeout: wait(RESPONSE_TIMEOUT, response_s, RESPONSE_S_MIN)?,
+        })
+    }
 }
 
 fn wait(name: &str, seconds: u64, least: u64) -> Result<Duration, Problem> {

@@ -9,17 +9,21 @@
 //! | [`twins`], [`digital_twins`] | twins, plain and by the conventions of Plug and Play |
 //! | [`methods`] | direct methods, and the commands of digital twins |
 //! | [`queries`] | fleet queries and statistics |
+//! | [`scheduled_jobs`], [`configurations`], [`configuration_content`] | changes of many devices |
 //! | [`feedback`] | how commands have ended, and purging those that wait |
 
 mod answer;
 mod bulk;
 mod call;
+mod configuration_content;
+mod configurations;
 mod digital_twins;
 mod feedback;
 mod methods;
 mod queries;
 mod registry;
 mod router;
+mod scheduled_jobs;
 mod transfers;
 mod twins;
 
@@ -58,11 +62,13 @@ impl Server {
 pub(crate) fn routes(server: Server, others: Router) -> Router {
     let mut operations = Vec::new();
     operations.extend(bulk::operations());
+    operations.extend(configurations::operations());
     operations.extend(digital_twins::operations());
     operations.extend(feedback::operations());
     operations.extend(methods::operations());
     operations.extend(queries::operations());
     operations.extend(registry::operations());
+    operations.extend(scheduled_jobs::operations());
     operations.extend(transfers::operations());
     operations.extend(twins::operations());
     router::router(server, operations, others)

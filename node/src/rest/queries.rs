@@ -2,6 +2,7 @@
 
 use drover_cluster::{Cluster, Error};
 use drover_core::access::Permission::{self, RegistryRead, ServiceRead};
+use drover_core::query::JobQuery;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -39,7 +40,13 @@ async fn query(call: Call) -> Answer {
     let from = pages::place(&call.continuation().unwrap_or_default(), shards)
         .map_err(|_| invalid("x-ms-continuation: send that of the previous page, unchanged"))?;
     let found = call.cluster().query(&query, from, call.page_size()?).await?;
-    let item_type = if found.columns.is_empty() { "Twin" } else { "Raw" };
+    let item_type = if JobQuery::parse(&query).is_some() {
+        "DeviceJob"
+    } else if found.columns.is_empty() {
+        "Twin"
+    } else {
+        "Raw"
+    };
     Ok(answer::page(item_type, found.rows, found.next.as_ref().map(pages::token)))
 }
 

@@ -170,6 +170,13 @@ async fn devices_are_found_by_name_by_condition_and_by_keyboard() -> Result<()> 
 }
 
 #[tokio::test]
+async fn a_person_runs_jobs_and_configurations() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let _pump = pump(&nodes).await?;
+    person("jobs", &given(&nodes)?)?.says("done").await.map(drop)
+}
+
+#[tokio::test]
 async fn two_people_who_edit_one_twin_lose_nothing() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let _pump = pump(&nodes).await?;

@@ -18,6 +18,7 @@ mod elsewhere;
 mod failover;
 mod founders;
 mod https;
+mod jobs;
 mod join;
 mod methods;
 mod metrics;

@@ -7,7 +7,7 @@ use drover_tests::nodes::Nodes;
 use drover_tests::until;
 use serde_json::Value;
 
-async fn lines(nodes: &Nodes, node: usize, arguments: &[&str]) -> Result<Vec<Value>> {
+pub(crate) async fn lines(nodes: &Nodes, node: usize, arguments: &[&str]) -> Result<Vec<Value>> {
     let arguments = [arguments, &["--json"]].concat();
     let out = nodes.drover(node, &arguments).await?;
     out.lines().map(|line| serde_json::from_str(line).context("a line of JSON")).collect()

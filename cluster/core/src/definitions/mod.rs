@@ -5,11 +5,13 @@
 
 mod authority;
 mod board;
+mod configuration;
 mod enrichment;
 mod enrollment;
 mod group;
 mod halt;
 mod health;
+mod job;
 mod policy;
 mod receiver;
 mod route;
@@ -24,11 +26,13 @@ use std::sync::Arc;
 
 pub use authority::{AUTHORITIES_MAX, Authority, CERTIFICATE_BYTES_MAX, Possession};
 pub use board::Board;
+pub use configuration::{CONFIGURATIONS_MAX, Configuration, Ranking};
 pub use enrichment::{ENRICHMENTS_MAX, Enrichment};
 pub use enrollment::{Enrollment, EnrollmentGroup, GROUPS_MAX, GroupAttestation, Terms};
 pub use group::GroupBy;
 pub use halt::Halt;
 pub use health::{Delivery, Health};
+pub use job::{Action, Job, JobCall, JobEnd, JobStatus};
 pub use policy::{OWNER, POLICIES_MAX, Policy};
 pub use receiver::Receiver;
 pub use route::{Format, Password, Route, Start};
@@ -135,6 +139,8 @@ kinds! {
     Board = "board",
     Transfer = "transfer",
     Rule = "rule",
+    Job = "job",
+    Configuration = "configuration",
     Halt = "halt",
     Enrollment = "enrollment",
     EnrollmentGroup = "enrollment-group",
@@ -239,6 +245,11 @@ fn check_condition(change: &Change, current: Option<Etag>) -> Result<(), MetaRef
         None if change.if_match != ABSENT => Err(not_found(change.kind, &change.name)),
         Some(_) | None => Ok(()),
     }
+}
+
+fn of_kind(all: &All, kind: Kind) -> impl Iterator<Item = &Definition> {
+    let rest = all.range((kind, String::new())..).map(|(_, definition)| &**definition);
+    rest.take_while(move |definition| definition.kind == kind)
 }
 
 fn not_found(kind: Kind, name: &str) -> MetaRefusal {

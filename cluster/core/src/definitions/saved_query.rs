@@ -6,7 +6,7 @@
 
 use super::{Define, Members, violation};
 use crate::document::{Object, Violation};
-use crate::query::Query;
+use crate::query::{JobQuery, Query};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedQuery {
@@ -17,7 +17,11 @@ impl Define for SavedQuery {
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let text = members.text("query")?.ok_or_else(|| violation("query", "give a statement"))?;
-        Query::parse(text).map_err(|wrong| violation("query", wrong.to_string()))?;
+        let parsed = match JobQuery::parse(text) {
+            Some(of_jobs) => of_jobs.map(drop),
+            None => Query::parse(text).map(drop),
+        };
+        parsed.map_err(|wrong| violation("query", wrong.to_string()))?;
         members.end()?;
         Ok(Self { text: text.to_owned() })
     }

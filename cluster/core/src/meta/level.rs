@@ -48,6 +48,8 @@ pub enum Feature {
     Rules,
     /// Boards of the console.
     Boards,
+    /// Jobs and configurations.
+    Jobs,
     /// Routes to databases and brokers, and routes that add properties.
     Receivers,
     /// Imports and exports of the registry, the models of devices, and who manages a module.
@@ -66,6 +68,7 @@ impl Feature {
             | Self::Segments
             | Self::Rules
             | Self::Boards
+            | Self::Jobs
             | Self::Receivers
             | Self::ServiceRest
             | Self::SingleRequests

@@ -76,6 +76,9 @@ impl MetaChange {
             Self::Define(change) if matches!(change.kind, Kind::Rule | Kind::Halt) => {
                 Some(Feature::Rules)
             }
+            Self::Define(change) if matches!(change.kind, Kind::Job | Kind::Configuration) => {
+                Some(Feature::Jobs)
+            }
             Self::Define(change) if change.is_newer_route() => Some(Feature::Receivers),
             Self::Define(change)
                 if matches!(change.kind, Kind::Enrollment | Kind::EnrollmentGroup) =>
@@ -155,6 +158,16 @@ refusals! {
         RulesFeedEachOther { path: String }
             => Precondition, "RULES_FEED_EACH_OTHER",
             "the rule would cause itself: {path}. Change what one of these rules does or looks at";
+        TooManyJobs { open: usize, kept: usize }
+            => Exhausted, "TOO_MANY_JOBS",
+            "there are {open} jobs that have not ended, or {kept} in all: wait, cancel one, or delete old ones with drover definitions delete job";
+        JobIsFixed { name: String }
+            => Precondition, "JOB_IS_FIXED", "job {name} cannot be changed: cancel it, and schedule another one";
+        TooManyConfigurations { limit: usize }
+            => Exhausted, "TOO_MANY_CONFIGURATIONS", "there are {limit} configurations already: delete one first";
+        ConfigurationsFeedEachOther { other: String }
+            => Invalid, "CONFIGURATIONS_FEED_EACH_OTHER",
+            "this configuration and {other} could replace each other for ever, because one selects by a desired property that the other sets: select by tags or reported properties";
         TooManyDefinitions { limit: usize }
             => Exhausted, "TOO_MANY_DEFINITIONS", "there are {limit} definitions already: delete one first";
         + Membership(MembershipRefusal);

@@ -5,7 +5,7 @@ use crate::device::{Authentication, Device};
 use crate::document::{Object, Value};
 use crate::documents::{self, WriteVersions, iso_time, members, text};
 use crate::ids::LogTime;
-use crate::twin::{Metadata, Section, Twin};
+use crate::twin::{Configured, Metadata, Section, Twin};
 
 /// The last activity of a device that has never been active, as Azure IoT Hub writes it.
 const NEVER: &str = "0001-01-01T00:00:00Z";
@@ -47,6 +47,7 @@ enum Fact {
     Desired,
     Reported,
     Properties,
+    Configurations,
 }
 
 const FACTS: &[(&str, Fact)] = &[
@@ -69,7 +70,7 @@ const FACTS: &[(&str, Fact)] = &[
     ("properties", Fact::Properties),
     ("deviceScope", Fact::Absent),
     ("parentScopes", Fact::Absent),
-    ("configurations", Fact::Absent),
+    ("configurations", Fact::Configurations),
 ];
 
 /// Below `properties`.
@@ -128,6 +129,22 @@ impl Attribute {
     /// The path below `tags`, if it leads there.
     pub(super) fn tag(&self) -> Option<&[Segment]> {
         (self.fact == Fact::Tags).then_some(&self.rest[..])
+    }
+
+    /// The path below `properties.desired`, if it leads there.
+    pub(crate) fn desired(&self) -> Option<&[Segment]> {
+        (self.fact == Fact::Desired).then_some(&self.rest[..])
+    }
+
+    /// Whether it changes without a write of the twin or the identity, or with each write of desired properties.
+    pub(crate) fn is_fleeting(&self) -> bool {
+        let first = self.desired().and_then(|path| path.first()?.member());
+        first.is_some_and(|key| key.starts_with('$'))
+            || matches!(self.fact, Fact::Etag | Fact::Version | Fact::Configurations)
+            || matches!(
+                self.fact,
+                Fact::ConnectionState | Fact::LastActivityTime | Fact::CommandCount
+            )
     }
 
     pub(crate) fn is_activity(&self) -> bool {
@@ -247,6 +264,7 @@ impl<'a> Row<'a> {
             Fact::Thumbprints => thumbprints(&device.authentication),
             Fact::Capabilities => Value::Object(members([("iotEdge", Value::Bool(false))])),
             Fact::Tags => return Some(Target::Object(Whole::Tags(&twin.tags))),
+            Fact::Configurations => configurations(&twin.configured)?,
             Fact::Properties => return Some(Target::Object(Whole::Properties(twin))),
             Fact::Desired | Fact::Reported | Fact::Absent => return None,
         };
@@ -291,6 +309,15 @@ fn in_metadata<'a>(
         }
         key => in_metadata(metadata.members.get(key)?, rest, versions),
     }
+}
+
+/// `None`: no configuration targets the twin.
+fn configurations(Configured { targeted, applied }: &Configured) -> Option<Value> {
+    let member = |(place, name): (usize, &String)| {
+        let status = if place == 0 && applied.is_some() { "Applied" } else { "Targeted" };
+        (name.clone(), Value::Object(members([("status", text(status))])))
+    };
+    (!targeted.is_empty()).then(|| Value::Object(targeted.iter().enumerate().map(member).collect()))
 }
 
 fn thumbprints(authentication: &Authentication) -> Value {

@@ -9,11 +9,13 @@ mod expression;
 pub mod fleet;
 mod functions;
 pub mod index;
+mod jobs;
 mod parser;
 pub mod routing;
 mod rows;
 pub mod signal;
 mod statement;
+mod target;
 pub mod watching;
 pub mod window;
 
@@ -21,9 +23,11 @@ use std::fmt;
 
 pub use datum::Datum;
 pub use expression::{Expression, Scope};
+pub use jobs::JobQuery;
 pub use parser::{NESTING_MAX, Path, Segment, TEXT_CHARACTERS_MAX};
 pub use rows::{Found, Group, Groups, Page, Partial};
 pub use statement::{Collection, Column, Item, Query, Select, Selectable};
+pub use target::Target;
 
 /// What is wrong with a text of the query language.
 #[derive(Debug, Clone, PartialEq, Eq)]

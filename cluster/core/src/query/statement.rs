@@ -75,6 +75,16 @@ pub enum Collection {
     Modules,
 }
 
+impl Collection {
+    /// As it stands after `FROM`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Devices => "devices",
+            Self::Modules => "devices.modules",
+        }
+    }
+}
+
 const KEYWORDS: &[&str] = &["SELECT", "FROM", "WHERE", "GROUP", "BY", "AS", "TOP"];
 
 /// Columns, and names after `GROUP BY`.
@@ -110,6 +120,7 @@ impl Query {
             return parser.expected("FROM devices");
         }
         let source = Source::parse(&mut parser)?;
+        let collection = source.collection()?;
         let resolve = |path: &Path| Attribute::resolve(source.stripped(&path.segments));
         let condition = if parser.word("WHERE") {
             parser.expression()?.resolved(&resolve)?
@@ -135,7 +146,23 @@ impl Query {
             None => Select::Documents,
             Some(written) => Select::Items(items(written, &group_by, resolved)?),
         };
-        Ok(Self { top, select, collection: source.collection, condition, group_by })
+        Ok(Self { top, select, collection, condition, group_by })
+    }
+
+    /// The statement that counts the devices which a statement finds.
+    pub fn counting(text: &str) -> Result<String, Wrong> {
+        let query = Self::parse(text)?;
+        let mut parser = Parser::new(text)?;
+        if query.top.is_some() || !query.group_by.is_empty() {
+            return parser.wrong("its devices are counted: use neither TOP nor GROUP BY");
+        }
+        if parser.word("SELECT") && !parser.symbol("*") {
+            columns(&mut parser)?;
+        }
+        let from: String = text.chars().skip(parser.at() - 1).collect();
+        let counting = format!("SELECT COUNT() {from}");
+        // It may have become too long.
+        Self::parse(&counting).map(|_| counting)
     }
 
     /// Whether rows of the result are groups of devices.
@@ -279,36 +306,43 @@ fn items(
 }
 
 /// The part of a query after `FROM`.
-struct Source {
-    collection: Collection,
+pub(super) struct Source {
+    /// In lower case.
+    pub(super) name: String,
+    at: usize,
     /// Prefixes that names of columns may have.
     prefixes: Vec<Vec<Segment>>,
 }
 
 impl Source {
-    fn parse(parser: &mut Parser<'_>) -> Result<Self, Wrong> {
+    pub(super) fn parse(parser: &mut Parser<'_>) -> Result<Self, Wrong> {
         let path = parser.path(KEYWORDS)?;
         let names: Vec<_> = path.segments.iter().filter_map(Segment::member).collect();
         let name = names.join(".").to_ascii_lowercase();
-        let collection = match name.as_str() {
-            "devices" => Collection::Devices,
-            "devices.modules" => Collection::Modules,
-            _ => {
-                let problem = format!("there is no {name}: use devices or devices.modules");
-                return Err(Wrong { at: path.at, problem });
-            }
-        };
         let is_named = parser.word("AS");
         let alias = parser.name(KEYWORDS);
         if is_named && alias.is_none() {
             return parser.expected("a name");
         }
         let alias = alias.map(|alias| vec![Segment::Member(alias.to_owned())]);
-        Ok(Self { collection, prefixes: [path.segments].into_iter().chain(alias).collect() })
+        Ok(Self { name, at: path.at, prefixes: [path.segments].into_iter().chain(alias).collect() })
+    }
+
+    fn collection(&self) -> Result<Collection, Wrong> {
+        let problem = match self.name.as_str() {
+            "devices" => return Ok(Collection::Devices),
+            "devices.modules" => return Ok(Collection::Modules),
+            "devices.jobs" => {
+                "devices.jobs takes only a plain query: SELECT * FROM devices.jobs WHERE …"
+                    .to_owned()
+            }
+            name => format!("there is no {name}: use devices, devices.modules or devices.jobs"),
+        };
+        Err(Wrong { at: self.at, problem })
     }
 
     /// A path without the name of the collection in front.
-    fn stripped<'a>(&self, path: &'a [Segment]) -> &'a [Segment] {
+    pub(super) fn stripped<'a>(&self, path: &'a [Segment]) -> &'a [Segment] {
         let is_same = |(one, other): (&Segment, &Segment)| {
             let names = one.member().zip(other.member());
             names.is_some_and(|(one, other)| one.eq_ignore_ascii_case(other))
@@ -353,7 +387,7 @@ mod tests {
             ("tags.site = 'a'", 1, "SELECT deviceId FROM devices WHERE"),
             ("SELECT FROM devices", 8, "* or the name of a column"),
             ("SELECT *", 9, "FROM devices"),
-            ("SELECT * FROM messages", 15, "use devices or devices.modules"),
+            ("SELECT * FROM messages", 15, "use devices, devices.modules or devices.jobs"),
             ("SELECT * FROM devices ORDER BY x", 29, "an operator or the end"),
             ("SELECT tags.a, COUNT() FROM devices", 8, "must stand in GROUP BY"),
             ("SELECT * FROM devices GROUP BY tags.a", 8, "name the columns"),

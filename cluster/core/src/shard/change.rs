@@ -10,8 +10,10 @@ use crate::device::{Authentication, Status};
 use crate::document::Object;
 use crate::event::Happened;
 use crate::ids::{CutCount, DeviceId, Etag, LogTime, Offset, SessionEpoch, Version};
+use crate::job::Step;
 use crate::mailbox::{Ending, Outgoing};
 use crate::message::{Source, Sources};
+use crate::operations::Configure;
 pub use crate::operations::{DeviceChange, Done};
 pub use crate::refusal::Refusal;
 use crate::run::Run;
@@ -138,6 +140,14 @@ pub enum StreamChange {
     },
     /// The rules have read on, and perhaps decided something.
     RunRules(Box<Run>),
+    /// The next step of a job. The shell checks and advances the job's [`Progress`](crate::job::Progress), a record of its own.
+    RunJob(Box<Step>),
+    /// Drops the records of the jobs that started before this time.
+    ForgetJobs {
+        before: LogTime,
+    },
+    /// Brings twins in step with the configurations. As one change, it needs no actors of devices.
+    Configure(Vec<(DeviceId, Configure)>),
     /// Drops the feedback before `before`, as the leader plans it from the configured age and count.
     RetainFeedback {
         before: Offset,
@@ -165,7 +175,13 @@ impl Thinning {
 impl StreamChange {
     /// Whether it frees room, so that it is accepted even when the disk is full.
     pub fn frees_room(&self) -> bool {
-        matches!(self, Self::Retain { .. } | Self::Thin { .. } | Self::RetainFeedback { .. })
+        matches!(
+            self,
+            Self::Retain { .. }
+                | Self::Thin { .. }
+                | Self::RetainFeedback { .. }
+                | Self::ForgetJobs { .. }
+        )
     }
 }
 

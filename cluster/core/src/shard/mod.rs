@@ -8,6 +8,7 @@ pub mod delivery;
 pub mod device;
 pub mod event;
 pub mod feedback;
+pub mod job;
 pub mod mailbox;
 pub mod message;
 pub mod method;

@@ -21,6 +21,16 @@ pub struct Twin {
     pub tags: Arc<Object>,
     pub desired: Section,
     pub reported: Section,
+    pub configured: Configured,
+}
+
+/// The configurations whose conditions hold for a twin.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Configured {
+    /// Their names, the one that takes precedence first.
+    pub targeted: Vec<String>,
+    /// A hash of the name and content of the first, if the twin has got that content.
+    pub applied: Option<u64>,
 }
 
 /// Desired or reported properties with their version and metadata.
@@ -106,6 +116,7 @@ impl Twin {
             tags: Arc::new(Part::Tags.merged(&empty, tags)?),
             desired: Section::new(desired_properties, FIRST_VERSION, at),
             reported: Section::new(Object::new(), FIRST_VERSION, at),
+            configured: Configured::default(),
         })
     }
 
@@ -131,6 +142,10 @@ impl Twin {
         if let Some(tags) = tags {
             self.tags = Arc::new(tags);
         }
+        if mode == TwinUpdate::Replace {
+            // The content of its configuration is gone, and has to be written again.
+            self.configured.applied = None;
+        }
         self.version = self.version.next();
         self.etag = self.etag.next();
         Ok(desired.map(|(section, patch)| {
@@ -151,6 +166,20 @@ impl Twin {
         self.reported = section;
         Ok(self.reported.version)
     }
+}
+
+/// Checks patches that a definition will write into twins.
+pub(crate) fn check_patch(
+    tags: Option<&Object>,
+    desired: Option<&Object>,
+) -> Result<(), Violation> {
+    for (name, part, patch) in [("tags", Part::Tags, tags), ("desired", Part::Desired, desired)] {
+        let Some(patch) = patch else { continue };
+        document::check_content(patch)
+            .and_then(|()| document::check_size(patch, part.bytes_max()))
+            .map_err(|violation| violation.under(name))?;
+    }
+    Ok(())
 }
 
 const FIRST_VERSION: Version = Version::new(1);

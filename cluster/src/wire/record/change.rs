@@ -21,6 +21,7 @@ use super::device::{
     authentication_from_record, authentication_to_record, channel_from_record, channel_to_record,
     device_id, status, subscriptions_from_record, subscriptions_to_record,
 };
+use super::job::{step_from_record, step_to_record};
 use super::mailbox::{
     cancel_command_from_record, fetch_command_from_record, fetch_command_to_record,
     new_command_from_record, new_command_to_record, settle_command_from_record,
@@ -28,6 +29,7 @@ use super::mailbox::{
 };
 use super::provisioning::{provision_from_record, provision_to_record};
 use super::run::{run_from_record, run_to_record};
+use super::twin::{configure_from_record, configure_to_record, plans_from_record, plans_to_record};
 use super::upload::{
     begin_upload_from_record, begin_upload_to_record, end_upload_from_record, end_upload_to_record,
 };
@@ -103,6 +105,15 @@ fn change_from_record(change: record::Change) -> Result<Change, Invalid> {
         Kind::Follow(record::Follow { follower, next }) => {
             Ok(Change::Stream(StreamChange::Follow { follower, next: next.map(Offset::new) }))
         }
+        Kind::RunJob(step) => {
+            Ok(Change::Stream(StreamChange::RunJob(Box::new(step_from_record(step)?))))
+        }
+        Kind::ForgetJobs(before) => {
+            Ok(Change::Stream(StreamChange::ForgetJobs { before: LogTime::new(before) }))
+        }
+        Kind::ConfigureMany(many) => {
+            Ok(Change::Stream(StreamChange::Configure(plans_from_record(many)?)))
+        }
         Kind::RunRules(run) => {
             Ok(Change::Stream(StreamChange::RunRules(Box::new(run_from_record(run)?))))
         }
@@ -157,6 +168,9 @@ fn stream_change_to_record(change: &StreamChange) -> Kind {
             Kind::Follow(record::Follow { follower, next })
         }
         StreamChange::RunRules(run) => Kind::RunRules(run_to_record(run)),
+        StreamChange::RunJob(step) => Kind::RunJob(step_to_record(step)),
+        StreamChange::ForgetJobs { before } => Kind::ForgetJobs(before.get()),
+        StreamChange::Configure(plans) => Kind::ConfigureMany(plans_to_record(plans)),
     }
 }
 
@@ -246,6 +260,7 @@ fn device_change_to_record(change: &DeviceChange) -> Kind {
         }
         DeviceChange::PurgeCommands(PurgeCommands) => Kind::PurgeCommands(true),
         DeviceChange::EndConnection(EndConnection) => Kind::EndConnection(true),
+        DeviceChange::Configure(configure) => Kind::Configure(configure_to_record(configure)),
         DeviceChange::Decide(decide) => Kind::DecideAlarm(decide_to_record(decide)),
         DeviceChange::HandleAlarm(handle) => Kind::HandleAlarm(handle_to_record(handle)),
         DeviceChange::FetchCommand(fetch) => Kind::FetchCommand(fetch_command_to_record(fetch)),
@@ -310,6 +325,7 @@ fn device_change_from_record(kind: Kind) -> Result<DeviceChange, Invalid> {
         Kind::CancelCommand(cancel) => cancel_command_from_record(&cancel)?,
         Kind::PurgeCommands(_) => DeviceChange::PurgeCommands(PurgeCommands),
         Kind::EndConnection(_) => DeviceChange::EndConnection(EndConnection),
+        Kind::Configure(configure) => DeviceChange::Configure(configure_from_record(configure)?),
         Kind::DecideAlarm(decide) => DeviceChange::Decide(decide_from_record(decide)?),
         Kind::HandleAlarm(handle) => DeviceChange::HandleAlarm(handle_from_record(handle)?),
         Kind::FetchCommand(fetch) => fetch_command_from_record(&fetch),
@@ -327,6 +343,9 @@ fn device_change_from_record(kind: Kind) -> Result<DeviceChange, Invalid> {
         | Kind::DeleteFeedbackCursor(_)
         | Kind::RetainFeedback(_)
         | Kind::RunRules(_)
+        | Kind::RunJob(_)
+        | Kind::ForgetJobs(_)
+        | Kind::ConfigureMany(_)
         | Kind::Follow(_) => {
             return Err(Invalid::new("change.kind", "is not a change of a device"));
         }

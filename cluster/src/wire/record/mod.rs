@@ -9,6 +9,7 @@ mod change;
 mod definition;
 mod device;
 mod event;
+pub(super) mod job;
 mod levels;
 mod mailbox;
 mod membership;
@@ -28,6 +29,7 @@ pub use change::{batch_from_bytes, batch_to_bytes, change_from_bytes, change_to_
 pub use definition::{definition_from_bytes, definition_to_bytes};
 pub use device::{authentication_kind, device_from_bytes, device_id, device_to_bytes};
 pub use event::{event_from_bytes, event_to_bytes, source_from_record, source_to_record};
+pub use job::{job_progress_from_bytes, job_progress_to_bytes, task_from_bytes, task_to_bytes};
 pub use mailbox::{
     command_from_bytes, command_to_bytes, ending_from_number, ending_number, feedback_from_bytes,
     feedback_to_bytes,

@@ -1,10 +1,12 @@
-//! Twins.
+//! Twins, and the changes that configurations make to them.
 
 use bytes::Bytes;
-use drover_core::ids::{Etag, LogTime, Version};
-use drover_core::twin::{Metadata, Section, Twin};
+use drover_core::ids::{DeviceId, Etag, LogTime, Version};
+use drover_core::operations::Configure;
+use drover_core::twin::{Configured, Metadata, Section, Twin};
 use drover_proto::record;
 
+use super::device::device_id;
 use super::value::{object_from_record, object_to_record};
 use super::{decode, encode, required};
 use crate::wire::Invalid;
@@ -24,6 +26,7 @@ pub(super) fn twin_to_record(twin: &Twin) -> record::Twin {
         tags: Some(object_to_record(&twin.tags)),
         desired: Some(section_to_record(&twin.desired)),
         reported: Some(section_to_record(&twin.reported)),
+        configured: configured_to_record(&twin.configured),
     }
 }
 
@@ -34,7 +37,52 @@ pub(super) fn twin_from_record(twin: record::Twin) -> Result<Twin, Invalid> {
         tags: object_from_record(twin.tags.unwrap_or_default())?.into(),
         desired: section_from_record(required("twin.desired", twin.desired)?)?,
         reported: section_from_record(required("twin.reported", twin.reported)?)?,
+        configured: configured_from_record(twin.configured),
     })
+}
+
+pub(super) fn configure_to_record(configure: &Configure) -> record::Configure {
+    record::Configure {
+        twin_etag: configure.twin.get(),
+        configured: configured_to_record(&configure.configured),
+        desired: configure.desired.as_ref().map(object_to_record),
+    }
+}
+
+pub(super) fn configure_from_record(configure: record::Configure) -> Result<Configure, Invalid> {
+    Ok(Configure {
+        twin: Etag::new(configure.twin_etag),
+        configured: configured_from_record(configure.configured),
+        desired: configure.desired.map(object_from_record).transpose()?,
+    })
+}
+
+pub(super) fn plans_to_record(plans: &[(DeviceId, Configure)]) -> record::ConfigureMany {
+    let plan = |(device, configure): &(DeviceId, Configure)| record::configure_many::Plan {
+        device: device.as_str().to_owned(),
+        configure: Some(configure_to_record(configure)),
+    };
+    record::ConfigureMany { plans: plans.iter().map(plan).collect() }
+}
+
+pub(super) fn plans_from_record(
+    many: record::ConfigureMany,
+) -> Result<Vec<(DeviceId, Configure)>, Invalid> {
+    let plan = |plan: record::configure_many::Plan| {
+        let configure = configure_from_record(required("plan.configure", plan.configure)?)?;
+        Ok((device_id(&plan.device)?, configure))
+    };
+    many.plans.into_iter().map(plan).collect()
+}
+
+fn configured_to_record(configured: &Configured) -> Option<record::Configured> {
+    let Configured { targeted, applied } = configured.clone();
+    (!targeted.is_empty()).then_some(record::Configured { targeted, applied })
+}
+
+fn configured_from_record(configured: Option<record::Configured>) -> Configured {
+    let record::Configured { targeted, applied } = configured.unwrap_or_default();
+    Configured { targeted, applied }
 }
 
 fn section_to_record(section: &Section) -> record::Section {

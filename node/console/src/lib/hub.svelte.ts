@@ -9,6 +9,7 @@ import { Cluster } from '../gen/drover/admin/v1/cluster_pb';
 import { Commands, type SendCommandsRequestSchema, type SendCommandsResult } from '../gen/drover/admin/v1/commands_pb';
 import { Definitions } from '../gen/drover/admin/v1/definitions_pb';
 import { Devices, Twins } from '../gen/drover/admin/v1/devices_pb';
+import { Configurations, Jobs } from '../gen/drover/admin/v1/jobs_pb';
 import { Members } from '../gen/drover/admin/v1/members_pb';
 import { Messages } from '../gen/drover/admin/v1/messages_pb';
 import { Methods } from '../gen/drover/admin/v1/methods_pb';
@@ -56,8 +57,10 @@ export const hub = {
   authorities: createClient(Authorities, transport),
   cluster: createClient(Cluster, transport),
   commands: createClient(Commands, transport),
+  configurations: createClient(Configurations, transport),
   definitions: createClient(Definitions, transport),
   devices: createClient(Devices, transport),
+  jobs: createClient(Jobs, transport),
   members: createClient(Members, transport),
   messages: createClient(Messages, transport),
   methods: createClient(Methods, transport),

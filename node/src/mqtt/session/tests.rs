@@ -12,7 +12,7 @@ use drover_core::document::Value;
 use drover_core::ids::{DeliveryNumber, Etag, GroupId, LogTime};
 use drover_core::mailbox::{Ack, Command, Ending, State};
 use drover_core::method::{Call, MethodResponse};
-use drover_core::twin::{Metadata, Section};
+use drover_core::twin::{Configured, Metadata, Section};
 use mqtt_protocol_core::mqtt::packet::Qos as PacketQos;
 use mqtt_protocol_core::mqtt::packet::v3_1_1::Publish;
 
@@ -480,6 +480,7 @@ fn twin() -> Twin {
         tags: patch(9).into(),
         desired: section(1, 5),
         reported: section(2, 6),
+        configured: Configured::default(),
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod alarms;
 mod commands;
+mod configure;
 mod connection;
 mod end_connection;
 mod properties;
@@ -18,6 +19,7 @@ pub use commands::{
     CancelCommand, FetchCommand, Lock, PurgeCommands, Purged, Queued, RunCommandTimers,
     SettleCommand, SettleFetched,
 };
+pub use configure::Configure;
 pub use connection::{Connect, Connected, Disconnect, Subscribe, Unsubscribe};
 pub use end_connection::EndConnection;
 pub use properties::{PatchReported, UpdateTwin};
@@ -150,6 +152,7 @@ operations! {
     EndConnection(EndConnection),
     Decide(Decide),
     HandleAlarm(HandleAlarm),
+    Configure(Configure),
     FetchCommand(FetchCommand),
     SettleFetched(SettleFetched),
     BeginUpload(BeginUpload),

@@ -86,6 +86,12 @@ impl Operation for UpdateTwin {
 }
 
 impl UpdateTwin {
+    /// Merges patches, whatever the state of the twin.
+    pub fn merge(tags: Option<Object>, desired: Option<Object>) -> Self {
+        let (if_match, mode) = (Condition::Any, TwinUpdate::Merge);
+        Self { if_match, expected_desired: None, mode, tags, desired }
+    }
+
     /// What this update wrote. `twin` is the twin after the update.
     fn written(&self, twin: &Twin) -> TwinChange {
         let Twin { version, tags, desired, .. } = twin;

@@ -1,0 +1,291 @@
+//! Configurations: desired properties for all devices that match, now or later (Azure IoT Hub: automatic device management).
+//!
+//! ```json
+//! {"devices": "tags.site = 'north'", "priority": 10, "desired": {"rate": 5}, "labels": {"owner": "ann"},
+//!  "metrics": {"running": "SELECT deviceId FROM devices WHERE properties.reported.rate = 5"}}
+//! ```
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{All, Define, Definition, Kind, Members, Spec, of_kind, violation};
+use crate::document::{Object, Value, Violation};
+use crate::ids::stable_hash;
+use crate::meta::MetaRefusal;
+use crate::operations::Configure;
+use crate::query::fleet::{Attribute, Row};
+use crate::query::{Query, Segment, Target};
+use crate::twin::{self, Configured};
+
+/// As in Azure IoT Hub. A twin is compared with all of them when it changes.
+pub const CONFIGURATIONS_MAX: usize = 100;
+/// As in Azure IoT Hub. Each costs a query when the configuration is read.
+const METRICS_MAX: usize = 5;
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Configuration {
+    /// `None`: it targets no device.
+    pub target: Option<Target>,
+    pub priority: u32,
+    /// A patch for the desired properties.
+    pub desired: Object,
+    pub labels: BTreeMap<String, String>,
+    /// Queries whose rows are counted, by name.
+    pub metrics: BTreeMap<String, String>,
+    /// The content as a client of Azure's REST API has written it, as JSON text. Such clients expect it back unchanged.
+    pub azure_content: Option<String>,
+}
+
+impl Configuration {
+    /// Parses the condition of a configuration. An empty one targets nothing.
+    pub fn target(text: &str) -> Result<Option<Target>, String> {
+        if text.trim().is_empty() {
+            return Ok(None);
+        }
+        let target = Target::parse(text).map_err(|wrong| wrong.to_string())?;
+        if target.query().condition.names(&Attribute::is_fleeting) {
+            return Err("a configuration cannot depend on connections, activity, commands, versions or configurations: use ids, tags and properties".to_owned());
+        }
+        Ok(Some(target))
+    }
+
+    /// Whether the content of `other` can change which devices this one targets.
+    fn depends_on(&self, other: &Self) -> bool {
+        let Some((own, others)) = self.target.as_ref().zip(other.target.as_ref()) else {
+            return false;
+        };
+        let is_written =
+            |name: &Attribute| name.desired().is_some_and(|path| writes(&other.desired, path));
+        own.query().collection == others.query().collection
+            && own.query().condition.names(&is_written)
+    }
+}
+
+/// Whether a patch can change the value at a path.
+fn writes(patch: &Object, path: &[Segment]) -> bool {
+    let Some((Segment::Member(key), rest)) = path.split_first() else { return true };
+    match patch.get(key) {
+        Some(Value::Object(inner)) => writes(inner, rest),
+        other => other.is_some(),
+    }
+}
+
+fn texts(members: &mut Members<'_>, key: &str) -> Result<BTreeMap<String, String>, Violation> {
+    let text = |(name, value): (&String, &Value)| {
+        let Value::Text(text) = value else {
+            return Err(violation(name, "use a string").under(key));
+        };
+        Ok((name.clone(), text.clone()))
+    };
+    members.object(key)?.into_iter().flatten().map(text).collect()
+}
+
+impl Define for Configuration {
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::given(document);
+        let target = Self::target(members.text("devices")?.unwrap_or_default());
+        let desired = members.object("desired")?.filter(|desired| !desired.is_empty());
+        twin::check_patch(None, desired)?;
+        let configuration = Self {
+            target: target.map_err(|problem| violation("devices", problem))?,
+            priority: members.number("priority", 0, 0..=i32::MAX.unsigned_abs())?,
+            desired: desired
+                .cloned()
+                .ok_or_else(|| violation("desired", "give the properties to set"))?,
+            labels: texts(&mut members, "labels")?,
+            metrics: texts(&mut members, "metrics")?,
+            azure_content: members.text("azureContent")?.map(str::to_owned),
+        };
+        members.end()?;
+        if configuration.metrics.len() > METRICS_MAX {
+            return Err(violation("metrics", format!("use at most {METRICS_MAX}")));
+        }
+        for (name, query) in &configuration.metrics {
+            Query::counting(query)
+                .map_err(|wrong| violation(name, wrong.to_string()).under("metrics"))?;
+        }
+        Ok(configuration)
+    }
+
+    fn check_name(name: &str) -> Result<(), MetaRefusal> {
+        let is_legal =
+            |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-+%_*!'".contains(c);
+        if (1..=128).contains(&name.len()) && name.chars().all(is_legal) {
+            return Ok(());
+        }
+        let problem = "use 1 to 128 lower-case letters, digits, - + % _ * ! '".to_owned();
+        Err(MetaRefusal::InvalidDefinition { path: "name".to_owned(), problem })
+    }
+
+    fn admit(&self, name: &str, all: &All) -> Result<(), MetaRefusal> {
+        let others = || of_kind(all, Kind::Configuration).filter(|other| other.name != name);
+        if others().count() >= CONFIGURATIONS_MAX {
+            return Err(MetaRefusal::TooManyConfigurations { limit: CONFIGURATIONS_MAX });
+        }
+        let is_coupled = |other: &Self| self.depends_on(other) || other.depends_on(self);
+        match others().find(|other| other.configuration().is_some_and(is_coupled)) {
+            Some(other) => {
+                Err(MetaRefusal::ConfigurationsFeedEachOther { other: other.name.clone() })
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl Definition {
+    /// `None`: it is not a configuration.
+    pub fn configuration(&self) -> Option<&Configuration> {
+        if let Spec::Configuration(found) = self.content.spec() { Some(found) } else { None }
+    }
+}
+
+/// The configurations that have a target: the highest priority first, and the newest first among equals.
+#[derive(Debug, Default)]
+pub struct Ranking(Vec<Ranked>);
+
+#[derive(Debug)]
+struct Ranked {
+    name: String,
+    target: Target,
+    desired: Object,
+    /// A hash of name and content.
+    digest: u64,
+}
+
+impl Ranking {
+    /// `encode` gives the bytes of a content, the same in each build.
+    pub fn new(mut definitions: Vec<Arc<Definition>>, encode: fn(&Object) -> String) -> Self {
+        definitions.sort_by_key(|one| {
+            Reverse((one.configuration().map(|it| it.priority), one.created, one.origin))
+        });
+        let ranked = |definition: &Arc<Definition>| {
+            let Configuration { target, desired, .. } = definition.configuration()?;
+            let name = definition.name.clone();
+            let digest = stable_hash(name.bytes().chain(encode(desired).into_bytes()));
+            Some(Ranked { name, target: target.clone()?, desired: desired.clone(), digest })
+        };
+        Self(definitions.iter().filter_map(ranked).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// A hash of everything that plans depend on. Labels and metrics are not part of it.
+    pub fn digest(&self) -> u64 {
+        stable_hash(
+            self.0.iter().flat_map(|one| one.target.text().bytes().chain(one.digest.to_be_bytes())),
+        )
+    }
+
+    /// The change that a twin needs; `None` if it is up to date.
+    pub fn plan(&self, row: &Row<'_>) -> Option<Configure> {
+        let matching: Vec<_> = self.0.iter().filter(|one| one.target.query().takes(row)).collect();
+        let configured = Configured {
+            targeted: matching.iter().map(|one| one.name.clone()).collect(),
+            applied: matching.first().map(|first| first.digest),
+        };
+        let former = &row.twin.configured;
+        let new = matching.first().filter(|_| configured.applied != former.applied);
+        let desired = new.map(|first| first.desired.clone());
+        (configured != *former).then_some(Configure { twin: row.twin.etag, configured, desired })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::change::{DeviceChange, TwinUpdate};
+    use crate::ids::{GenerationId, LogTime};
+    use crate::operations::{Create, UpdateTwin};
+    use crate::shard::{Records, Stream, apply_device};
+    use crate::testing::{define, object, spec};
+
+    /// One device, and the configurations.
+    #[derive(Default)]
+    struct Hub {
+        all: All,
+        records: Records,
+    }
+
+    impl Hub {
+        fn new() -> Self {
+            let mut hub = Self::default();
+            hub.apply(Create { generation: GenerationId::new(1), spec: spec() });
+            hub
+        }
+
+        fn put(&mut self, name: &str, document: &str) -> Result<(), MetaRefusal> {
+            define(&mut self.all, Kind::Configuration, name, object(document))
+        }
+
+        fn apply(&mut self, change: impl Into<DeviceChange>) -> bool {
+            let (id, stream) = ("pump".parse().expect("a legal id"), &mut Stream::default());
+            apply_device(&mut self.records, stream, &id, &change.into(), LogTime::new(1))
+                .outcome
+                .is_ok()
+        }
+
+        fn row(&self) -> Row<'_> {
+            let (device, twin) =
+                self.records.device.as_ref().zip(self.records.twin.as_ref()).expect("created");
+            Row { device, twin }
+        }
+
+        fn plan(&self) -> Option<Configure> {
+            Ranking::new(self.all.values().cloned().collect(), |it| format!("{it:?}"))
+                .plan(&self.row())
+        }
+
+        #[track_caller]
+        fn comes_to(&mut self, desired: &str, statuses: &str) {
+            assert!(self.apply(self.plan().expect("something to do")));
+            assert_eq!(self.row().twin.desired.properties, object(desired));
+            assert_eq!(self.row().document()["configurations"], Value::Object(object(statuses)));
+        }
+    }
+
+    #[test]
+    fn the_highest_priority_applies_then_the_newest_and_each_is_written_once() {
+        let mut hub = Hub::new();
+        hub.put("a", "{devices:tags.n=1,priority:1,desired:{x:a,y:a}}").expect("legal");
+        assert_eq!(hub.plan(), None);
+        hub.put("b", "{devices:*,desired:{x:b}}").expect("legal");
+        let outdated = hub.plan().expect("b matches");
+        hub.apply(UpdateTwin::merge(Some(object("{n:1}")), None));
+        assert!(!hub.apply(outdated));
+        hub.comes_to("{x:a,y:a}", "{a:{status:Applied},b:{status:Targeted}}");
+        hub.put("c", "{devices:*,desired:{x:c}}").expect("legal");
+        assert_eq!(hub.plan().expect("c is noted").desired, None);
+        hub.apply(UpdateTwin::merge(Some(object("{n:2}")), None));
+        hub.comes_to("{x:c,y:a}", "{b:{status:Targeted},c:{status:Applied}}");
+        hub.apply(UpdateTwin::merge(None, Some(object("{x:mine}"))));
+        assert_eq!(hub.plan(), None);
+        hub.apply(UpdateTwin { mode: TwinUpdate::Replace, ..UpdateTwin::merge(None, None) });
+        hub.comes_to("{x:c}", "{b:{status:Targeted},c:{status:Applied}}");
+    }
+
+    #[test]
+    fn a_twin_without_room_stays_targeted() {
+        let (mut hub, long) = (Hub::new(), vec!["x".repeat(4000); 5].join(","));
+        let full = format!("{{own:[{long}]}}");
+        hub.apply(UpdateTwin::merge(None, Some(object(&full))));
+        hub.put("a", &format!("{{devices:*,desired:{{more:[{long}]}}}}")).expect("legal");
+        hub.comes_to(&full, "{a:{status:Targeted}}");
+    }
+
+    #[test]
+    fn configurations_that_could_take_turns_for_ever_are_refused() {
+        let mut hub = Hub::new();
+        hub.put("a", "{devices:properties.desired.fw.v=1,desired:{fw:{v:2}}}").expect("it ends");
+        hub.put("b", "{devices:*,desired:{fw:{url:x}}}").expect("another property");
+        let refusal = MetaRefusal::ConfigurationsFeedEachOther { other: "a".to_owned() };
+        assert_eq!(hub.put("c", "{devices:*,desired:{fw:{v:1}}}"), Err(refusal));
+        for name in ["version", "properties.desired.$version", "configurations.a.status"] {
+            assert!(
+                Configuration::target(&format!("{name} = 1")).expect_err(name).contains("depend")
+            );
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Jobs: a patch of the twin or a call of a method, once for each device that matches at the start (Azure IoT Hub: jobs).
+//!
+//! ```json
+//! {"devices": "tags.site = 'north'", "start": "2027-01-01T02:00:00Z", "seconds": 3600, "desired": {"rate": 5}}
+//! {"devices": "*", "start": "2027-01-01T02:00:00Z", "method": "reboot", "payload": "{\"delay\": 5}", "connectSeconds": 60}
+//! ```
+//!
+//! The hub adds `cancelled` and `end`. Nothing else changes after the job is made. The work in a shard is in [`crate::job`].
+
+use super::{All, Define, Definition, Kind, Members, Spec, of_kind, violation};
+use crate::document::{Object, Value, Violation};
+use crate::documents::{iso_time, members, parse_time, text};
+use crate::ids::LogTime;
+use crate::job::{Counts, JobKey};
+use crate::meta::MetaRefusal;
+use crate::method::MethodName;
+use crate::query::Target;
+use crate::twin;
+
+/// Jobs that are scheduled or running.
+const OPEN_MAX: usize = 100;
+/// Jobs together with those that have ended.
+const KEPT_MAX: usize = 10_000;
+/// The longest that a job may run, as in Azure IoT Hub: two days.
+const SECONDS_MAX: u32 = 172_800;
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Job {
+    pub target: Target,
+    pub action: Action,
+    pub start: LogTime,
+    /// So long after the start, the job takes on no more devices.
+    pub seconds: u32,
+    pub is_cancelled: bool,
+    /// `None` until the job has ended in all shards.
+    pub end: Option<JobEnd>,
+}
+
+/// What a job does to each device.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Action {
+    Patch { tags: Option<Object>, desired: Option<Object> },
+    Call(JobCall),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobCall {
+    pub name: MethodName,
+    /// JSON text, because a payload may have keys that a definition cannot have.
+    pub payload: String,
+    pub connect_seconds: u32,
+    pub response_seconds: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct JobEnd {
+    pub at: LogTime,
+    /// Each device has its result.
+    pub is_complete: bool,
+    pub counts: Counts,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JobStatus {
+    Scheduled,
+    Running,
+    /// Each device has its result, which may be a failure.
+    Completed,
+    /// The time ran out.
+    Failed,
+    Cancelled,
+}
+
+impl JobStatus {
+    /// As Azure IoT Hub names it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Scheduled => "scheduled",
+            Self::Running => "running",
+            Self::Completed => "completed",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+        }
+    }
+}
+
+impl Action {
+    /// As Azure IoT Hub names it.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Patch { .. } => "scheduleUpdateTwin",
+            Self::Call(_) => "scheduleDeviceMethod",
+        }
+    }
+
+    fn read(members: &mut Members<'_>) -> Result<Self, Violation> {
+        let (tags, desired) = (members.object("tags")?, members.object("desired")?);
+        match (members.text("method")?, tags.or(desired)) {
+            (None, Some(_)) => {
+                twin::check_patch(tags, desired)?;
+                Ok(Self::Patch { tags: tags.cloned(), desired: desired.cloned() })
+            }
+            (Some(name), None) => Ok(Self::Call(JobCall {
+                name: name
+                    .parse::<MethodName>()
+                    .map_err(|wrong| violation("method", wrong.to_string()))?,
+                payload: members.text("payload")?.unwrap_or("null").to_owned(),
+                connect_seconds: members.number("connectSeconds", 0, 0..=300)?,
+                response_seconds: members.number("responseSeconds", 30, 1..=300)?,
+            })),
+            _ => {
+                Err(violation("", "give either a method, or a patch of tags or desired properties"))
+            }
+        }
+    }
+}
+
+impl Job {
+    pub fn key(&self, name: &str) -> JobKey {
+        JobKey { start: self.start, name: name.to_owned() }
+    }
+
+    pub fn status(&self, now: LogTime) -> JobStatus {
+        match self.end {
+            _ if self.is_cancelled => JobStatus::Cancelled,
+            Some(end) if end.is_complete => JobStatus::Completed,
+            Some(_) => JobStatus::Failed,
+            None if now < self.start => JobStatus::Scheduled,
+            None => JobStatus::Running,
+        }
+    }
+
+    /// Whether the shards have something to do for it, if only to end it.
+    pub fn is_due(&self, now: LogTime) -> bool {
+        self.end.is_none() && (self.is_cancelled || now >= self.start)
+    }
+
+    /// Whether it must take on no more devices.
+    pub fn must_stop(&self, now: LogTime) -> bool {
+        self.is_cancelled || now >= self.start.plus_ms(u64::from(self.seconds) * 1000)
+    }
+}
+
+impl JobEnd {
+    /// The member `end` of the job's document.
+    pub fn document(self) -> Object {
+        members([
+            ("time", text(iso_time(self.at))),
+            ("complete", Value::Bool(self.is_complete)),
+            ("devices", Value::Integer(self.counts.devices.into())),
+            ("succeeded", Value::Integer(self.counts.succeeded.into())),
+            ("failed", Value::Integer(self.counts.failed.into())),
+        ])
+    }
+
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::of(document);
+        let (at, is_complete) = (time(&mut members, "time")?, members.flag("complete", false)?);
+        let devices = members.number("devices", 0, 0..=u32::MAX)?;
+        let succeeded = members.number("succeeded", 0, 0..=devices)?;
+        let failed = members.number("failed", 0, 0..=devices - succeeded)?;
+        members.end()?;
+        Ok(Self { at, is_complete, counts: Counts { devices, running: 0, succeeded, failed } })
+    }
+}
+
+fn time(members: &mut Members<'_>, key: &str) -> Result<LogTime, Violation> {
+    let time = members.text(key)?.and_then(parse_time);
+    time.ok_or_else(|| violation(key, "give a time such as 2027-01-01T02:00:00Z"))
+}
+
+impl Define for Job {
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::given(document);
+        let devices = members.text("devices")?.filter(|text| !text.trim().is_empty());
+        let devices =
+            devices.ok_or_else(|| violation("devices", "give a condition, or * for all"))?;
+        let job = Self {
+            target: Target::parse(devices)
+                .map_err(|wrong| violation("devices", wrong.to_string()))?,
+            action: Action::read(&mut members)?,
+            start: time(&mut members, "start")?,
+            seconds: members.number("seconds", SECONDS_MAX, 1..=SECONDS_MAX)?,
+            is_cancelled: members.flag("cancelled", false)?,
+            end: members.object("end")?.map(JobEnd::read).transpose()?,
+        };
+        members.end()?;
+        Ok(job)
+    }
+
+    fn admit(&self, name: &str, all: &All) -> Result<(), MetaRefusal> {
+        if let Some(former) = all.get(&(Kind::Job, name.to_owned())).and_then(|job| job.job()) {
+            let is_cancelled = former.is_cancelled || self.is_cancelled;
+            let allowed = Self { is_cancelled, end: self.end, ..former.clone() };
+            let is_allowed = self == former || former.end.is_none() && *self == allowed;
+            return is_allowed
+                .then_some(())
+                .ok_or_else(|| MetaRefusal::JobIsFixed { name: name.to_owned() });
+        }
+        let jobs = || of_kind(all, Kind::Job).filter_map(Definition::job);
+        let open = jobs().chain([self]).filter(|job| job.end.is_none()).count();
+        if open > OPEN_MAX || jobs().count() >= KEPT_MAX {
+            return Err(MetaRefusal::TooManyJobs { open: OPEN_MAX, kept: KEPT_MAX });
+        }
+        Ok(())
+    }
+}
+
+impl Definition {
+    /// `None`: it is not a job.
+    pub fn job(&self) -> Option<&Job> {
+        if let Spec::Job(job) = self.content.spec() { Some(job) } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{define, object};
+
+    fn put(all: &mut All, name: &str, document: &str) -> Result<(), MetaRefusal> {
+        let mut document = object(document);
+        document.insert("start".to_owned(), text("2027-01-01T02:00:00Z"));
+        define(all, Kind::Job, name, document)
+    }
+
+    #[test]
+    fn a_job_can_be_cancelled_and_not_changed_otherwise() {
+        let (all, fixed) = (&mut All::new(), Err(MetaRefusal::JobIsFixed { name: "a".to_owned() }));
+        put(all, "a", "{devices:*,method:stop}").expect("new");
+        assert_eq!(put(all, "a", "{devices:*,method:go}"), fixed);
+        put(all, "a", "{devices:*,method:stop,cancelled:true}").expect("cancelled");
+        assert_eq!(put(all, "a", "{devices:*,method:stop}"), fixed);
+    }
+
+    #[test]
+    fn a_job_needs_devices_one_action_and_room() {
+        let all = &mut All::new();
+        for wrong in
+            ["{method:a}", "{devices:*}", "{devices:*,method:a,tags:{}}", "{devices:x=1,tags:{}}"]
+        {
+            assert!(
+                matches!(put(all, "a", wrong), Err(MetaRefusal::InvalidDefinition { .. })),
+                "{wrong}"
+            );
+        }
+        for number in 0..=OPEN_MAX {
+            let made = put(all, &number.to_string(), "{devices:*,tags:{a:null}}");
+            assert_eq!(made.is_ok(), number < OPEN_MAX);
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! A job in one shard: its steps, its progress, and its result for each device.
+//!
+//! The shard's leader first selects the devices, and then works through them in the order of their ids. Each step has a number,
+//! and is committed together with what it does. So a twin is patched exactly once. A method is called only after a step has
+//! recorded the call, and so at most once.
+
+use std::collections::BTreeMap;
+
+use crate::change::{DeviceChange, Outcome, Refusal};
+use crate::document::Object;
+use crate::ids::{DeviceId, LogTime};
+use crate::method::MethodResponse;
+use crate::operations::UpdateTwin;
+use crate::refusal::Refuse;
+
+/// Names a job in the shards. The start tells it from a former job of the same name, and survives a restore from a backup.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct JobKey {
+    pub start: LogTime,
+    pub name: String,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Step {
+    pub job: JobKey,
+    /// How many steps there were before. After another one it is refused.
+    pub number: u64,
+    pub work: Work,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Work {
+    /// Adds devices to the job. The search continues after `next`; `None` ends it.
+    Select { devices: Vec<DeviceId>, next: Option<DeviceId> },
+    /// Patches the twins of the next devices.
+    Patch { devices: Vec<DeviceId>, tags: Option<Object>, desired: Option<Object> },
+    /// Records the results of calls, and that the next devices are about to be called. A call that was not sent because the job
+    /// had to stop ends as [`State::Pending`].
+    Call { ended: Vec<(DeviceId, State)>, begun: Vec<DeviceId> },
+    /// Ends the job in this shard. Devices that are still pending stay untouched.
+    End,
+}
+
+/// How far a job is in a shard.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Progress {
+    pub steps: u64,
+    /// The search for devices is complete.
+    pub is_selected: bool,
+    pub has_ended: bool,
+    /// The last device that the search has looked at; after the search, the last one that was patched or called.
+    pub after: Option<DeviceId>,
+    pub counts: Counts,
+    /// Calls without a result, and when they began.
+    pub calls: BTreeMap<DeviceId, LogTime>,
+}
+
+/// Numbers of devices.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Counts {
+    pub devices: u32,
+    pub running: u32,
+    pub succeeded: u32,
+    pub failed: u32,
+}
+
+/// A job's work for one device.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Task {
+    pub device: DeviceId,
+    pub state: State,
+    pub started: Option<LogTime>,
+    pub updated: LogTime,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum State {
+    Pending,
+    Running,
+    /// With the device's answer, if the job calls a method.
+    Completed(Option<MethodResponse>),
+    /// `code` is the reason of a refusal, such as `DEVICE_NOT_CONNECTED`.
+    Failed {
+        code: String,
+        description: String,
+    },
+}
+
+/// A read of a job in a shard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Read {
+    pub job: JobKey,
+    /// Narrows the read to a range of ids that contains this device and its modules.
+    pub device: Option<DeviceId>,
+    pub after: Option<DeviceId>,
+    /// At most so many tasks; 0 reads only the progress.
+    pub limit: u32,
+}
+
+/// The answer to a [`Read`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Page {
+    pub progress: Progress,
+    /// In the order of ids.
+    pub tasks: Vec<Task>,
+    /// Others may follow.
+    pub is_full: bool,
+}
+
+impl State {
+    pub fn failed(refusal: &(impl Refuse + ToString)) -> Self {
+        Self::Failed { code: refusal.reason().to_owned(), description: refusal.to_string() }
+    }
+}
+
+impl Counts {
+    /// Devices that the job has not come to.
+    pub fn pending(self) -> u32 {
+        self.devices.saturating_sub(self.running + self.succeeded + self.failed)
+    }
+
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            devices: self.devices + other.devices,
+            running: self.running + other.running,
+            succeeded: self.succeeded + other.succeeded,
+            failed: self.failed + other.failed,
+        }
+    }
+}
+
+impl Step {
+    /// The changes of devices that are committed with this step.
+    pub fn follows(&self) -> Vec<(DeviceId, DeviceChange)> {
+        let Work::Patch { devices, tags, desired } = &self.work else { return Vec::new() };
+        let patch = DeviceChange::from(UpdateTwin::merge(tags.clone(), desired.clone()));
+        devices.iter().map(|device| (device.clone(), patch.clone())).collect()
+    }
+}
+
+impl Progress {
+    /// Whether each device of the shard has its result.
+    pub fn is_complete(&self) -> bool {
+        self.is_selected && self.counts.pending() == 0 && self.calls.is_empty()
+    }
+
+    /// Refuses a step that was planned before another one was committed.
+    pub fn check(&self, step: &Step) -> Result<(), Refusal> {
+        if step.number == self.steps { Ok(()) } else { Err(Refusal::JobStepOutdated) }
+    }
+
+    /// Takes a step that has passed [`Self::check`], with the outcomes of its changes of devices. Answers the tasks to write.
+    pub fn advance(&mut self, step: &Step, outcomes: &[Outcome], at: LogTime) -> Vec<Task> {
+        let task = |device: &DeviceId, state, started| Task {
+            device: device.clone(),
+            state,
+            started,
+            updated: at,
+        };
+        let mut tasks = Vec::new();
+        match &step.work {
+            Work::Select { devices, next } => {
+                tasks.extend(devices.iter().map(|device| task(device, State::Pending, None)));
+                self.counts.devices += u32::try_from(devices.len()).unwrap_or_default();
+                (self.after, self.is_selected) = (next.clone(), next.is_none());
+            }
+            Work::Patch { devices, .. } => {
+                for (device, outcome) in devices.iter().zip(outcomes) {
+                    let state =
+                        outcome.as_ref().map_or_else(State::failed, |_| State::Completed(None));
+                    tasks.push(task(device, state, Some(at)));
+                    self.after = Some(device.clone());
+                }
+            }
+            Work::Call { ended, begun } => {
+                for (device, state) in ended {
+                    // A result that is reported twice counts once.
+                    if let Some(started) = self.calls.remove(device) {
+                        let started = (*state != State::Pending).then_some(started);
+                        tasks.push(task(device, state.clone(), started));
+                    }
+                }
+                for device in begun {
+                    self.calls.insert(device.clone(), at);
+                    tasks.push(task(device, State::Running, Some(at)));
+                    self.after = Some(device.clone());
+                }
+            }
+            Work::End => self.has_ended = true,
+        }
+        self.steps += 1;
+        self.count(&tasks);
+        tasks
+    }
+
+    fn count(&mut self, written: &[Task]) {
+        self.counts.running = u32::try_from(self.calls.len()).unwrap_or(u32::MAX);
+        for task in written {
+            match task.state {
+                State::Pending | State::Running => {}
+                State::Completed(_) => self.counts.succeeded += 1,
+                State::Failed { .. } => self.counts.failed += 1,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::change::Done;
+
+    fn ids() -> Vec<DeviceId> {
+        ["a", "b"].map(|id| id.parse().expect("a legal id")).into()
+    }
+
+    /// Takes the step, and checks that it cannot be taken again.
+    fn take(progress: &mut Progress, work: Work, outcomes: &[Outcome]) -> Vec<Task> {
+        let job = JobKey { start: LogTime::new(1), name: "job".to_owned() };
+        let step = Step { job, number: progress.steps, work };
+        progress.check(&step).expect("the next step");
+        let tasks = progress.advance(&step, outcomes, LogTime::new(step.number));
+        assert_eq!(progress.check(&step), Err(Refusal::JobStepOutdated));
+        tasks
+    }
+
+    fn selected() -> Progress {
+        let mut progress = Progress::default();
+        take(&mut progress, Work::Select { devices: ids(), next: None }, &[]);
+        progress
+    }
+
+    #[test]
+    fn a_refused_patch_fails_its_device_only() {
+        let (mut progress, gone) = (selected(), Refusal::not_found(&ids()[0]));
+        let patch = Work::Patch { devices: ids(), tags: None, desired: None };
+        let tasks = take(&mut progress, patch, &[Err(gone.clone()), Ok(Done::Finished(()))]);
+        assert_eq!(tasks[0].state, State::failed(&gone));
+        assert_eq!(progress.counts, Counts { devices: 2, running: 0, succeeded: 1, failed: 1 });
+        assert!(progress.is_complete());
+    }
+
+    #[test]
+    fn the_result_of_a_call_counts_once() {
+        let mut progress = selected();
+        take(&mut progress, Work::Call { ended: Vec::new(), begun: ids() }, &[]);
+        let ended = vec![(ids()[0].clone(), State::Completed(None))];
+        let answered = Work::Call { ended, begun: Vec::new() };
+        assert_eq!(take(&mut progress, answered.clone(), &[])[0].started, Some(LogTime::new(1)));
+        assert_eq!(take(&mut progress, answered, &[]), []);
+        assert_eq!(progress.counts, Counts { devices: 2, running: 1, succeeded: 1, failed: 0 });
+        assert!(!progress.is_complete());
+    }
+}

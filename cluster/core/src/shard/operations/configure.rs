@@ -1,0 +1,42 @@
+//! Configurations reach a twin: it notes which of them target it, and gets the desired properties of the first.
+
+use super::{Facts, Operation, UpdateTwin};
+use crate::change::Condition;
+use crate::device::check_etag;
+use crate::document::Object;
+use crate::ids::Etag;
+use crate::refusal::Refusal;
+use crate::subject::Subject;
+use crate::twin::Configured;
+
+/// Planned by [`Ranking::plan`](crate::definitions::Ranking::plan).
+#[derive(Debug, Clone, PartialEq)]
+pub struct Configure {
+    /// The etag of the twin that the plan was made for. A later change of the twin causes a new plan.
+    pub twin: Etag,
+    pub configured: Configured,
+    /// `None`: the twin has got the content before, or no configuration targets it.
+    pub desired: Option<Object>,
+}
+
+impl Operation for Configure {
+    type Answer = ();
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { twin: true, ..Facts::NONE }
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        subject.device()?;
+        check_etag(Condition::Match(self.twin), subject.twin().etag)?;
+        let mut configured = self.configured.clone();
+        if self.desired.is_some()
+            && UpdateTwin::merge(None, self.desired.clone()).apply(subject).is_err()
+        {
+            // The twin has no room for the content. It stays targeted, and its next change is another attempt.
+            configured.applied = None;
+        }
+        subject.twin_mut().configured = configured;
+        Ok(())
+    }
+}

@@ -1,0 +1,52 @@
+//! The leader of the meta group records the end of each job in its definition, and deletes old jobs.
+
+use std::sync::Arc;
+
+use drover_core::change::{Change, Condition, StreamChange};
+use drover_core::definitions::{Definition, Job, JobEnd, Kind};
+use drover_core::document::Value;
+use drover_core::job::Progress;
+use tracing::debug;
+
+use crate::error::Error;
+use crate::hub::cluster::Cluster;
+use crate::hub::jobs::total;
+
+/// How long after its start a job is kept: 30 days, as in Azure IoT Hub.
+const KEPT_MS: u64 = 30 * 24 * 3_600_000;
+
+/// Looks at each job once.
+pub(super) async fn look(cluster: Cluster, jobs: Vec<Arc<Definition>>) {
+    let (now, aged) = (cluster.now(), cluster.shared.clock.aged(KEPT_MS));
+    for definition in jobs {
+        let result = match definition.job() {
+            Some(job) if job.is_due(now) => end(&cluster, &definition.name, job).await,
+            Some(job) if aged.since_ms(job.start) > KEPT_MS => {
+                delete(&cluster, &definition, job).await
+            }
+            Some(_) | None => Ok(()),
+        };
+        if let Err(error) = result {
+            debug!(job = definition.name, %error, "cannot look after a job now");
+        }
+    }
+}
+
+async fn end(cluster: &Cluster, name: &str, job: &Job) -> Result<(), Error> {
+    let shards = cluster.job_progress(&job.key(name)).await?;
+    if shards.iter().all(|progress| progress.has_ended) {
+        let is_complete = shards.iter().all(Progress::is_complete);
+        let end = JobEnd { at: cluster.now(), is_complete, counts: total(&shards) };
+        cluster.amend_job(name, "end", Value::Object(end.document())).await?;
+    }
+    Ok(())
+}
+
+/// The definition goes last, so that an interrupted deletion is repeated. Tasks of older jobs that an operator has deleted go, too.
+async fn delete(cluster: &Cluster, definition: &Definition, job: &Job) -> Result<(), Error> {
+    let before = job.start.plus_ms(1);
+    for shard in cluster.meta().ok_or(Error::NotInitialized)?.shard_count.shards() {
+        cluster.change(shard, Change::Stream(StreamChange::ForgetJobs { before })).await?;
+    }
+    cluster.delete_definition(Kind::Job, &definition.name, Condition::Match(definition.etag)).await
+}

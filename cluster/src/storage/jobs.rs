@@ -1,0 +1,59 @@
+//! The progress of jobs in a shard, and their tasks.
+
+use bytes::Bytes;
+use drover_core::ids::{GroupId, LogTime};
+use drover_core::job::{JobKey, Page, Progress, Read, Task};
+
+use super::state::decoded;
+use super::{Error, Order, ScanLimit, Storage, Table, Write, keys};
+use crate::wire::record;
+
+/// Limit of the bytes that are read for one page. Tasks contain the answers of devices.
+const PAGE_BYTES_MAX: usize = 1024 * 1024;
+
+/// The progress of a job after the writes `unstored`, which apply has collected and not stored yet.
+pub fn progress(
+    storage: &dyn Storage,
+    unstored: &[Write],
+    group: GroupId,
+    job: &JobKey,
+) -> Result<Progress, Error> {
+    let wanted = keys::job(group, job);
+    let newest = unstored.iter().rev().find_map(|write| match write {
+        Write::Put { table: Table::Job, key, value } if *key == wanted => Some(Some(value.clone())),
+        Write::DeleteRange { table: Table::Job, range } if range.contains(&wanted) => Some(None),
+        Write::Put { .. } | Write::Delete { .. } | Write::DeleteRange { .. } => None,
+    });
+    match newest.map_or_else(|| storage.get(Table::Job, &wanted), Ok)? {
+        Some(value) => decoded("the progress of a job", record::job_progress_from_bytes(value)),
+        None => Ok(Progress::default()),
+    }
+}
+
+pub fn read(storage: &dyn Storage, group: GroupId, read: &Read) -> Result<Page, Error> {
+    let progress = progress(storage, &[], group, &read.job)?;
+    let range = keys::tasks(group, &read.job, read.device.as_ref(), read.after.as_ref());
+    if read.limit == 0 || range.is_empty() {
+        return Ok(Page { progress, ..Page::default() });
+    }
+    let limit = ScanLimit { records: read.limit as usize, bytes: PAGE_BYTES_MAX };
+    let records = storage.scan(Table::Job, range, Order::Ascending, limit)?;
+    let bytes: usize = records.iter().map(|(key, value)| key.len() + value.len()).sum();
+    // No task has half the size of a page, so a scan with fewer bytes has not ended at that limit.
+    let is_full = records.len() >= limit.records || bytes >= limit.bytes / 2;
+    let task = |(_, value)| decoded("a task of a job", record::task_from_bytes(value));
+    Ok(Page { progress, tasks: records.into_iter().map(task).collect::<Result<_, _>>()?, is_full })
+}
+
+/// The writes of a step that was accepted.
+pub fn writes(group: GroupId, job: &JobKey, progress: &Progress, tasks: &[Task]) -> Vec<Write> {
+    let put = |key, value: Bytes| Write::Put { table: Table::Job, key, value };
+    let task = |task: &Task| put(keys::task(group, job, &task.device), record::task_to_bytes(task));
+    let progress = put(keys::job(group, job), record::job_progress_to_bytes(progress));
+    tasks.iter().map(task).chain([progress]).collect()
+}
+
+/// Removes the jobs that started before a time.
+pub fn forget(group: GroupId, before: LogTime) -> Write {
+    Write::DeleteRange { table: Table::Job, range: keys::jobs_before(group, before) }
+}

@@ -1,0 +1,25 @@
+<!-- The devices of a job or a configuration, and how many match now. -->
+<script lang="ts">
+  import { hub, reason } from '../lib/hub.svelte';
+  import { target } from '../lib/jobs.svelte';
+  import { loaded } from '../lib/loaded.svelte';
+  import { statement } from '../lib/query';
+  import { count, verb } from '../lib/text';
+
+  let { typed = $bindable() }: { typed: string } = $props();
+
+  const matching = loaded(async (signal) => {
+    const text = target(typed), from = /^(?:select\s.*?)?(\bfrom\s.*)/is.exec(text)?.[1];
+    // While somebody types, only the last text is asked.
+    await new Promise((done) => setTimeout(done, 300));
+    if (signal.aborted || !text) return 0;
+    const query = from ? `SELECT COUNT() ${from}` : statement('COUNT()', text === '*' ? '' : text);
+    const { rows } = await hub.queries.queryDevices({ query }, { signal });
+    return (JSON.parse(rows[0] ?? '{}') as { count?: number }).count ?? 0;
+  });
+</script>
+
+<div>
+  <label class="field">For the devices that match <input class="mono" bind:value={typed} spellcheck="false" placeholder="area = 'Tank farm', or * for all"></label>
+  <p class="mid" role="status">{#if matching.error}{reason(matching.error)}{:else}{count(matching.value ?? 0)} {verb(matching.value ?? 0, 'matches', 'match')} now.{/if}</p>
+</div>

@@ -1,0 +1,129 @@
+//! `drover configurations`: desired properties for all devices that match, now or later.
+
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand};
+use drover_proto::admin::{
+    Configuration, DeleteConfigurationRequest, GetConfigurationRequest, ListConfigurationsRequest,
+    PutConfigurationRequest,
+};
+use serde_json::json;
+
+use super::client::HubArguments;
+use super::json::{Printed, object_argument};
+use super::output::{Form, Output, Table, json_text};
+use super::{Failure, definitions};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Make a configuration, or replace the one with the same name.
+    Put(Put),
+    /// Show a configuration with its metrics.
+    Get { name: String },
+    /// List the configurations, and how many devices have them.
+    List,
+    /// Delete a configuration. The properties that it has set stay.
+    Delete { name: String },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Put {
+    /// Lower-case letters, digits, - _
+    name: String,
+    /// Such as "tags.site = 'north'", '*' for all devices, or "FROM devices.modules WHERE …".
+    #[arg(long, value_name = "CONDITION")]
+    devices: String,
+    /// The properties to set: a JSON object, @FILE, or - for standard input.
+    #[arg(long, value_name = "JSON")]
+    desired: String,
+    /// A device gets only the matching configuration with the highest priority.
+    #[arg(long, default_value_t = 0)]
+    priority: u32,
+    /// A query whose devices are counted. Up to five times.
+    #[arg(long, value_name = "NAME=QUERY", value_parser = pair)]
+    metric: Vec<(String, String)>,
+    /// A note for people. Can be repeated.
+    #[arg(long, value_name = "NAME=TEXT", value_parser = pair)]
+    label: Vec<(String, String)>,
+    /// Only if the configuration still has this etag.
+    #[arg(long, value_name = "ETAG", default_value = "")]
+    if_match: String,
+}
+
+fn pair(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("give a name, = and a value")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+pub(super) async fn call(
+    command: Command,
+    connection: &HubArguments,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    let client = connection.client()?;
+    let mut service = client.configurations();
+    match command {
+        Command::Put(put) => {
+            let put = service.put_configuration(client.request(request(put)?)).await?;
+            definitions::show(&put.into_inner().definition.unwrap_or_default(), out)
+        }
+        Command::Get { name } => {
+            let request = client.request(GetConfigurationRequest { name });
+            let shown = whole(service.get_configuration(request).await?.into_inner());
+            if out.form() == Form::Json { out.json(&shown) } else { out.document(&shown) }
+        }
+        Command::List => {
+            let all = service.list_configurations(client.request(ListConfigurationsRequest {}));
+            list(all.await?.into_inner().configurations, out)
+        }
+        Command::Delete { name } => {
+            let request = DeleteConfigurationRequest { name, if_match: String::new() };
+            service.delete_configuration(client.request(request)).await?;
+            Ok(())
+        }
+    }
+}
+
+fn request(put: Put) -> Result<PutConfigurationRequest, Failure> {
+    let mut document = Printed::from(json!({
+        "devices": put.devices,
+        "priority": put.priority,
+        "metrics": BTreeMap::from_iter(put.metric),
+        "labels": BTreeMap::from_iter(put.label),
+    }));
+    document.set("desired", Printed::document(&object_argument(&put.desired)?));
+    Ok(PutConfigurationRequest {
+        name: put.name,
+        document: json_text(&document),
+        if_match: put.if_match,
+    })
+}
+
+fn whole(Configuration { definition, targeted, applied, metrics }: Configuration) -> Printed {
+    let metrics: BTreeMap<_, _> = metrics.into_iter().map(|it| (it.name, it.count)).collect();
+    let mut shown = definitions::whole(&definition.unwrap_or_default());
+    shown.set("targeted", json!(targeted));
+    shown.set("applied", json!(applied));
+    shown.set("metrics", json!(metrics));
+    shown
+}
+
+fn list(all: Vec<Configuration>, out: &mut Output<'_>) -> Result<(), Failure> {
+    if out.form() == Form::Json {
+        return all.into_iter().try_for_each(|one| out.json(&whole(one)));
+    }
+    let mut table = Table::new(&["NAME", "PRIORITY", "TARGETED", "APPLIED", "CONDITION"]);
+    for Configuration { definition, targeted, applied, .. } in all {
+        let definition = definition.unwrap_or_default();
+        let document = Printed::document(&definition.document);
+        let [priority, condition] = ["priority", "devices"].map(|name| document.cell(name));
+        table.row([
+            definition.name,
+            priority,
+            targeted.to_string(),
+            applied.to_string(),
+            condition,
+        ]);
+    }
+    out.table(&table)
+}

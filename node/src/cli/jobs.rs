@@ -1,0 +1,248 @@
+//! `drover jobs`: patch the twins or call a method of many devices, and see how each has fared.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use drover_proto::admin::{
+    CancelJobRequest, GetJobRequest, Job, ListJobsRequest, QueryDevicesRequest, ScheduleJobRequest,
+};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+use tonic::Code;
+
+use super::Failure;
+use super::client::{Client, HubArguments};
+use super::definitions::{self, text};
+use super::json::{self, Printed, object_argument};
+use super::output::{Form, Output, Table, counted, json_text};
+
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// Polls in a row that may go unanswered, as during an election.
+const FAILURES_MAX: u32 = 20;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Merge tags or desired properties into the twin of each device that matches.
+    Patch {
+        #[command(flatten)]
+        plan: Plan,
+        /// A JSON object, @FILE, or - for standard input.
+        #[arg(long, value_name = "JSON", required_unless_present = "desired")]
+        tags: Option<String>,
+        /// The same for desired properties.
+        #[arg(long, value_name = "JSON")]
+        desired: Option<String>,
+    },
+    /// Call a method of each device that matches, at most once.
+    Call {
+        #[command(flatten)]
+        plan: Plan,
+        /// The name of the method.
+        method: String,
+        /// The payload: JSON, @FILE, or - for standard input.
+        #[arg(default_value = "null", hide_default_value = true)]
+        payload: String,
+        /// How long to wait for each device to connect.
+        #[arg(long, value_name = "TIME", default_value = "0s", value_parser = humantime::parse_duration)]
+        connect_timeout: Duration,
+        /// How long to wait for its answer.
+        #[arg(long, value_name = "TIME", default_value = "30s", value_parser = humantime::parse_duration)]
+        response_timeout: Duration,
+    },
+    /// List the jobs of the last 30 days.
+    List,
+    /// Show a job, and how far it is.
+    Get { name: String },
+    /// Wait until a job has ended. Fails unless it has succeeded for all its devices.
+    Wait { name: String },
+    /// Show the result for each device.
+    Devices {
+        name: String,
+        /// Only devices with this status.
+        #[arg(long, value_parser = ["pending", "running", "completed", "failed", "canceled"])]
+        status: Option<String>,
+    },
+    /// Stop a job. Nothing is undone.
+    Cancel { name: String },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Plan {
+    /// The name of the job: 1 to 64 letters, digits, - . _
+    name: String,
+    /// Such as "tags.site = 'north'", or '*' for all devices.
+    #[arg(long, value_name = "CONDITION")]
+    devices: String,
+    /// When to start, such as 2027-01-01T02:00:00Z. By default now.
+    #[arg(long, value_name = "TIME")]
+    start: Option<String>,
+    /// So long after its start, the job takes on no more devices.
+    #[arg(long, value_name = "TIME", default_value = "48h", value_parser = humantime::parse_duration)]
+    within: Duration,
+}
+
+pub(super) async fn call(
+    command: Command,
+    connection: &HubArguments,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    let client = connection.client()?;
+    let job = match command {
+        Command::Patch { plan, tags, desired } => {
+            let mut document = Printed::from(json!({}));
+            for (name, patch) in [("tags", tags), ("desired", desired)] {
+                if let Some(patch) = patch {
+                    document.set(name, Printed::document(&object_argument(&patch)?));
+                }
+            }
+            schedule(&client, plan, document).await?
+        }
+        Command::Call { plan, method, payload, connect_timeout, response_timeout } => {
+            let document = json!({
+                "method": method,
+                "payload": json::text_argument(&payload)?,
+                "connectSeconds": connect_timeout.as_secs(),
+                "responseSeconds": response_timeout.as_secs(),
+            });
+            schedule(&client, plan, document.into()).await?
+        }
+        Command::Get { name } => get(&client, &name).await?,
+        Command::Cancel { name } => {
+            client.jobs().cancel_job(client.request(CancelJobRequest { name })).await?.into_inner()
+        }
+        Command::List => return show(&all(&client).await?, out),
+        Command::Wait { name } => return wait(&client, &name, out).await,
+        Command::Devices { name, status } => return devices(&client, &name, status, out).await,
+    };
+    show(&[job], out)
+}
+
+async fn schedule(client: &Client, plan: Plan, mut document: Printed) -> Result<Job, Failure> {
+    document.set("devices", json!(plan.devices));
+    document.set("start", json!(plan.start));
+    document.set("seconds", json!(plan.within.as_secs()));
+    let request = ScheduleJobRequest { name: plan.name, document: json_text(&document) };
+    Ok(client.jobs().schedule_job(client.request(request)).await?.into_inner())
+}
+
+async fn get(client: &Client, name: &str) -> Result<Job, Failure> {
+    let request = GetJobRequest { name: name.to_owned() };
+    Ok(client.jobs().get_job(client.request(request)).await?.into_inner())
+}
+
+async fn all(client: &Client) -> Result<Vec<Job>, Failure> {
+    let (mut request, mut jobs) = (ListJobsRequest::default(), Vec::new());
+    loop {
+        let page = client.jobs().list_jobs(client.request(request.clone())).await?.into_inner();
+        jobs.extend(page.jobs);
+        if page.next_page_token.is_empty() {
+            jobs.sort_by_cached_key(|job| text(&document(job), "start").to_owned());
+            return Ok(jobs);
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+async fn wait(client: &Client, name: &str, out: &mut Output<'_>) -> Result<(), Failure> {
+    let passes = |code| matches!(code, Code::Unavailable | Code::DeadlineExceeded | Code::Unknown);
+    let mut failures = 0;
+    let job = loop {
+        match get(client, name).await {
+            Ok(job) if document(&job)["end"].is_object() => break job,
+            Ok(_) => failures = 0,
+            Err(Failure::Call(status)) if passes(status.code()) && failures < FAILURES_MAX => {
+                failures += 1
+            }
+            Err(failure) => return Err(failure),
+        }
+        sleep(POLL_EVERY).await;
+    };
+    show(std::slice::from_ref(&job), out)?;
+    let problem = match (job.status.as_str(), job.failed) {
+        ("completed", 0) => return Ok(()),
+        ("completed", failed) => format!("has failed for {}", counted(failed.into(), "device")),
+        ("cancelled", _) => "was cancelled".to_owned(),
+        _ => "ran out of time".to_owned(),
+    };
+    Err(Failure::Failed(format!("the job {problem}: see drover jobs devices {name}")))
+}
+
+async fn devices(
+    client: &Client,
+    name: &str,
+    status: Option<String>,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    // Tells a wrong name from a job without devices. The name of a job needs no escapes.
+    get(client, name).await?;
+    let status = status.map(|status| format!("AND status = '{status}'")).unwrap_or_default();
+    let query = format!("SELECT * FROM devices.jobs WHERE jobId = '{name}' {status}");
+    let mut request = QueryDevicesRequest { query, page_size: 1000, ..Default::default() };
+    let mut table = Table::new(&["DEVICE", "STATUS", "RESULT"]);
+    loop {
+        let page = client.queries().query_devices(client.request(request.clone())).await?;
+        let page = page.into_inner();
+        for row in &page.rows {
+            match out.form() {
+                Form::Json => out.json(&Printed::document(row))?,
+                Form::People => table.row(cells(&serde_json::from_str(row).unwrap_or_default())),
+            }
+        }
+        if page.next_page_token.is_empty() {
+            return if out.form() == Form::People { out.table(&table) } else { Ok(()) };
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+fn cells(row: &Value) -> [String; 3] {
+    let result = match row["outcome"].get("deviceMethodResponse") {
+        Some(answer) => format!("{} {}", answer["status"], answer["payload"]),
+        None => text(&row["error"], "description").to_owned(),
+    };
+    [
+        json::name(text(row, "deviceId"), text(row, "moduleId")),
+        text(row, "status").to_owned(),
+        result,
+    ]
+}
+
+fn document(job: &Job) -> Value {
+    job.definition.as_ref().map(definitions::document).unwrap_or_default()
+}
+
+fn show(jobs: &[Job], out: &mut Output<'_>) -> Result<(), Failure> {
+    let mut table = Table::new(&[
+        "NAME",
+        "STATUS",
+        "START",
+        "DEVICES",
+        "PENDING",
+        "RUNNING",
+        "SUCCEEDED",
+        "FAILED",
+        "CONDITION",
+    ]);
+    for job in jobs {
+        let (definition, document) = (job.definition.clone().unwrap_or_default(), document(job));
+        let counts = [
+            ("devices", job.devices),
+            ("pending", job.pending),
+            ("running", job.running),
+            ("succeeded", job.succeeded),
+            ("failed", job.failed),
+        ];
+        if out.form() == Form::Json {
+            let mut shown = definitions::whole(&definition);
+            shown.set("status", json!(job.status));
+            for (name, count) in counts {
+                shown.set(name, json!(count));
+            }
+            out.json(&shown)?;
+        }
+        let [start, condition] = ["start", "devices"].map(|name| text(&document, name).to_owned());
+        let first = [definition.name, job.status.clone(), start].into_iter();
+        table.row(first.chain(counts.map(|(_, count)| count.to_string())).chain([condition]));
+    }
+    if out.form() == Form::People { out.table(&table) } else { Ok(()) }
+}

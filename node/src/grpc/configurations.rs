@@ -1,0 +1,74 @@
+//! The gRPC service `drover.admin.v1.Configurations`.
+
+use drover_cluster::Cluster;
+use drover_cluster::core::definitions::Kind;
+use drover_cluster::hub::configurations::ConfigurationReport;
+use drover_proto::admin::configurations_server::Configurations;
+use drover_proto::admin::{
+    Configuration, CustomMetric, DeleteConfigurationRequest, DeleteConfigurationResponse,
+    GetConfigurationRequest, ListConfigurationsRequest, ListConfigurationsResponse,
+    PutConfigurationRequest,
+};
+use tonic::{Request, Response, Status};
+
+use super::convert::{condition, documents};
+use super::definitions::definition;
+use super::status;
+
+#[derive(Debug, Clone)]
+pub(super) struct ConfigurationsService {
+    pub(super) cluster: Cluster,
+}
+
+#[tonic::async_trait]
+impl Configurations for ConfigurationsService {
+    async fn put_configuration(
+        &self,
+        request: Request<PutConfigurationRequest>,
+    ) -> Result<Response<Configuration>, Status> {
+        let PutConfigurationRequest { name, document, if_match } = request.into_inner();
+        let if_match = condition("if_match", &if_match).map_err(status::of)?;
+        let document = documents::object("document", &document).map_err(status::of)?;
+        let put =
+            self.cluster.define(Kind::Configuration, &name, if_match, document.unwrap_or_default());
+        Ok(Response::new(configuration(put.await.map_err(status::of)?.into())))
+    }
+
+    async fn get_configuration(
+        &self,
+        request: Request<GetConfigurationRequest>,
+    ) -> Result<Response<Configuration>, Status> {
+        let report = self.cluster.configuration(&request.get_ref().name).await;
+        Ok(Response::new(configuration(report.map_err(status::of)?)))
+    }
+
+    async fn list_configurations(
+        &self,
+        _: Request<ListConfigurationsRequest>,
+    ) -> Result<Response<ListConfigurationsResponse>, Status> {
+        let reports = self.cluster.configurations().await.map_err(status::of)?;
+        let configurations = reports.into_iter().map(configuration).collect();
+        Ok(Response::new(ListConfigurationsResponse { configurations }))
+    }
+
+    async fn delete_configuration(
+        &self,
+        request: Request<DeleteConfigurationRequest>,
+    ) -> Result<Response<DeleteConfigurationResponse>, Status> {
+        let DeleteConfigurationRequest { name, if_match } = request.into_inner();
+        let if_match = condition("if_match", &if_match).map_err(status::of)?;
+        let deleted = self.cluster.delete_definition(Kind::Configuration, &name, if_match).await;
+        deleted.map_err(status::of)?;
+        Ok(Response::new(DeleteConfigurationResponse {}))
+    }
+}
+
+fn configuration(report: ConfigurationReport) -> Configuration {
+    let metrics = report.metrics.into_iter().map(|(name, count)| CustomMetric { name, count });
+    Configuration {
+        definition: Some(definition(&report.definition)),
+        targeted: report.targeted,
+        applied: report.applied,
+        metrics: metrics.collect(),
+    }
+}

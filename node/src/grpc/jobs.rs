@@ -1,0 +1,64 @@
+//! The gRPC service `drover.admin.v1.Jobs`.
+
+use drover_cluster::Cluster;
+use drover_cluster::core::job::Counts;
+use drover_cluster::hub::jobs::JobReport;
+use drover_proto::admin::jobs_server::Jobs;
+use drover_proto::admin::{
+    CancelJobRequest, GetJobRequest, Job, ListJobsRequest, ListJobsResponse, ScheduleJobRequest,
+};
+use tonic::{Request, Response, Status};
+
+use super::convert::{documents, page_size};
+use super::definitions::definition;
+use super::status;
+
+#[derive(Debug, Clone)]
+pub(super) struct JobsService {
+    pub(super) cluster: Cluster,
+}
+
+#[tonic::async_trait]
+impl Jobs for JobsService {
+    async fn schedule_job(
+        &self,
+        request: Request<ScheduleJobRequest>,
+    ) -> Result<Response<Job>, Status> {
+        let ScheduleJobRequest { name, document } = request.into_inner();
+        let document = documents::object("document", &document).map_err(status::of)?;
+        let report = self.cluster.schedule_job(&name, document.unwrap_or_default()).await;
+        Ok(Response::new(job(&report.map_err(status::of)?)))
+    }
+
+    async fn get_job(&self, request: Request<GetJobRequest>) -> Result<Response<Job>, Status> {
+        let report = self.cluster.job(&request.get_ref().name).await;
+        Ok(Response::new(job(&report.map_err(status::of)?)))
+    }
+
+    async fn list_jobs(
+        &self,
+        request: Request<ListJobsRequest>,
+    ) -> Result<Response<ListJobsResponse>, Status> {
+        let ListJobsRequest { page_size: limit, page_token } = request.into_inner();
+        let limit = page_size(limit).map_err(status::of)?;
+        let page = self.cluster.jobs(&page_token, limit, |_, _| true).await;
+        let (reports, next) = page.map_err(status::of)?;
+        let jobs = reports.iter().map(job).collect();
+        Ok(Response::new(ListJobsResponse { jobs, next_page_token: next.unwrap_or_default() }))
+    }
+
+    async fn cancel_job(
+        &self,
+        request: Request<CancelJobRequest>,
+    ) -> Result<Response<Job>, Status> {
+        let report = self.cluster.cancel_job(&request.get_ref().name).await;
+        Ok(Response::new(job(&report.map_err(status::of)?)))
+    }
+}
+
+fn job(report: &JobReport) -> Job {
+    let Counts { devices, running, succeeded, failed } = report.counts;
+    let (status, pending) = (report.status.name().to_owned(), report.counts.pending());
+    let definition = Some(definition(&report.definition));
+    Job { definition, status, devices, pending, running, succeeded, failed }
+}

@@ -1,0 +1,54 @@
+// A scenario in which a person changes many devices.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { drover, signedIn } = require('./person');
+
+module.exports = {
+  async jobs(browser, given) {
+    const page = await signedIn(browser, given);
+    const fill = async (fields) => {
+      for (const [label, text] of Object.entries(fields)) await page.getByLabel(new RegExp(`^${label}`)).fill(text);
+    };
+    await page.at('/jobs?new=1');
+    await fill({ Name: 'north', 'For the devices': 'pump', Patch: '{"site": "north"}' });
+    await page.getByLabel('What it does').selectOption('tags');
+    await page.getByText('1 matches now.').waitFor();
+    await page.picture('new-job');
+    await page.button('Start now').click();
+    await page.answer('north is completed: 1 of 1 device succeeded');
+    await page.link('pump-1').waitFor();
+
+    await page.at('/jobs?new=1');
+    await page.getByLabel('What it does').selectOption('method');
+    await fill({ Name: 'reboot', 'For the devices': '*', Method: 'reboot', 'Seconds to wait': '300' });
+    await page.button('Start now').click();
+    await page.getByRole('cell', { name: 'running' }).waitFor();
+    await page.button('Cancel the job').click();
+    await page.getByRole('cell', { name: 'left out' }).waitFor();
+    await page.picture('job');
+    await page.link('Jobs').click();
+    await page.answer('No job is running');
+    await page.picture('two-jobs');
+
+    await page.at('/configurations?new=1');
+    await page.button('Add a metric').click();
+    await fill({ Name: 'slow', 'For the devices': 'site =', Desired: '{"rate": 5}', Metric: 'all', 'Its query': 'SELECT * FROM devices' });
+    await page.button('Save and apply').click();
+    await page.getByRole('alert').getByText('the text ends').waitFor();
+    await fill({ 'For the devices': "site = 'north'" });
+    await page.button('Save and apply').click();
+    await page.answer('slow is applied to 1 of 1');
+    await fill({ Priority: '7' });
+    await page.button('Save and apply').click();
+    await page.picture('configuration');
+    const [{ document, metrics }] = drover(given, 'configurations', 'get', 'slow');
+    assert.deepEqual([document.priority, document.desired, metrics], [7, { rate: 5 }, { all: 1 }]);
+    await page.link('Configurations').click();
+    await page.link('slow').click();
+    await page.button('Delete').click();
+    await page.button('Yes, delete it').click();
+    await page.answer('There is no configuration yet');
+    assert.deepEqual(page.errors, []);
+  },
+};
