@@ -33,10 +33,12 @@ use crate::wire::request::{Answer, Request, encode_change, encode_meta_change};
 
 /// The handle that every protocol edge holds. Cheap to clone. Requests may be made at any node: they are carried out by the
 /// shard's leader, within one deadline.
+///
+/// The futures that all requests pass through are boxed, for the reason that [`Opaque`] gives.
 #[derive(Debug, Clone)]
 pub struct Cluster {
     pub(crate) shared: Opaque<Shared>,
-    node: Arc<Running>,
+    node: Opaque<Running>,
 }
 
 /// Actors and tasks that run until the node stops.
@@ -51,7 +53,7 @@ impl Cluster {
     pub(crate) fn new(shared: Arc<Shared>, supervisor: ActorRef<NodeMsg>) -> Self {
         let running =
             Running { supervisor, tasks: Mutex::default(), is_stopping: AtomicBool::new(false) };
-        Self { shared: Opaque::new(shared), node: Arc::new(running) }
+        Self { shared: Opaque::new(shared), node: Opaque::new(Arc::new(running)) }
     }
 
     /// Runs a task until the node stops.
@@ -112,27 +114,29 @@ impl Cluster {
     }
 
     /// Answers the state after the change.
-    pub(crate) async fn propose_meta(&self, change: MetaChange) -> Result<Meta, Error> {
-        let at = self.shared.clock.now();
-        let entry = encode_meta_change(&MetaEntry { at, change });
-        let request = Request::Change(entry.clone());
-        let here = || self.shared.change_meta_here(entry.clone());
-        let deadline = self.deadline();
-        let answer = self.shared.router.ask(GroupId::Meta, &request, deadline, here).await?;
-        let Answer::Meta(changed) = answer else {
-            return Err(Error::LeaderLost { group: GroupId::Meta });
-        };
-        let mut meta = self.shared.groups.meta();
-        let is_applied = |meta: &Option<Arc<Meta>>| {
-            meta.as_ref().is_some_and(|meta| meta.version >= changed.version)
-        };
-        // The change is committed. If this node has not applied it by the deadline, it only lags.
-        timeout_at(deadline, meta.wait_for(is_applied)).await.ok();
-        Ok(*changed)
+    pub(crate) fn propose_meta(&self, change: MetaChange) -> BoxFuture<'_, Result<Meta, Error>> {
+        Box::pin(async move {
+            let at = self.shared.clock.now();
+            let entry = encode_meta_change(&MetaEntry { at, change });
+            let request = Request::Change(entry.clone());
+            let here = || self.shared.change_meta_here(entry.clone());
+            let deadline = self.deadline();
+            let answer = self.shared.router.ask(GroupId::Meta, &request, deadline, here).await?;
+            let Answer::Meta(changed) = answer else {
+                return Err(Error::LeaderLost { group: GroupId::Meta });
+            };
+            let mut meta = self.shared.groups.meta();
+            let is_applied = |meta: &Option<Arc<Meta>>| {
+                meta.as_ref().is_some_and(|meta| meta.version >= changed.version)
+            };
+            // The change is committed. If this node has not applied it by the deadline, it only lags.
+            timeout_at(deadline, meta.wait_for(is_applied)).await.ok();
+            Ok(*changed)
+        })
     }
 
-    pub async fn status(&self) -> Result<ClusterStatus, Error> {
-        status::cluster(&self.shared).await
+    pub fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, Error>> {
+        Box::pin(status::cluster(&self.shared))
     }
 
     /// Whether this node can serve: it knows the cluster, and every group on it has a leader. The error says what is missing.
@@ -231,16 +235,22 @@ impl Cluster {
         O::Answer::from_done(done).ok_or_else(|| unexpected(shard))
     }
 
-    pub(crate) async fn change(&self, shard: ShardId, change: Change) -> Result<Done, Error> {
-        let encoded = encode_change(&change);
-        let entry = Entry::new(encoded.clone(), &change);
-        drop(change);
-        let _permit = self.enter(encoded.len())?;
-        let here = || serve::change_here(&self.shared, shard, entry.clone());
-        let (group, deadline) = (GroupId::Shard(shard), self.deadline());
-        let request = Request::Change(encoded);
-        let answer = self.shared.router.ask(group, &request, deadline, here).await?;
-        answer.into_done().ok_or_else(|| unexpected(shard))
+    pub(crate) fn change(
+        &self,
+        shard: ShardId,
+        change: Change,
+    ) -> BoxFuture<'_, Result<Done, Error>> {
+        Box::pin(async move {
+            let encoded = encode_change(&change);
+            let entry = Entry::new(encoded.clone(), &change);
+            drop(change);
+            let _permit = self.enter(encoded.len())?;
+            let here = || serve::change_here(&self.shared, shard, entry.clone());
+            let (group, deadline) = (GroupId::Shard(shard), self.deadline());
+            let request = Request::Change(encoded);
+            let answer = self.shared.router.ask(group, &request, deadline, here).await?;
+            answer.into_done().ok_or_else(|| unexpected(shard))
+        })
     }
 
     /// Limits a wait for messages, so that the answer comes before the deadline: an empty answer is no failure.
@@ -249,11 +259,17 @@ impl Cluster {
         wait_ms.min(u32::try_from(wait_max.as_millis()).unwrap_or(u32::MAX))
     }
 
-    pub(crate) async fn read(&self, shard: ShardId, request: Request) -> Result<Answer, Error> {
-        let _permit = self.enter(0)?;
-        let deadline = self.deadline();
-        let here = || serve::read_here(&self.shared, shard, &request, deadline);
-        self.shared.router.ask(GroupId::Shard(shard), &request, deadline, here).await
+    pub(crate) fn read(
+        &self,
+        shard: ShardId,
+        request: Request,
+    ) -> BoxFuture<'_, Result<Answer, Error>> {
+        Box::pin(async move {
+            let _permit = self.enter(0)?;
+            let deadline = self.deadline();
+            let here = || serve::read_here(&self.shared, shard, &request, deadline);
+            self.shared.router.ask(GroupId::Shard(shard), &request, deadline, here).await
+        })
     }
 
     pub(crate) fn enter(&self, bytes: usize) -> Result<Permit, Error> {

@@ -7,6 +7,7 @@ use drover_core::definitions::{ABSENT, Change, Definition, Kind, Trust};
 use drover_core::document::Object;
 use drover_core::ids::{Etag, GroupId, ShardId};
 use drover_core::meta::{MetaChange, MetaEntry, MetaRefusal};
+use futures::FutureExt as _;
 use tokio::sync::watch;
 use tokio::time::timeout_at;
 
@@ -147,7 +148,8 @@ impl Cluster {
         let request = Request::Change(entry.clone());
         let here = || self.shared.change_meta_here(entry.clone());
         let deadline = self.deadline();
-        let answer = self.shared.router.ask(GroupId::Meta, &request, deadline, here).await?;
+        let answer =
+            self.shared.router.ask(GroupId::Meta, &request, deadline, here).boxed().await?;
         let Answer::Defined(etag) = answer else {
             return Err(Error::LeaderLost { group: GroupId::Meta });
         };
