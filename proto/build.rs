@@ -9,6 +9,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/admin/v1/devices.proto",
         "drover/admin/v1/modules.proto",
         "drover/admin/v1/authorities.proto",
+        "drover/admin/v1/registrations.proto",
         "drover/admin/v1/messages.proto",
         "drover/admin/v1/commands.proto",
         "drover/admin/v1/methods.proto",

@@ -25,14 +25,19 @@ pub fn token_until(
     policy: Option<&str>,
     expiry_s: u64,
 ) -> anyhow::Result<String> {
-    let key = STANDARD.decode(key_base64).context("the key is not base64")?;
     let escaped = utf8_percent_encode(resource, NON_ALPHANUMERIC);
-    let mut mac = Hmac::<Sha256>::new_from_slice(&key).expect("HMAC takes keys of any length");
-    mac.update(format!("{escaped}\n{expiry_s}").as_bytes());
-    let signature = STANDARD.encode(mac.finalize().into_bytes());
+    let signature = mac(key_base64, &format!("{escaped}\n{expiry_s}"))?;
     let signature = utf8_percent_encode(&signature, NON_ALPHANUMERIC);
     let policy = policy.map(|name| format!("&skn={name}")).unwrap_or_default();
     Ok(format!("SharedAccessSignature sr={escaped}&sig={signature}&se={expiry_s}{policy}"))
+}
+
+/// HMAC-SHA256 as base64. With the key of an enrollment group and a registration id, it is the key of that device.
+pub fn mac(key_base64: &str, text: &str) -> anyhow::Result<String> {
+    let key = STANDARD.decode(key_base64).context("the key is not base64")?;
+    let mut mac = Hmac::<Sha256>::new_from_slice(&key).expect("HMAC takes keys of any length");
+    mac.update(text.as_bytes());
+    Ok(STANDARD.encode(mac.finalize().into_bytes()))
 }
 
 #[expect(

@@ -29,6 +29,7 @@ mod origin;
 mod pasted;
 mod peer;
 pub mod properties;
+mod provisioning;
 mod rest;
 mod routes;
 pub mod run;

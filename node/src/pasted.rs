@@ -43,6 +43,11 @@ pub(crate) fn base64(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(joined(text)).ok()
 }
 
+/// The bytes of one PEM block, with or without its first and last line.
+pub(crate) fn pem_or_base64(text: &str) -> Option<Vec<u8>> {
+    base64(&text.lines().filter(|line| !trimmed(line).starts_with("-----")).collect::<String>())
+}
+
 /// A thumbprint as lower-case hex; `None` if the text is empty. The digits may be grouped and have a label.
 pub(crate) fn thumbprint(text: &str) -> Result<Option<String>, String> {
     let text = unquoted(text).to_ascii_lowercase();

@@ -7,6 +7,7 @@
 pub mod authority;
 mod clients;
 mod files;
+pub(crate) mod issuer;
 mod p521;
 mod possession;
 pub mod signer;

@@ -15,6 +15,7 @@ const CHROMIUM = ['/usr/bin/chromium', '/usr/bin/chromium-browser', '/usr/bin/go
 const scenarios = {
   ...require('./console/bench'),
   ...require('./console/jobs'),
+  ...require('./console/enrollments'),
   ...require('./console/managing'),
   ...require('./console/pages'),
   ...require('./console/past'),

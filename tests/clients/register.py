@@ -1,7 +1,7 @@
 """A device that registers by itself with Azure's SDK for Python, unmodified, and then connects with what it was told.
 
 The argument is a JSON object: `ca`, `port`, `websocket`, `host`, `idScope`, `registrationId`, and either `key` or `certificate` and
-`certificateKey` (files).
+`certificateKey` (files). A `payload` goes to the webhook.
 """
 
 import json
@@ -22,6 +22,7 @@ def main(given):
     else:
         certificate = X509(given["certificate"], given["certificateKey"])
         registering = ProvisioningDeviceClient.create_from_x509_certificate(*who, certificate, **options)
+    registering.provisioning_payload = given.get("payload")
     try:
         result = registering.register()
     except Exception as error:  # pylint: disable=broad-except
@@ -30,6 +31,7 @@ def main(given):
     state = result.registration_state
     said = {"status": result.status, "hub": state.assigned_hub, "device": state.device_id, "substatus": state.sub_status}
     say("registered", json.dumps(said))
+    say("payload", state.response_payload)
 
     where = (state.assigned_hub, state.device_id)
     if "key" in given:

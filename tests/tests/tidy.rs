@@ -144,11 +144,13 @@ fn protocols_know_no_storage_no_raft_and_not_each_other() {
 #[test]
 fn what_protocols_share_names_none_of_them() {
     let protocols = PROTOCOLS.map(|protocol| format!("crate::{protocol}"));
-    let breaches = ["door", "desk", "bus", "routes", "azure_http"].into_iter().flat_map(|shared| {
-        let folder = checkout().join("node/src").join(shared);
-        assert!(folder.is_dir(), "{shared} has gone elsewhere");
-        namings(&folder, &protocols)
-    });
+    let breaches = ["door", "provisioning", "desk", "bus", "routes", "azure_http"]
+        .into_iter()
+        .flat_map(|shared| {
+            let folder = checkout().join("node/src").join(shared);
+            assert!(folder.is_dir(), "{shared} has gone elsewhere");
+            namings(&folder, &protocols)
+        });
     assert_none("a protocol is named where all are served", &breaches.collect::<Vec<_>>());
 }
 

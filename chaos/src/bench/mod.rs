@@ -16,6 +16,7 @@ mod jobs;
 mod members;
 mod noise;
 mod queries;
+mod registrations;
 mod rules;
 mod scale;
 mod sealing;
@@ -88,6 +89,8 @@ pub enum Row {
     Rules,
     /// The console in Chromium: its first load, 20 live charts, 50 consoles at rest.
     Console,
+    /// 10,000 devices register by keys over MQTT with TLS and then connect, beside connects alone.
+    Registrations,
     /// Planned moves of leaders: latency of the messages that wait for one.
     Handover,
     /// Telemetry by single HTTPS requests over 100 kept connections, and MQTT with one message in flight.
@@ -143,6 +146,7 @@ impl Sitting {
         }
         hub::all(&mut sitting).await;
         https::all(&mut sitting).await;
+        registrations::all(&mut sitting).await;
         commands::all(&mut sitting).await;
         queries::all(&mut sitting).await;
         jobs::all(&mut sitting).await;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::figures::{Figure, Figures, System};
-use super::{Row, analysis, console, https, jobs, rules, sealing};
+use super::{Row, analysis, console, https, jobs, registrations, rules, sealing};
 
 /// A claim about a measured value, with its bound.
 struct Claim {
@@ -93,7 +93,7 @@ fn figure_line(figures: &Figures, figure: &Figure) -> String {
 }
 
 /// Claims about messages a second.
-fn throughput_claims(figures: &Figures) -> [Claim; 7] {
+fn throughput_claims(figures: &Figures) -> [Claim; 8] {
     use System::{Drover1, Drover3, Etcd, Nats};
     let get = |row, system, metric| figures.get(row, system, metric);
     let rate = |row, system| get(row, system, "a second");
@@ -120,6 +120,14 @@ fn throughput_claims(figures: &Figures) -> [Claim; 7] {
             "telemetry while a job patches 100,000 twins, to telemetry alone",
             0.7,
             ratio(get(Row::Jobs, Drover3, jobs::BESIDE), get(Row::Jobs, Drover3, jobs::ALONE)),
+        ),
+        at_least(
+            "registrations until connected to connects, both by TLS",
+            0.4,
+            ratio(
+                get(Row::Registrations, Drover3, registrations::REGISTERED),
+                get(Row::Registrations, Drover3, registrations::CONNECTED),
+            ),
         ),
         at_least(
             "telemetry over HTTPS to MQTT with one in flight",

@@ -235,7 +235,8 @@ impl Faults {
             | Table::Index
             | Table::Segment
             | Table::Alarm
-            | Table::Job => keys::all(group),
+            | Table::Job
+            | Table::Registration => keys::all(group),
         };
         let (place, count) = (draw.random_range(0..usize::MAX), draw.random_range(1..=ROTTEN_MAX));
         let rotten = machine.disk.rot(table, &range, place, count);

@@ -190,6 +190,9 @@ refusals! {
             "there is a module {module} already: choose another id or update it";
         TooManyModules { device: DeviceId, limit: usize }
             => Exhausted, "TOO_MANY_MODULES", "device {device} has {limit} modules already: delete one first";
+        RegistrationNotFound { id: String }
+            => NotFound, "REGISTRATION_NOT_FOUND",
+            "no device has registered as {id}: drover registrations list shows those that have";
         DeviceDisabled { device: DeviceId }
             => Precondition, "DEVICE_DISABLED", "device {device} is disabled: enable it first";
         EtagMismatch { current: Etag }

@@ -15,6 +15,7 @@
 //! ```
 
 mod alarms;
+mod registrations;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -34,12 +35,12 @@ use crate::ids::{
 };
 use crate::mailbox::{Ack, Command as Mail, Ending, Expiry, Limits, NewCommand, Settlement, State};
 use crate::operations::{
-    Again, Appended, BeginUpload, CancelCommand, Connect, Connected, Create, Delete, Disconnect,
-    EndConnection, EndUpload, FetchCommand, Lock, PatchReported, Provision, PurgeCommands, Purged,
-    Queued, RunCommandTimers, SettleCommand, SettleFetched, Subscribe, Telemetry, Unsubscribe,
-    Update, UpdateTwin, UploadedFile,
+    Appended, BeginUpload, CancelCommand, Connect, Connected, Create, Delete, Disconnect,
+    EndConnection, EndUpload, FetchCommand, ForgetRegistration, Lock, PatchReported, PurgeCommands,
+    Purged, Queued, RunCommandTimers, SettleCommand, SettleFetched, Subscribe, Telemetry,
+    Unsubscribe, Update, UpdateTwin, UploadedFile,
 };
-use crate::provisioning::{EnrollmentName, Registration};
+use crate::provisioning::Registration;
 use crate::shard::{Applied, Records, Stream, apply_stream};
 use crate::testing::{apply_all, key, object, spec};
 use crate::upload::UploadId;
@@ -101,6 +102,7 @@ impl Shard {
             }
             "show" if command.subject == "stream" => format!("{}\n", show_stream(&self.stream)),
             "show" => self.show(&command),
+            "remote" => self.show_remote(&command),
             "mailbox" => self.show_mailbox(&command),
             "alarms" => self.show_alarms(&command),
             "commit" | "seek" | "drop" | "retain" | "commit-feedback" | "retain-feedback" => {
@@ -136,28 +138,10 @@ impl Shard {
             }
             "register" => {
                 self.created += 1;
-                let again = ["reset", "never"].into_iter().find(|word| command.says(word));
-                let spec = DeviceSpec {
-                    tags: command.document("tags").unwrap_or_default(),
-                    desired: command.document("desired").unwrap_or_default(),
-                    authentication: command.keys().unwrap_or(spec().authentication),
-                    ..spec()
-                };
-                DeviceChange::Provision(Provision {
-                    generation: GenerationId::new(self.created),
-                    registration: command.subject.parse().expect("a registration id"),
-                    enrollment: EnrollmentName {
-                        name: "line-1".to_owned(),
-                        is_group: command.says("group"),
-                    },
-                    spec,
-                    again: match again {
-                        Some("reset") => Again::Reset,
-                        Some(_) => Again::Never,
-                        None => Again::Keep,
-                    },
-                })
+                command.provision(GenerationId::new(self.created))
             }
+            "assign" => command.assign_elsewhere(),
+            "forget" => ForgetRegistration { if_match: command.condition() }.into(),
             _ => command.alarm_change().unwrap_or_else(|| command.device_change()),
         }
     }

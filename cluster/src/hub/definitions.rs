@@ -1,6 +1,7 @@
 //! Definitions: methods of the [`Cluster`] handle to put, read, list and delete them, and to see how far their followers are.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_core::change::Condition;
 use drover_core::definitions::{ABSENT, Change, Definition, Kind, Trust};
@@ -9,7 +10,7 @@ use drover_core::ids::{Etag, GroupId, ShardId};
 use drover_core::meta::{MetaChange, MetaEntry, MetaRefusal};
 use futures::FutureExt as _;
 use tokio::sync::watch;
-use tokio::time::timeout_at;
+use tokio::time::{timeout, timeout_at};
 
 use crate::clock::Clock as _;
 use crate::error::{Error, check_limit, unexpected};
@@ -22,6 +23,8 @@ use crate::wire::request::{Answer, Request, encode_meta_change};
 
 /// How often a change is repeated when the definition was changed at the same time.
 const ATTEMPTS_MAX: usize = 4;
+/// How long this node waits for a version that a caller names. A wrong etag costs the caller this time.
+const LAG_MAX: Duration = Duration::from_secs(1);
 
 impl Cluster {
     /// Creates or replaces a definition. Success: durable on a majority of the meta group, and seen at this node.
@@ -65,6 +68,30 @@ impl Cluster {
                 outcome => return outcome,
             }
         }
+    }
+
+    /// The same, with a condition of the caller. `change` sees the version that the condition names, if that is the newest.
+    pub async fn redefine_if(
+        &self,
+        kind: Kind,
+        name: &str,
+        if_match: Condition,
+        change: impl Fn(Option<&Definition>) -> Result<Object, Error>,
+    ) -> Result<Arc<Definition>, Error> {
+        let Condition::Match(etag) = if_match else {
+            return self.redefine(kind, name, change).await;
+        };
+        if if_match == ABSENT {
+            return self.define(kind, name, ABSENT, change(None)?).await;
+        }
+        // The caller may have read that version at a node that is ahead of this one.
+        let mut newest = self.applied()?.newest();
+        timeout(LAG_MAX, newest.wait_for(|seen: &Etag| *seen >= etag)).await.ok();
+        let current = self.definition(kind, name)?;
+        if current.etag != etag {
+            return Err(MetaRefusal::DefinitionChanged { current: current.etag }.into());
+        }
+        self.define(kind, name, if_match, change(Some(&current))?).await
     }
 
     /// The policies and authorities that this node knows. A change at another node is seen within moments.

@@ -17,6 +17,7 @@ pub mod moment;
 mod past;
 pub mod queries;
 mod readings;
+pub mod registrations;
 pub mod registry;
 pub mod requests;
 pub mod session;

@@ -1,13 +1,12 @@
 //! Devices and modules: methods of the [`Cluster`] handle for their identities, connections and twins.
 
 use drover_core::change::{DeviceSpec, Refusal};
-use drover_core::definitions::{Kind, Terms};
+use drover_core::definitions::Kind;
 use drover_core::device::{Authentication, Device};
 use drover_core::ids::{DeviceId, GenerationId, ShardId};
 use drover_core::level::Feature;
 use drover_core::meta::MetaRefusal;
-use drover_core::operations::{Create, Provision, Supplement, Update};
-use drover_core::provisioning::{EnrollmentName, RegistrationId};
+use drover_core::operations::{Create, Supplement, Update};
 use drover_core::twin::Twin;
 
 use crate::error::{Error, check_limit, unexpected};
@@ -47,23 +46,6 @@ impl Cluster {
         self.check_authority(&spec.authentication)?;
         let generation = GenerationId::new(self.shared.draw());
         Ok(*self.ask(&device, Create { generation, spec }).await?)
-    }
-
-    /// Registers a device that an enrollment has admitted: creates it, or brings its record in line with the enrollment. The caller
-    /// has checked the credential in `authentication`.
-    pub async fn provision_device(
-        &self,
-        device: &DeviceId,
-        registration: RegistrationId,
-        enrollment: EnrollmentName,
-        authentication: Authentication,
-        terms: &Terms,
-    ) -> Result<Device, Error> {
-        let generation = GenerationId::new(self.shared.draw());
-        let (spec, again) = (terms.spec(authentication), terms.again);
-        let provision = Provision { generation, registration, enrollment, spec, again };
-        let shard = self.shard_of(device)?;
-        Ok(*self.in_turn(shard, || self.ask(device, provision)).await?)
     }
 
     /// Linearizable.

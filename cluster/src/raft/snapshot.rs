@@ -134,6 +134,7 @@ pub fn table_number(table: Table) -> u8 {
         Table::Segment => 8,
         Table::Alarm => 9,
         Table::Job => 10,
+        Table::Registration => 11,
     }
 }
 

@@ -284,6 +284,7 @@ impl StateMachine {
             mutant::order_by_hash(&mut applied.feedback);
         }
         loaded.device_changed |= applied.device_touched;
+        loaded.remote_changed |= applied.remote_touched;
         loaded.twin_changed |= applied.twin_touched;
         loaded.alarms_changed |= applied.alarms_touched;
         let retagged = applied.retagged.as_ref();

@@ -14,7 +14,7 @@ use drover_core::mailbox::{Commands, Needs};
 use drover_core::module::needs_owner;
 use drover_core::shard::{Records, needs_commands};
 
-use crate::storage::{Error, Storage, Table, Write, keys, mailbox, rules, state};
+use crate::storage::{Error, Storage, Table, Write, keys, mailbox, registrations, rules, state};
 use crate::wire::record;
 
 /// Size limit of one group's cache, in bytes of encoded records. An active device needs about 200.
@@ -39,7 +39,9 @@ pub(super) struct WorkingSet {
 pub(super) struct Loaded {
     pub(super) records: Records,
     has_twin: bool,
+    has_remote: bool,
     pub(super) device_changed: bool,
+    pub(super) remote_changed: bool,
     pub(super) twin_changed: bool,
     pub(super) alarms_changed: bool,
     /// Stored size of the records.
@@ -72,6 +74,11 @@ impl WorkingSet {
         }
         if change.facts().alarms && loaded.records.alarms.is_none() {
             loaded.records.alarms = Some(rules::alarms(&*self.storage, self.group, id)?);
+        }
+        if change.facts().remote && !loaded.has_remote {
+            loaded.records.remote =
+                registrations::remote(&*self.storage, self.group, id)?.map(Box::new);
+            loaded.has_remote = true;
         }
         match needs_commands(loaded.records.device.as_ref(), change, at) {
             Needs::None => {}
@@ -128,6 +135,13 @@ impl WorkingSet {
                 loaded.bytes += value.as_ref().map_or(0, bytes::Bytes::len);
                 writes.push(write_or_delete(Table::Twin, key, value));
             }
+            if mem::take(&mut loaded.remote_changed) {
+                writes.push(registrations::write_remote(
+                    self.group,
+                    id,
+                    loaded.records.remote.as_deref(),
+                ));
+            }
             if mem::take(&mut loaded.alarms_changed) {
                 let alarms = loaded.records.alarms.take().unwrap_or_default();
                 writes.push(rules::write_alarms(self.group, id, &alarms));
@@ -143,6 +157,7 @@ impl WorkingSet {
             let is_emptied =
                 device.as_ref().is_some_and(|device| device.presence.connected_since.is_some());
             commands.take_if(|commands| !is_emptied || !commands.are_all());
+            (loaded.records.remote, loaded.has_remote) = (None, false);
             // Rules change them rarely.
             loaded.records.alarms = None;
             self.cache.put(id, loaded);

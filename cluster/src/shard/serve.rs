@@ -28,7 +28,7 @@ use crate::storage;
 use crate::storage::readings::Wanted;
 use crate::storage::stream::PageLimit;
 use crate::storage::{
-    ScanLimit, Storage, at_length, fleet, mailbox, readings, rules, state, stream,
+    ScanLimit, Storage, at_length, fleet, mailbox, readings, registrations, rules, state, stream,
 };
 use crate::wire::follower::FollowerSummary;
 use crate::wire::readings::ReadingsPage;
@@ -143,6 +143,15 @@ fn read(shared: &Shared, shard: ShardId, request: &Request) -> Result<Response, 
         },
         Request::Devices { after, limit } => {
             devices(store, group, after.as_ref(), *limit as usize)?
+        }
+        Request::Registration(device) => {
+            Answer::Registrations(registrations::of_device(store, group, device)?)
+        }
+        Request::Registrations { group: of, after, limit } => {
+            let (of, after, limit) = (of.as_deref(), after.as_ref(), *limit as usize);
+            Answer::Registrations(at_length(|| {
+                registrations::page(store, group, of, after, limit)
+            })?)
         }
         Request::Modules(device) => {
             if state::device(store, group, device)?.is_none() {

@@ -10,6 +10,7 @@
 //! | `Group` | `0xffffffff` in place of a group's number | the store's own id |
 //! | `Device` | device id; `0x7f`, key of a module | `record.v1.Device` |
 //! | `Twin` | as in `Device` | `record.v1.Twin` |
+//! | `Registration` | device id | `record.v1.Registration` of a device that another hub has |
 //! | `Stream` | first offset of the chunk | `record.v1.Chunk` |
 //! | `History` | device id, `0x00`, time, first offset of the run | `record.v1.HistoryRun` |
 //! | `Mailbox` | `0x00`, time, device id | empty: the mailbox is due then |
@@ -97,6 +98,11 @@ const MODULES: u8 = 0x7f;
 pub fn device(group: GroupId, device: &DeviceId) -> Vec<u8> {
     let key = device.as_str().as_bytes();
     if device.is_module() { with(group, &[&[MODULES], key]) } else { with(group, &[key]) }
+}
+
+/// The device, from its key. `None` for a module.
+pub fn device_of(key: &[u8]) -> Option<DeviceId> {
+    std::str::from_utf8(key.get(4..)?).ok()?.parse().ok()
 }
 
 /// The keys of all modules of a device.

@@ -27,6 +27,7 @@ pub mod jobs;
 pub mod keys;
 pub mod mailbox;
 pub mod readings;
+pub mod registrations;
 pub mod rules;
 pub mod segments;
 pub mod shares;
@@ -76,10 +77,12 @@ pub enum Table {
     Alarm,
     /// The progress of jobs, and their tasks by device.
     Job,
+    /// Registrations of devices that other hubs have, by device id.
+    Registration,
 }
 
 impl Table {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Log,
         Self::Group,
         Self::Device,
@@ -91,9 +94,10 @@ impl Table {
         Self::Segment,
         Self::Alarm,
         Self::Job,
+        Self::Registration,
     ];
     /// The tables that a snapshot of a group contains.
-    pub const APPLIED: [Self; 10] = [
+    pub const APPLIED: [Self; 11] = [
         Self::Group,
         Self::Device,
         Self::Twin,
@@ -104,6 +108,7 @@ impl Table {
         Self::Segment,
         Self::Alarm,
         Self::Job,
+        Self::Registration,
     ];
 }
 

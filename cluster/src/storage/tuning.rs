@@ -148,5 +148,6 @@ pub(super) fn name(table: Table) -> &'static str {
         Table::Segment => "segment",
         Table::Alarm => "alarm",
         Table::Job => "job",
+        Table::Registration => "registration",
     }
 }

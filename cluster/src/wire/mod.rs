@@ -14,6 +14,7 @@ pub mod problem;
 mod query;
 pub mod readings;
 pub mod record;
+mod registrations;
 pub mod request;
 
 #[cfg(test)]

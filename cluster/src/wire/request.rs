@@ -20,6 +20,7 @@ use drover_core::message::{Sources, StreamPage};
 use drover_core::meta::{Meta, MetaEntry};
 use drover_core::method::MethodResponse;
 use drover_core::operations::{Appended, Connected, Purged, Queued};
+use drover_core::provisioning::RegistrationPage;
 use drover_core::query::Page;
 use drover_core::readings::Grid;
 use drover_core::shard::Stream;
@@ -34,7 +35,7 @@ use super::follower::{self, FollowerSummary};
 pub use super::method::{Invoke, Reported};
 pub use super::problem::Failure;
 use super::readings::ReadingsPage;
-use super::{device_problem, events, mailbox, method, query, readings, record};
+use super::{device_problem, events, mailbox, method, query, readings, record, registrations};
 
 /// Size limit of an answer with a device's history or commands. A page that reaches it may have fewer messages than were asked for.
 pub const HISTORY_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -57,6 +58,14 @@ pub enum Request {
     },
     /// All modules of a device.
     Modules(DeviceId),
+    /// The registration of a device, at this hub or at another one.
+    Registration(DeviceId),
+    /// Registrations, of all devices or of those of an enrollment group.
+    Registrations {
+        group: Option<String>,
+        after: Option<DeviceId>,
+        limit: u32,
+    },
     /// Readings of a device.
     Readings {
         device: DeviceId,
@@ -134,6 +143,7 @@ pub enum Answer {
         devices: Vec<Device>,
         more: bool,
     },
+    Registrations(RegistrationPage),
     Page(StreamPage),
     Offset(Offset),
     Stream(StreamSummary),
@@ -260,6 +270,11 @@ pub fn encode_request(request: &Request) -> Bytes {
             after: after.as_ref().map(text).unwrap_or_default(),
             limit: *limit,
         }),
+        Request::Registration(device) => Asked::ReadRegistration(text(device)),
+        Request::Registrations { group, after, limit } => {
+            let (group, after) = (group.clone(), after.as_ref().map(text).unwrap_or_default());
+            Asked::ListRegistrations(proto::ListRegistrations { group, after, limit: *limit })
+        }
         Request::Modules(device) => Asked::ListModules(proto::ListModules { device: text(device) }),
         Request::Readings { device, name, times, after, limit, grid } => {
             Asked::ReadReadings(proto::ReadReadings {
@@ -332,6 +347,10 @@ pub fn decode_request(encoded: Bytes) -> Result<Request, Unreadable> {
         Asked::ReadTwin(read) => Request::Twin(device(read.device)?),
         Asked::ListDevices(list) => {
             Request::Devices { after: given(list.after)?, limit: list.limit }
+        }
+        Asked::ReadRegistration(text) => Request::Registration(device(text)?),
+        Asked::ListRegistrations(proto::ListRegistrations { group, after, limit }) => {
+            Request::Registrations { group, after: given(after)?, limit }
         }
         Asked::ListModules(list) => Request::Modules(device(list.device)?),
         Asked::ReadReadings(read) => Request::Readings {
@@ -407,6 +426,7 @@ pub fn encode_response(response: Response) -> Bytes {
             devices: devices.iter().map(record::device_to_bytes).collect(),
             more,
         }),
+        Ok(Answer::Registrations(page)) => Answered::Registrations(registrations::of_page(&page)),
         Ok(Answer::Page(page)) => Answered::Messages(proto::StreamMessages {
             messages: page.messages.iter().map(events::of_stored_message).collect(),
             next: page.next.get(),
@@ -464,6 +484,7 @@ fn answer(kind: Answered) -> Option<Response> {
                 .collect::<Option<_>>()?,
             more: list.more,
         },
+        Answered::Registrations(list) => Answer::Registrations(registrations::page(list)?),
         Answered::Messages(page) => Answer::Page(StreamPage {
             messages: page
                 .messages
@@ -568,6 +589,7 @@ fn done(kind: Answered) -> Option<Done> {
         | Answered::Twin(_)
         | Answered::NoDevice(_)
         | Answered::Devices(_)
+        | Answered::Registrations(_)
         | Answered::Messages(_)
         | Answered::Offset(_)
         | Answered::Stream(_)
@@ -612,6 +634,7 @@ impl Answer {
             | Self::Ranking(_)
             | Self::Rows(_)
             | Self::Readings(_)
+            | Self::Registrations(_)
             | Self::Alarms(_)
             | Self::DeviceProblems(_)
             | Self::Meta(_) => None,
@@ -785,6 +808,8 @@ mod tests {
             Request::Devices { after: Some(device.clone()), limit: 3 },
             Request::Devices { after: None, limit: 3 },
             Request::Modules(device.clone()),
+            Request::Registration(device.clone()),
+            Request::Registrations { group: Some("line".to_owned()), after: None, limit: 3 },
             Request::Twin(device.module(&"ai".parse().expect("a legal id"))),
             Request::Stream {
                 from: Offset::new(1),

@@ -30,6 +30,7 @@ export const GROUPS: Page[][] = [
     { name: 'Query', path: '/query', letter: 'Q', needs: 'service-read', load: () => import('./pages/Query.svelte') },
     { name: 'Messages', path: '/messages', letter: 'M', needs: 'service-read', load: () => import('./pages/Messages.svelte') },
     { name: 'Cluster', path: '/cluster', letter: 'K', needs: 'service-read', load: () => import('./pages/Cluster.svelte') },
+    { name: 'Enrollments', path: '/enrollments', letter: 'E', needs: 'cluster-admin', load: () => import('./pages/Enrollments.svelte') },
     { name: 'Access', path: '/access', letter: 'S', needs: 'cluster-admin', load: () => import('./pages/Access.svelte') },
   ],
 ];

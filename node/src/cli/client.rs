@@ -24,6 +24,7 @@ use drover_proto::admin::modules_client::ModulesClient;
 use drover_proto::admin::past_client::PastClient;
 use drover_proto::admin::queries_client::QueriesClient;
 use drover_proto::admin::readings_client::ReadingsClient;
+use drover_proto::admin::registrations_client::RegistrationsClient;
 use drover_proto::admin::sql_client::SqlClient;
 use drover_proto::admin::twins_client::TwinsClient;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -203,6 +204,10 @@ impl Client {
         let (channel, credential) = (self.channel.clone(), self.credential.clone());
         CommandsClient::with_interceptor(channel, credential)
             .max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn registrations(&self) -> RegistrationsClient<Authorized> {
+        RegistrationsClient::with_interceptor(self.channel.clone(), self.credential.clone())
     }
 
     pub(crate) fn authorities(&self) -> AuthoritiesClient<Authorized> {

@@ -308,13 +308,7 @@ pub(super) fn device_json(device: &Device) -> Value {
         "authentication": credentials::to_json(device.authentication.as_ref()),
     });
     if let Some(registration) = &device.registration {
-        shown["registration"] = json!({
-            "registrationId": registration.registration_id,
-            "enrollment": registration.enrollment,
-            "isGroup": registration.is_group,
-            "createdDateTimeUtc": json::time(registration.created.as_ref()),
-            "lastUpdatedDateTimeUtc": json::time(registration.updated.as_ref()),
-        });
+        shown["registration"] = super::registrations::whole(registration);
     }
     Presence::from(device).add_to(&mut shown);
     shown

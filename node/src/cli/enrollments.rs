@@ -6,14 +6,13 @@ use drover_cluster::core::device::Key;
 use drover_cluster::core::provisioning::RegistrationId;
 use drover_proto::admin::Definition;
 use serde_json::{Value, json};
-use tonic::Code;
 
 use super::client::{Client, HubArguments};
 use super::definitions::{self, document};
 use super::output::{Form, Output, Table};
 use super::twins::NewTwin;
-use super::{Failure, json};
-use crate::grpc::convert::devices::{key_text, random_key};
+use super::{Failure, files, json};
+use crate::grpc::convert::devices::key_text;
 use crate::identity::enrollment::derive_key;
 use crate::pasted;
 
@@ -58,11 +57,11 @@ pub(super) struct Named {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Again {
-    /// The device keeps its twin.
+    /// The device is allocated anew, and keeps its twin.
     Keep,
-    /// The device gets the twin of a new device.
+    /// The device is allocated anew, and gets the twin of a new device.
     Reset,
-    /// Nothing changes.
+    /// The device stays at its hub, as it is.
     Never,
 }
 
@@ -71,20 +70,44 @@ pub(super) struct Put {
     #[command(flatten)]
     named: Named,
     /// A whole enrollment as JSON, such as one that Azure has exported; @FILE reads it from a file.
-    #[arg(long, value_name = "JSON", conflicts_with_all = ["primary_key", "secondary_key", "thumbprint", "authority"])]
+    #[arg(long, value_name = "JSON", group = "attestation")]
     document: Option<String>,
     /// Base64 of 16 to 64 bytes. Without it, a new enrollment gets a new key, and an existing one keeps its key.
-    #[arg(long, value_name = "BASE64", conflicts_with_all = ["thumbprint", "authority"])]
+    #[arg(long, value_name = "BASE64", conflicts_with = "attestation")]
     primary_key: Option<String>,
     /// Base64 of 16 to 64 bytes. Without it, a new enrollment gets a new key, and an existing one keeps its key.
-    #[arg(long, value_name = "BASE64", conflicts_with_all = ["thumbprint", "authority"])]
+    #[arg(long, value_name = "BASE64", conflicts_with = "attestation")]
     secondary_key: Option<String>,
     /// The device has the certificate with this SHA-256 thumbprint; give it twice to allow two.
-    #[arg(long, value_name = "HEX", num_args = 1, conflicts_with_all = ["group", "authority"])]
+    #[arg(long, value_name = "HEX", num_args = 1, group = "attestation", conflicts_with = "group")]
     thumbprint: Vec<String>,
     /// The devices of the group have certificates of this registered authority; give it twice to allow two.
-    #[arg(long, value_name = "NAME", num_args = 1, requires = "group")]
+    #[arg(long, value_name = "NAME", num_args = 1, requires = "group", group = "attestation")]
     authority: Vec<String>,
+    /// The devices of the group have certificates of the root or intermediate in this PEM file; give it twice to allow two.
+    #[arg(long, value_name = "FILE", requires = "group", group = "attestation")]
+    signed_by: Vec<String>,
+    /// All devices of the group have the certificate in this PEM file, and exchange it for their own; give it twice to allow two.
+    #[arg(long, value_name = "FILE", requires_all = ["group", "issuer"], group = "attestation")]
+    claim: Vec<String>,
+    /// The device has the TPM with this endorsement key.
+    #[arg(long, value_name = "BASE64", conflicts_with = "group", group = "attestation")]
+    endorsement_key: Option<String>,
+    /// Accept the TPM only while it has this storage root key.
+    #[arg(long, value_name = "BASE64", requires = "endorsement_key")]
+    storage_root_key: Option<String>,
+    /// Sign the certificate requests of the devices with this issuer.
+    #[arg(long, value_name = "NAME")]
+    issuer: Option<String>,
+    /// Assign the devices to this hub: a linked one, or this one. Give several to spread the devices by their weights.
+    #[arg(long, value_name = "HOST_NAME")]
+    assign_to: Vec<String>,
+    /// Ask this URL for the hub and the twin of each device.
+    #[arg(long, value_name = "URL")]
+    webhook: Option<String>,
+    /// A PEM file with the authority of the webhook's certificate, if the system does not trust it.
+    #[arg(long, value_name = "FILE", requires = "webhook")]
+    webhook_ca: Option<String>,
     /// The id of the device in the hub, if it is not the registration id.
     #[arg(long, value_name = "ID", conflicts_with = "group")]
     device_id: Option<String>,
@@ -150,14 +173,14 @@ async fn put(client: &Client, put: Put) -> Result<Definition, Failure> {
     let document = match &put.document {
         Some(document) => serde_json::from_str(&json::object_argument(document)?)
             .map_err(|error| Failure::Usage(format!("--document: {error}")))?,
-        None => json!({ "attestation": attestation(client, &put, &kind, &name).await? }),
+        None => json!({ "attestation": attestation(&put)? }),
     };
-    let document = with_terms(document, put)?.to_string();
+    let document = with_terms(with_allocation(document, &put)?, put)?.to_string();
     definitions::put(client, &kind, name, document, if_match).await
 }
 
 /// How the devices prove who they are.
-async fn attestation(client: &Client, put: &Put, kind: &str, name: &str) -> Result<Value, Failure> {
+fn attestation(put: &Put) -> Result<Value, Failure> {
     if !put.thumbprint.is_empty() {
         let certificate = |thumbprint: &String| {
             let thumbprint = pasted::thumbprint(thumbprint)
@@ -174,19 +197,22 @@ async fn attestation(client: &Client, put: &Put, kind: &str, name: &str) -> Resu
         let names = primary_and_secondary("--authority", names)?;
         return Ok(json!({ "type": "x509", "x509": { "caReferences": names } }));
     }
-    let known = match definitions::get(client, kind, name).await {
-        Ok(known) => document(&known)["attestation"]["symmetricKey"].take(),
-        Err(Failure::Call(status)) if status.code() == Code::NotFound => Value::Null,
-        Err(failure) => return Err(failure),
-    };
-    let key = |given: &Option<String>, member: &str| {
-        let known = || known[member].as_str().map(str::to_owned);
-        given.clone().or_else(known).unwrap_or_else(|| key_text(&random_key()))
-    };
-    let keys = json!({
-        "primaryKey": key(&put.primary_key, "primaryKey"),
-        "secondaryKey": key(&put.secondary_key, "secondaryKey"),
-    });
+    for (option, member, given) in [
+        ("--signed-by", "signingCertificates", &put.signed_by),
+        ("--claim", "clientCertificates", &put.claim),
+    ] {
+        if !given.is_empty() {
+            let read = |file: &String| Ok(json!({ "certificate": files::read_text(file)? }));
+            let certificates = given.iter().map(read).collect::<Result<_, Failure>>()?;
+            let certificates = primary_and_secondary(option, certificates)?;
+            return Ok(json!({ "type": "x509", "x509": { member: certificates } }));
+        }
+    }
+    if let Some(key) = &put.endorsement_key {
+        let keys = json!({ "endorsementKey": key, "storageRootKey": put.storage_root_key });
+        return Ok(json!({ "type": "tpm", "tpm": keys }));
+    }
+    let keys = json!({ "primaryKey": put.primary_key, "secondaryKey": put.secondary_key });
     Ok(json!({ "type": "symmetricKey", "symmetricKey": keys }))
 }
 
@@ -197,6 +223,20 @@ fn primary_and_secondary(option: &str, given: Vec<Value>) -> Result<Value, Failu
         return Err(Failure::Usage(format!("{option} can be given at most twice")));
     }
     Ok(json!({ "primary": primary, "secondary": secondary }))
+}
+
+fn with_allocation(mut document: Value, put: &Put) -> Result<Value, Failure> {
+    if !put.assign_to.is_empty() {
+        document["iotHubs"] = json!(put.assign_to);
+        document["allocationPolicy"] =
+            if put.assign_to.len() == 1 { "static" } else { "hashed" }.into();
+    }
+    if let Some(url) = &put.webhook {
+        let ca = put.webhook_ca.as_deref().map(files::read_text).transpose()?;
+        document["allocationPolicy"] = "custom".into();
+        document["customAllocationDefinition"] = json!({ "webhookUrl": url, "ca": ca });
+    }
+    Ok(document)
 }
 
 fn with_terms(mut document: Value, put: Put) -> Result<Value, Failure> {
@@ -217,6 +257,9 @@ fn with_terms(mut document: Value, put: Put) -> Result<Value, Failure> {
     }
     if let Some(scope) = put.id_scope {
         document["idScope"] = scope.into();
+    }
+    if let Some(issuer) = put.issuer {
+        document["credentialPolicyName"] = issuer.into();
     }
     if put.disabled {
         document["provisioningStatus"] = "disabled".into();
@@ -283,6 +326,15 @@ fn show(enrollment: &Definition, out: &mut Output<'_>) -> Result<(), Failure> {
     for (title, member) in [("PRIMARY KEY", "primaryKey"), ("SECONDARY KEY", "secondaryKey")] {
         if let Some(key) = keys[member].as_str() {
             table.row([title, key]);
+        }
+    }
+    let hubs = document["iotHubs"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let hubs = hubs.collect::<Vec<_>>().join(", ");
+    let [policy, issuer] = ["allocationPolicy", "credentialPolicyName"]
+        .map(|member| definitions::text(&document, member));
+    for row in [["ALLOCATION", policy], ["HUBS", &hubs], ["ISSUER", issuer]] {
+        if !row[1].is_empty() {
+            table.row(row);
         }
     }
     table.row(["STATUS", status(&document)]);

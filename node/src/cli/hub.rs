@@ -8,8 +8,8 @@ use super::client::HubArguments;
 use super::output::Output;
 use super::{
     Failure, alarms, authorities, cluster, commands, configurations, console, cursors, definitions,
-    devices, enrollments, import, jobs, messages, methods, modules, policies, query, readings,
-    routes, rules, sql, twins,
+    devices, enrollments, import, issuers, jobs, linked_hubs, messages, methods, modules, policies,
+    query, readings, registrations, routes, rules, sql, twins,
 };
 
 #[derive(Debug, Subcommand)]
@@ -46,6 +46,12 @@ pub(super) enum Command {
     Authorities(With<authorities::Command>),
     /// Enrollments: which devices may register by themselves.
     Enrollments(With<enrollments::Command>),
+    /// Devices that have registered by themselves, and the hubs that they were assigned to.
+    Registrations(With<registrations::Command>),
+    /// Other hubs that enrollments can assign devices to.
+    LinkedHubs(With<linked_hubs::Command>),
+    /// Certificate authorities with which the hub signs certificates for devices that register.
+    Issuers(With<issuers::Command>),
     /// Routes: what the hub sends to other systems, and how far each route has got.
     Routes(With<routes::Command>),
     /// Rules: watch devices, raise alarms, send commands.
@@ -141,6 +147,18 @@ async fn carry_out(command: Command) -> Result<(), Failure> {
         Command::Authorities(With { connection, command }) => {
             let out = &mut Output::new(&mut stdout, connection.form());
             authorities::call(command, &connection, out).await
+        }
+        Command::Registrations(With { connection, command }) => {
+            let out = &mut Output::new(&mut stdout, connection.form());
+            registrations::call(command, &connection, out).await
+        }
+        Command::LinkedHubs(With { connection, command }) => {
+            let out = &mut Output::new(&mut stdout, connection.form());
+            linked_hubs::call(command, &connection, out).await
+        }
+        Command::Issuers(With { connection, command }) => {
+            let out = &mut Output::new(&mut stdout, connection.form());
+            issuers::call(command, &connection, out).await
         }
         Command::Enrollments(With { connection, command }) => {
             let out = &mut Output::new(&mut stdout, connection.form());

@@ -122,7 +122,7 @@ pub(crate) fn stored(section: &Object) -> Object {
 }
 
 /// Azure always writes both pairs, with `null` for what is not used.
-fn credentials(authentication: &Authentication, keys: Keys) -> Value {
+pub(crate) fn credentials(authentication: &Authentication, keys: Keys) -> Value {
     let mut shown = members([("type", documents::text(authentication.name()))]);
     let (mut secrets, mut thumbprints) = ([None, None], [None, None]);
     match authentication {

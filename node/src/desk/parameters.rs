@@ -2,6 +2,7 @@
 
 use drover_cluster::core::change::Condition;
 use drover_cluster::core::ids::{DeviceId, Etag};
+use drover_cluster::core::provisioning::RegistrationId;
 use drover_cluster::wire::Invalid;
 
 use crate::pasted;
@@ -17,6 +18,10 @@ pub(crate) const BULK_MAX: usize = 100;
 /// Blanks around the id are removed: no id contains any, so they come from copying.
 pub(crate) fn device_id(field: &str, id: &str) -> Result<DeviceId, Invalid> {
     pasted::trimmed(id).parse().map_err(|problem| Invalid::new(field, problem))
+}
+
+pub(crate) fn registration_id(id: &str) -> Result<RegistrationId, Invalid> {
+    pasted::trimmed(id).parse().map_err(|problem| Invalid::new("registration_id", problem))
 }
 
 /// The device itself or, if `module` is not empty, one of its modules.

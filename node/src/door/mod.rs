@@ -14,6 +14,7 @@ pub(crate) mod requests;
 mod revocation;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use drover_cluster::hub::session::{OpenSession, Session};
 use drover_cluster::sessions::DELIVERIES_MAX;
@@ -30,6 +31,7 @@ pub(crate) use self::revocation::Revocation;
 use crate::client_log::Who;
 use crate::identity::{self, Denied, DeviceProof, Presented, Registry};
 use crate::peer::Peer;
+use crate::provisioning::assignment::Assigner;
 
 /// How often a connect is tried when the identity changes between the check and the commit. A second conflict means
 /// that somebody keeps changing this device.
@@ -42,6 +44,7 @@ pub(crate) struct Door {
     host_names: Vec<String>,
     attempts: Attempts,
     slowed: Counter,
+    assigner: Arc<Assigner>,
 }
 
 /// The id that a client claims, and its credentials other than the certificate of its connection.
@@ -96,7 +99,8 @@ impl Door {
     pub(crate) fn new(cluster: Cluster, host_names: Vec<String>, login_failures_max: u32) -> Self {
         let attempts = Attempts::new(login_failures_max, Instant::now());
         let slowed = counter!(crate::metrics::MQTT_SLOWED_REFUSALS);
-        Self { cluster, host_names, attempts, slowed }
+        let assigner = Arc::new(Assigner::new(cluster.clone(), host_names.clone()));
+        Self { cluster, host_names, attempts, slowed, assigner }
     }
 
     /// On success the epoch is durable on a majority, and the previous connection can change nothing any more. A

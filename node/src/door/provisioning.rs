@@ -1,21 +1,26 @@
 //! Devices that register by themselves, whatever their protocol (Azure: Device Provisioning Service).
 //!
-//! A registration is one change at the device's shard, so the first answer has the result already, and nobody needs to
-//! poll. Clients that ask for the state of the operation all the same are answered from the device's record, at any
-//! node and at any time.
+//! The door checks the credential and answers; [`crate::provisioning`] assigns the device. The first answer has the result
+//! already, so nobody needs to poll. Clients that ask for the state of the operation all the same are answered from the stored
+//! registration, at any node and at any time.
 
-use drover_cluster::Error;
-use drover_core::change::Refusal;
-use drover_core::definitions::{GROUPS_MAX, Kind};
-use drover_core::device::{Authentication, Device};
-use drover_core::provisioning::{Assignment, InvalidRegistrationId, Registration};
+use drover_core::definitions::{Attestation, GROUPS_MAX, Kind};
+use drover_core::device::Authentication;
+use drover_core::provisioning::{InvalidRegistrationId, Registration};
 use serde_json::{Value, json};
 
 use super::{Door, Failure, OpenError, Refused};
-use crate::identity::enrollment::{Admission, Applicant, Enrollments, verify_applicant};
+use crate::client_log::Who;
+use crate::identity::enrollment::{
+    Admission, Applicant, Enrollments, Proof, challenge, verify_applicant,
+};
 use crate::identity::{Denied, Presented};
 use crate::peer::Peer;
-use crate::{azure_error, client_log};
+use crate::provisioning::assignment::{Application, Assigned};
+use crate::provisioning::credential::{Credential, Request};
+use crate::provisioning::problem::{Problem, UNAVAILABLE};
+use crate::provisioning::records;
+use crate::{azure_error, client_log, tls};
 
 /// When a client should repeat a request that failed for a passing reason.
 const RETRY_AFTER_S: u32 = 5;
@@ -50,23 +55,6 @@ impl Answer {
     }
 }
 
-/// Why there is no registration: Azure's code, and a text for people.
-struct Problem {
-    code: u32,
-    message: String,
-}
-
-impl Problem {
-    fn new(code: u32, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
-    }
-
-    /// Codes begin with the status.
-    fn status(&self) -> u16 {
-        u16::try_from(self.code / 1000).unwrap_or(500)
-    }
-}
-
 impl Door {
     /// Answers a device. Its credential is checked each time, so that a change of the enrollments counts at once. A
     /// registration that was answered is durable on a majority.
@@ -77,8 +65,15 @@ impl Door {
         token: &[u8],
         question: Question,
     ) -> Answer {
+        if let (Question::Register(body), []) = (&question, token)
+            && let Some(challenge) = self.challenge(applicant, body)
+        {
+            // Anybody can ask for it, so it counts as a failed login until it is answered.
+            self.hold_back(peer.address, applicant.id.device()).await;
+            return challenge;
+        }
         let answered = match self.admit(peer, applicant, token) {
-            Ok(admission) => self.answer(applicant, admission, question).await,
+            Ok(admission) => Box::pin(self.answer(peer, applicant, admission, question)).await,
             Err(failure) => Err(self.refuse(peer, applicant, token, failure).await),
         };
         match answered {
@@ -86,6 +81,19 @@ impl Door {
             Ok(body) => Answer::good(body.to_string().into_bytes()),
             Err(problem) => self.problem(applicant.id.as_str(), &problem),
         }
+    }
+
+    /// The first answer to a TPM: 401, with a key that only this TPM can unwrap. `None`: the request is not from an enrolled one.
+    fn challenge(&self, applicant: &Applicant, body: &[u8]) -> Option<Answer> {
+        let own = self.cluster.definition(Kind::Enrollment, &applicant.id.folded()).ok()?;
+        let Attestation::Tpm(tpm) = &own.enrollment()?.attestation else { return None };
+        let request = Request::parse(&applicant.id, body).ok()?;
+        let body = json!({
+            "authenticationKey": request.wrap(&challenge(tpm, self.cluster.now_s()), tpm).ok()?,
+            "keyName": "registration",
+            "message": "import this key into the TPM, and repeat the request with a token that it signs",
+        });
+        Some(Answer { status: 401, ..Answer::good(body.to_string().into_bytes()) })
     }
 
     /// The answer to a client whose registration id is none.
@@ -116,7 +124,8 @@ impl Door {
         let groups = groups.map_err(Failure::Unchecked)?;
         let own = cluster.definition(Kind::Enrollment, &applicant.id.folded()).ok();
         let trust = cluster.trust();
-        let enrollments = Enrollments { own: own.as_ref(), groups: &groups, trust: &trust };
+        let issuer = &|name: &str| cluster.definition(Kind::Issuer, name).ok();
+        let enrollments = Enrollments { own: own.as_ref(), groups: &groups, trust: &trust, issuer };
         let certificates = peer.certificates.as_deref().unwrap_or_default();
         let presented = Presented { token, certificates };
         let admission = verify_applicant(applicant, enrollments, presented, cluster.now_s())
@@ -139,7 +148,7 @@ impl Door {
         let device = applicant.id.device();
         client_log::refused(peer.address, refused.who(device), None, &refused.reason);
         if refused.error == OpenError::Unavailable {
-            return Problem::new(503_001, refused.reason);
+            return Problem::new(UNAVAILABLE, refused.reason);
         }
         self.hold_back(peer.address, device).await;
         if is_disabled {
@@ -156,6 +165,7 @@ impl Door {
     /// `null`: there is nothing to say.
     async fn answer(
         &self,
+        peer: &Peer,
         applicant: &Applicant,
         admission: Admission,
         question: Question,
@@ -163,65 +173,92 @@ impl Door {
         let operation = match question {
             Question::Admission => return Ok(Value::Null),
             Question::Register(body) => {
-                check_body(applicant, &body)?;
-                let device = self.register(applicant, &admission).await.map_err(problem_of)?;
-                return self.shown(&admission, &device).map(|(operation, state)| {
-                    json!({ "operationId": operation, "status": "assigned", "registrationState": state })
-                });
+                let registered = self.register(peer, applicant, &admission, &body).await;
+                return registered
+                    .or_else(|problem| self.failed(peer, applicant, &admission, problem));
             }
             Question::Operation(operation) => Some(operation),
             Question::State => None,
         };
-        let device = self.cluster.credentials(&admission.device).await.map_err(problem_of)?;
-        let device = device.ok_or_else(not_registered)?;
-        let (latest, state) = self.shown(&admission, &device)?;
+        let known = self.cluster.registration_of(&admission.device).await?;
+        let known = known.filter(|known| admission.enrollment.may_have(Some(known), false));
+        let known = known.ok_or_else(Problem::not_registered)?;
+        let state = self.shown(&admission, &known);
         let Some(operation) = operation else { return Ok(state) };
-        if !is_until(&operation, &latest) {
+        if !is_until(&operation, &operation_id(&known)) {
             return Err(Problem::new(404_002, "there is no such operation: register again"));
         }
-        Ok(json!({ "operationId": operation, "status": "assigned", "registrationState": state }))
+        Ok(ended(&operation, &state))
     }
 
     async fn register(
         &self,
+        peer: &Peer,
         applicant: &Applicant,
         admission: &Admission,
-    ) -> Result<Device, Error> {
-        let Admission { device, enrollment, authentication, terms, .. } = admission;
-        let (id, enrollment) = (applicant.id.clone(), enrollment.clone());
-        self.cluster.provision_device(device, id, enrollment, authentication.clone(), terms).await
+        body: &[u8],
+    ) -> Result<Value, Problem> {
+        let request = Request::parse(&applicant.id, body)?;
+        let credential = Credential::new(&self.cluster, admission, &request)?;
+        let handed = credential.handed.clone();
+        let certificate = peer.certificates.as_deref().unwrap_or_default().first();
+        let application = Application {
+            id: applicant.id.clone(),
+            admission: admission.clone(),
+            credential,
+            payload: request.payload,
+            certificate: certificate.map(|certificate| tls::pem(certificate)),
+        };
+        let Assigned { registration, payload } = self.assigner.assign(application).await?;
+        let mut state = self.shown(admission, &registration);
+        let payload = (!payload.is_null()).then_some(("payload", payload));
+        for (member, value) in handed.into_iter().chain(payload) {
+            state[member] = value;
+        }
+        Ok(ended(&operation_id(&registration), &state))
     }
 
-    /// The id of the latest operation, and the state of the registration in Azure's form.
-    fn shown(&self, admission: &Admission, device: &Device) -> Result<(String, Value), Problem> {
-        let Registration { id, created, updated, latest, .. } =
-            device.registration.as_deref().ok_or_else(not_registered)?;
-        let substatus = match latest {
-            Assignment::Initial => "initialAssignment",
-            Assignment::Repeated => "reprovisionedToInitialAssignment",
-            Assignment::Reset => "deviceDataReset",
-        };
-        let mut state = json!({
-            "registrationId": id.as_str(),
-            "deviceId": device.id.as_str(),
-            "assignedHub": self.host_names.first(),
-            "status": "assigned",
-            "substatus": substatus,
-            "createdDateTimeUtc": azure_error::timestamp(created.get()),
-            "lastUpdatedDateTimeUtc": azure_error::timestamp(updated.get()),
-            "etag": device.etag.to_string(),
-        });
-        if admission.enrollment.is_group {
-            let kind = match admission.authentication {
-                Authentication::Sas { .. } => "symmetricKey",
-                Authentication::SelfSigned { .. }
-                | Authentication::CertificateAuthority { .. }
-                | Authentication::None => "x509",
-            };
-            state[kind] = json!({ "enrollmentGroupId": admission.enrollment.name });
+    /// Logs why an admitted device was not registered, and gives the problem the form that Azure gives it.
+    fn failed(
+        &self,
+        peer: &Peer,
+        applicant: &Applicant,
+        admission: &Admission,
+        problem: Problem,
+    ) -> Result<Value, Problem> {
+        client_log::refused(peer.address, Who::Proved(&admission.device), None, &problem.message);
+        self.note_problem(&admission.device, peer.address, &problem.message);
+        if !problem.is_failed_registration() {
+            return Err(problem);
         }
-        Ok((format!("{:x}", updated.get()), state))
+        let state = json!({
+            "registrationId": applicant.id.as_str(),
+            "status": "failed",
+            "errorCode": problem.code,
+            "errorMessage": problem.message,
+        });
+        Ok(ended("failed", &state))
     }
+
+    fn shown(&self, admission: &Admission, registration: &Registration) -> Value {
+        let Admission { device, enrollment, proof, .. } = admission;
+        let mut state = records::registration(device, registration, &self.host_names);
+        if enrollment.is_group {
+            let has_key = matches!(proof, Proof::Credential(Authentication::Sas { .. }));
+            let kind = if has_key { "symmetricKey" } else { "x509" };
+            state[kind] = json!({ "enrollmentGroupId": enrollment.name });
+        }
+        state
+    }
+}
+
+/// An operation that has led to this state.
+fn ended(operation: &str, state: &Value) -> Value {
+    json!({ "operationId": operation, "status": state["status"], "registrationState": state })
+}
+
+fn operation_id(registration: &Registration) -> String {
+    format!("{:x}", registration.updated.get())
 }
 
 /// Operations are numbered by their time. An earlier one of the same device has ended, too.
@@ -230,81 +267,13 @@ fn is_until(operation: &str, latest: &str) -> bool {
     number(operation).is_some_and(|operation| Some(operation) <= number(latest))
 }
 
-fn not_registered() -> Problem {
-    Problem::new(404_001, "the device is not registered: register it first")
-}
-
-fn check_body(applicant: &Applicant, body: &[u8]) -> Result<(), Problem> {
-    let invalid = |message: &str| Problem::new(400_001, message);
-    if body.is_empty() {
-        return Ok(());
-    }
-    let body: Value =
-        serde_json::from_slice(body).map_err(|_| invalid("the body is not a JSON object"))?;
-    let is_own =
-        |id: &Value| id.as_str().is_some_and(|id| id.eq_ignore_ascii_case(applicant.id.as_str()));
-    if body.get("registrationId").is_some_and(|id| !is_own(id)) {
-        return Err(invalid("registrationId is not the id that the credential is for"));
-    }
-    if body.get("tpm").is_some() || body.get("csr").is_some() {
-        return Err(invalid("the hub supports neither TPMs nor requests for certificates"));
-    }
-    Ok(())
-}
-
-fn problem_of(error: Error) -> Problem {
-    let code = if matches!(error, Error::Refused(Refusal::DeviceDisabled { .. })) {
-        403_002
-    } else if matches!(error, Error::Refused(Refusal::DeviceAlreadyExists { .. })) {
-        409_001
-    } else if matches!(error, Error::Busy { .. } | Error::RateLimited) {
-        429_001
-    } else if error.is_retryable() {
-        503_001
-    } else if matches!(error, Error::Refused(_)) {
-        400_002
-    } else {
-        500_001
-    };
-    Problem::new(code, error.to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn applicant() -> Applicant {
-        Applicant { scope: "0ne1".to_owned(), id: "Pump".parse().expect("a registration id") }
-    }
-
-    #[test]
-    fn a_request_is_for_the_id_that_was_proved() {
-        let refused = |body: &str| {
-            check_body(&applicant(), body.as_bytes()).err().map(|problem| problem.status())
-        };
-        for legal in ["", "{}", r#"{"registrationId":"pump","payload":{"a":1}}"#] {
-            assert_eq!(refused(legal), None, "{legal}");
-        }
-        for illegal in
-            ["{", r#"{"registrationId":"fan"}"#, r#"{"registrationId":7}"#, r#"{"csr":"x"}"#]
-        {
-            assert_eq!(refused(illegal), Some(400), "{illegal}");
-        }
-    }
 
     #[test]
     fn an_operation_is_known_until_the_latest_one() {
         assert!(is_until("ff", "100") && is_until("100", "100"));
         assert!(!is_until("101", "100") && !is_until("", "100") && !is_until("x", "100"));
-    }
-
-    #[test]
-    fn the_codes_tell_sdks_whether_to_try_again() {
-        let device = applicant().id.device().clone();
-        let status = |error| problem_of(error).status();
-        assert_eq!(status(Error::Refused(Refusal::DeviceDisabled { device })), 403);
-        assert_eq!(status(Error::Busy { what: "a queue".to_owned() }), 429);
-        assert_eq!(status(Error::Stopping), 503);
-        assert_eq!(status(Error::Timeout), 503, "a repeat changes nothing more");
     }
 }

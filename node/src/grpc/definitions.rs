@@ -17,10 +17,12 @@ use super::auth::caller;
 use super::convert::{condition, documents, page_size, timestamp};
 use super::status::{self, Invalid};
 use crate::desk::rights::{Caller, denied};
+use crate::provisioning::definitions::define;
 
 #[derive(Debug, Clone)]
 pub(crate) struct DefinitionsService {
     pub(crate) cluster: Cluster,
+    pub(crate) host_names: Vec<String>,
 }
 
 #[tonic::async_trait]
@@ -35,7 +37,8 @@ impl Definitions for DefinitionsService {
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let document = documents::object("document", &document).map_err(status::of)?;
         let document = document.unwrap_or_default();
-        let defined = self.cluster.define(kind, &name, if_match, document).await;
+        let defined =
+            define(&self.cluster, &self.host_names, kind, &name, if_match, document).await;
         let defined = defined.map_err(status::of)?;
         Ok(Response::new(definition(&defined)))
     }

@@ -37,6 +37,7 @@ mod past;
 mod permissions;
 mod queries;
 mod readings;
+mod registrations;
 mod sql;
 pub mod status;
 mod twins;
@@ -65,6 +66,7 @@ use drover_proto::admin::modules_server::ModulesServer;
 use drover_proto::admin::past_server::PastServer;
 use drover_proto::admin::queries_server::QueriesServer;
 use drover_proto::admin::readings_server::ReadingsServer;
+use drover_proto::admin::registrations_server::RegistrationsServer;
 use drover_proto::admin::sql_server::SqlServer;
 use drover_proto::admin::twins_server::TwinsServer;
 use drover_proto::admin::views_server::ViewsServer;
@@ -220,6 +222,7 @@ fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
     let bytes_max = limits.request_bytes_max;
     let devices = devices::DevicesService { cluster: cluster.clone(), readers: readers.clone() };
     let modules = modules::ModulesService { cluster: cluster.clone() };
+    let registrations = registrations::RegistrationsService { cluster: cluster.clone() };
     let twins = twins::TwinsService { cluster: cluster.clone() };
     let commands = commands::CommandsService { cluster: cluster.clone(), readers: readers.clone() };
     let methods = methods::MethodsService { cluster: cluster.clone() };
@@ -246,13 +249,17 @@ fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
     };
     let messages = messages::MessagesService { cluster: cluster.clone(), bus, readers };
     let authorities = authorities::AuthoritiesService { cluster: cluster.clone() };
-    let definitions = definitions::DefinitionsService { cluster: cluster.clone() };
+    let definitions = definitions::DefinitionsService {
+        cluster: cluster.clone(),
+        host_names: host_names.clone(),
+    };
     let members =
         members::MembersService { cluster: cluster.clone(), authorities: peer_authorities };
     let cluster = cluster::ClusterService { cluster, host_names, ports };
     Routes::default()
         .add_service(DevicesServer::new(devices).max_decoding_message_size(bytes_max))
         .add_service(ModulesServer::new(modules).max_decoding_message_size(bytes_max))
+        .add_service(RegistrationsServer::new(registrations).max_decoding_message_size(bytes_max))
         .add_service(TwinsServer::new(twins).max_decoding_message_size(bytes_max))
         .add_service(MessagesServer::new(messages).max_decoding_message_size(bytes_max))
         .add_service(CommandsServer::new(commands).max_decoding_message_size(bytes_max))
@@ -290,6 +297,7 @@ async fn watch_health(cluster: Cluster, reporter: HealthReporter) {
         "",
         "drover.admin.v1.Devices",
         "drover.admin.v1.Modules",
+        "drover.admin.v1.Registrations",
         "drover.admin.v1.Twins",
         "drover.admin.v1.Messages",
         "drover.admin.v1.Commands",

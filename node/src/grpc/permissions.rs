@@ -50,6 +50,15 @@ const RULES: &[(&str, Rule)] = &[
     ("/drover.admin.v1.Modules/UpdateModule", WRITE_REGISTRY),
     ("/drover.admin.v1.Modules/RotateModuleKeys", WRITE_REGISTRY),
     ("/drover.admin.v1.Modules/DeleteModule", WRITE_REGISTRY),
+    ("/drover.admin.v1.Registrations/GetRegistration", Rule::Policy(&[ClusterAdmin, RegistryRead])),
+    (
+        "/drover.admin.v1.Registrations/ListRegistrations",
+        Rule::Policy(&[ClusterAdmin, RegistryRead]),
+    ),
+    (
+        "/drover.admin.v1.Registrations/DeleteRegistration",
+        Rule::Policy(&[ClusterAdmin, RegistryWrite]),
+    ),
     ("/drover.admin.v1.Twins/GetTwin", READ),
     ("/drover.admin.v1.Twins/PatchTwin", SERVICE),
     ("/drover.admin.v1.Twins/ReplaceTwin", SERVICE),

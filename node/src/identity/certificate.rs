@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use drover_core::access::ProvenDevice;
-use drover_core::definitions::{Authority, Trust};
+use drover_core::definitions::Authority;
 use drover_core::device::Authentication;
 use drover_core::ids::DeviceId;
 use rustls_pki_types::{
@@ -52,8 +52,9 @@ pub(super) fn verify(
     let (own, intermediates) = certificates.split_first().ok_or(Denied::Nothing)?;
     let thumbprints = Thumbprints::of(own);
     let wanted = registry.identity.and_then(|identity| authority_of(&identity.authentication));
-    let may_vouch = |name: &str| wanted.is_none_or(|wanted| wanted == name);
-    let vouched = vouched_for(own, intermediates, registry.trust, may_vouch, now_s);
+    let registered = registry.trust.authorities.iter().map(|(name, known)| (name.as_str(), known));
+    let vouching = registered.filter(|(name, _)| wanted.is_none_or(|wanted| wanted == *name));
+    let vouched = vouched_for(own, intermediates, vouching, now_s);
     let parsed = parse(own)?;
     let identity = registry.identity.ok_or(Denied::UnknownDevice)?;
     let mut expires_s = until_s(&parsed, now_s)?;
@@ -107,16 +108,13 @@ struct Anchor<'a> {
     until_s: u64,
 }
 
-/// Looks for a path to one of the authorities that `may_vouch`. The one nearest to the device counts.
-pub(super) fn vouched_for(
+/// Looks for a path to one of these authorities, each with a name. The one nearest to the device counts.
+pub(super) fn vouched_for<'a>(
     own: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
-    trust: &Trust,
-    may_vouch: impl Fn(&str) -> bool,
+    vouching: impl Iterator<Item = (&'a str, &'a Authority)>,
     now_s: u64,
 ) -> Result<Vouched, Denied> {
-    let registered = trust.authorities.iter();
-    let vouching = registered.filter(|(name, _)| may_vouch(name));
     let candidates: Vec<_> =
         vouching.filter_map(|(name, authority)| candidate(name, authority, now_s)).collect();
     let (candidates, anchors): (Vec<_>, Vec<_>) = candidates

@@ -1,12 +1,15 @@
 //! Authentication of devices that register by themselves, against the enrollments (Azure: Device Provisioning Service).
 //!
 //! An enrollment of the device itself counts first, and blocks its groups even while it is disabled. Otherwise the
-//! credential leads to the group: by a key that was derived from the group's, or by the authority that signed the
-//! certificate.
+//! credential leads to the group: by a key that was derived from the group's, by a claim certificate or the one that the device got for it,
+//! or by the authority that signed the certificate.
 
 use std::sync::Arc;
 
-use drover_core::definitions::{Definition, EnrollmentGroup, GroupAttestation, Terms, Trust};
+use drover_core::definitions::{
+    Attestation, Authority, Definition, EnrollmentGroup, GroupAttestation, Possession, Terms, Tpm,
+    Trust,
+};
 use drover_core::device::{Authentication, Key, Status};
 use drover_core::ids::DeviceId;
 use drover_core::provisioning::{EnrollmentName, RegistrationId};
@@ -16,7 +19,10 @@ use sha2::Sha256;
 
 use super::certificate::{self, Thumbprints};
 use super::{Denied, Grant, Presented, Token, unexpired};
-use crate::tls::common_name;
+use crate::tls::{common_name, issuer};
+
+/// The challenge for a TPM changes this often, in seconds. The one before is accepted, too.
+const CHALLENGE_PERIOD_S: u64 = 300;
 
 /// The id scope and the registration id that a client claims.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,13 +32,15 @@ pub struct Applicant {
 }
 
 /// What an applicant is checked against.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub(crate) struct Enrollments<'a> {
     /// The enrollment of this registration id, if there is one.
     pub(crate) own: Option<&'a Arc<Definition>>,
     pub(crate) groups: &'a [Arc<Definition>],
     /// Has the authorities that groups name.
     pub(crate) trust: &'a Trust,
+    /// Finds an issuer by its name.
+    pub(crate) issuer: &'a dyn Fn(&str) -> Option<Arc<Definition>>,
 }
 
 /// An enrollment that admits the applicant.
@@ -41,9 +49,27 @@ pub(crate) struct Admission {
     /// The id that the credential proves, and not another spelling of it: devices of the hub differ by case.
     pub(crate) device: DeviceId,
     pub(crate) enrollment: EnrollmentName,
-    /// The credential that the device was admitted with, as it is registered from now on.
-    pub(crate) authentication: Authentication,
+    pub(crate) proof: Proof,
     pub(crate) terms: Terms,
+}
+
+/// What the applicant has shown.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Proof {
+    /// A credential that it can also use at its hub.
+    Credential(Authentication),
+    /// It has answered the challenge for this TPM.
+    Tpm(Tpm),
+    /// The claim certificate of a group. It proves no id: all devices of the group have it.
+    Claim,
+    /// A certificate that it got for a claim certificate. `key` is the digest of its public key.
+    Issued { credential: Authentication, key: String },
+}
+
+/// The key that only this TPM can unwrap at this time. The device proves that it has by signing its token with it.
+pub(crate) fn challenge(tpm: &Tpm, now_s: u64) -> Key {
+    let (period, endorsement) = (now_s / CHALLENGE_PERIOD_S, hex::encode(&tpm.endorsement_key));
+    derive_key(&tpm.challenge_key, &format!("{period}/{endorsement}"))
 }
 
 /// Checks the credential of an applicant. A disabled enrollment is named only to those who have proved who they are.
@@ -74,7 +100,38 @@ fn by_itself(
     now_s: u64,
 ) -> Result<Admission, Denied> {
     let enrollment = definition.enrollment().ok_or(Denied::NotEnrolled)?;
-    match &enrollment.authentication {
+    let proof = match &enrollment.attestation {
+        Attestation::Credential(credential) => {
+            check_credential(applicant, credential, presented, now_s)?;
+            Proof::Credential(credential.clone())
+        }
+        Attestation::Tpm(tpm) => {
+            let times = [now_s, now_s.saturating_sub(CHALLENGE_PERIOD_S)];
+            let [primary, secondary] = times.map(|time| challenge(tpm, time));
+            let challenges = Authentication::Sas { primary, secondary };
+            check_credential(applicant, &challenges, presented, now_s)?;
+            Proof::Tpm(tpm.clone())
+        }
+    };
+    let device = match &enrollment.device {
+        Some(device) => device.clone(),
+        None => definition.name.parse().map_err(|_| Denied::NotEnrolled)?,
+    };
+    Ok(Admission {
+        device,
+        enrollment: EnrollmentName { name: definition.name.clone(), is_group: false },
+        proof,
+        terms: enrollment.terms.clone(),
+    })
+}
+
+fn check_credential(
+    applicant: &Applicant,
+    credential: &Authentication,
+    presented: Presented<'_>,
+    now_s: u64,
+) -> Result<(), Denied> {
+    match credential {
         Authentication::Sas { primary, secondary } => {
             let token = read_token(applicant, presented.token, now_s)?;
             if !token.is_signed_by_either(primary.as_bytes(), secondary.as_bytes()) {
@@ -93,16 +150,7 @@ fn by_itself(
             return Err(Denied::OtherAuthentication);
         }
     }
-    let device = match &enrollment.device {
-        Some(device) => device.clone(),
-        None => definition.name.parse().map_err(|_| Denied::NotEnrolled)?,
-    };
-    Ok(Admission {
-        device,
-        enrollment: EnrollmentName { name: definition.name.clone(), is_group: false },
-        authentication: enrollment.authentication.clone(),
-        terms: enrollment.terms.clone(),
-    })
+    Ok(())
 }
 
 fn by_group(
@@ -111,13 +159,13 @@ fn by_group(
     presented: Presented<'_>,
     now_s: u64,
 ) -> Result<Admission, Denied> {
-    let Vouched { device, name, terms, authentication } = if presented.token.is_empty() {
-        by_authority(applicant, enrollments, presented.certificates, now_s)?
+    let Vouched { device, name, terms, proof } = if presented.token.is_empty() {
+        by_certificate(applicant, enrollments, presented.certificates, now_s)?
     } else {
         by_derived_key(applicant, enrollments, presented.token, now_s)?
     };
     let enrollment = EnrollmentName { name: name.to_owned(), is_group: true };
-    Ok(Admission { device, enrollment, authentication, terms: terms.clone() })
+    Ok(Admission { device, enrollment, proof, terms: terms.clone() })
 }
 
 /// A device of a group.
@@ -125,7 +173,7 @@ struct Vouched<'a> {
     device: DeviceId,
     name: &'a str,
     terms: &'a Terms,
-    authentication: Authentication,
+    proof: Proof,
 }
 
 fn groups(enrollments: Enrollments<'_>) -> impl Iterator<Item = (&str, &EnrollmentGroup)> {
@@ -152,40 +200,78 @@ fn by_derived_key<'a>(
             let [primary, secondary] = [primary, secondary].map(|key| derive_key(key, &id));
             if token.is_signed_by_either(primary.as_bytes(), secondary.as_bytes()) {
                 let device = id.parse().map_err(|_| Denied::NotEnrolled)?;
-                let authentication = Authentication::Sas { primary, secondary };
-                return Ok(Vouched { device, name, terms: &group.terms, authentication });
+                let proof = Proof::Credential(Authentication::Sas { primary, secondary });
+                return Ok(Vouched { device, name, terms: &group.terms, proof });
             }
         }
     }
     Err(Denied::NotEnrolled)
 }
 
-/// The authority that is nearest to the device's certificate decides, also if its group is disabled.
-fn by_authority<'a>(
+fn by_certificate<'a>(
     applicant: &Applicant,
     enrollments: Enrollments<'a>,
     certificates: &[CertificateDer<'static>],
     now_s: u64,
 ) -> Result<Vouched<'a>, Denied> {
     let (own, intermediates) = certificates.split_first().ok_or(Denied::Nothing)?;
-    let group_of = |authority: &str| {
-        groups(enrollments).find(|(_, group)| match &group.attestation {
-            GroupAttestation::Authorities(names) => names.contains(authority),
-            GroupAttestation::Keys { .. } => false,
-        })
-    };
-    let is_named = |authority: &str| group_of(authority).is_some();
-    let vouched = certificate::vouched_for(own, intermediates, enrollments.trust, is_named, now_s)?;
     let parsed = certificate::parse(own)?;
     certificate::until_s(&parsed, now_s)?;
+    let thumbprint = Thumbprints::of(own).sha256;
+    let claimed = groups(enrollments).find(|(_, group)| {
+        matches!(&group.attestation, GroupAttestation::Claims(claims) if claims.contains(&thumbprint))
+    });
+    if let Some((name, group)) = claimed {
+        let device = applicant.id.device().clone();
+        return Ok(Vouched { device, name, terms: &group.terms, proof: Proof::Claim });
+    }
+    let credential = Authentication::SelfSigned { primary: Some(thumbprint), secondary: None };
+    let issued = groups(enrollments).find(|(name, group)| {
+        issuer::group_of(&parsed) == Some(*name) && has_issued(group, enrollments, own, now_s)
+    });
+    let ((name, group), proof) = match issued {
+        Some(group) => {
+            (group, Proof::Issued { credential, key: issuer::key_digest(parsed.public_key()) })
+        }
+        None => {
+            (by_authority(enrollments, own, intermediates, now_s)?, Proof::Credential(credential))
+        }
+    };
     let is_own = |name: &&str| name.eq_ignore_ascii_case(applicant.id.as_str());
     let device = common_name(&parsed).filter(is_own).and_then(|name| name.parse().ok());
-    let device = device.ok_or(Denied::OtherResource)?;
+    Ok(Vouched { device: device.ok_or(Denied::OtherResource)?, name, terms: &group.terms, proof })
+}
+
+/// Whether the group has claim certificates, and its issuer has signed this certificate.
+fn has_issued(
+    group: &EnrollmentGroup,
+    enrollments: Enrollments<'_>,
+    own: &CertificateDer<'_>,
+    now_s: u64,
+) -> bool {
+    let GroupAttestation::Claims(_) = group.attestation else { return false };
+    let definition = group.terms.issuer.as_deref().and_then(enrollments.issuer);
+    let chain = definition.as_deref().and_then(Definition::issuer).map(issuer::chain);
+    let Some(certificate) = chain.into_iter().flatten().next() else { return false };
+    let (possession, status) = (Possession::Proven, Status::Enabled);
+    let authority = Authority { certificate: certificate.into(), possession, status };
+    certificate::vouched_for(own, &[], [("", &authority)].into_iter(), now_s).is_ok()
+}
+
+/// The authority that is nearest to the device's certificate decides, also if its group is disabled.
+fn by_authority<'a>(
+    enrollments: Enrollments<'a>,
+    own: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    now_s: u64,
+) -> Result<(&'a str, &'a EnrollmentGroup), Denied> {
+    let by_group = groups(enrollments).flat_map(|(name, group)| {
+        let all = group.attestation.authorities(|name| enrollments.trust.authorities.get(name));
+        all.into_iter().map(move |authority| (name, authority))
+    });
+    let vouched = certificate::vouched_for(own, intermediates, by_group, now_s)?;
     let Grant::Authority { name, .. } = vouched.grant else { return Err(Denied::NotEnrolled) };
-    let (name, group) = group_of(&name).ok_or(Denied::NotEnrolled)?;
-    let primary = Some(Thumbprints::of(own).sha256);
-    let authentication = Authentication::SelfSigned { primary, secondary: None };
-    Ok(Vouched { device, name, terms: &group.terms, authentication })
+    groups(enrollments).find(|(group, _)| *group == name).ok_or(Denied::NotEnrolled)
 }
 
 /// Reads a token for `{id scope}/registrations/{registration id}`. Its signature is not checked yet.

@@ -11,6 +11,7 @@
 //! | [`queries`] | fleet queries and statistics |
 //! | [`scheduled_jobs`], [`configurations`], [`configuration_content`] | changes of many devices |
 //! | [`feedback`] | how commands have ended, and purging those that wait |
+//! | [`enrollments`] | enrollments and registrations, for the provisioning SDKs |
 
 mod answer;
 mod bulk;
@@ -18,6 +19,7 @@ mod call;
 mod configuration_content;
 mod configurations;
 mod digital_twins;
+mod enrollments;
 mod feedback;
 mod methods;
 mod queries;
@@ -71,5 +73,6 @@ pub(crate) fn routes(server: Server, others: Router) -> Router {
     operations.extend(scheduled_jobs::operations());
     operations.extend(transfers::operations());
     operations.extend(twins::operations());
+    operations.extend(enrollments::operations());
     router::router(server, operations, others)
 }

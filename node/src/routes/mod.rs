@@ -6,7 +6,7 @@ mod mqtt;
 mod postgres;
 mod properties;
 mod storage;
-mod trust;
+pub(crate) mod trust;
 mod webhook;
 
 use std::sync::Arc;

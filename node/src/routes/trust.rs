@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use rustls_platform_verifier::Verifier;
 
 /// `ca`: PEM certificates that are trusted besides the system's.
-pub(super) fn client_config(ca: Option<&str>) -> Result<Arc<ClientConfig>, String> {
+pub(crate) fn client_config(ca: Option<&str>) -> Result<Arc<ClientConfig>, String> {
     let mut pem = ca.unwrap_or_default().as_bytes();
     let named: Result<Vec<CertificateDer<'static>>, _> = rustls_pemfile::certs(&mut pem).collect();
     let named = named.map_err(|error| format!("ca: {error}"))?;

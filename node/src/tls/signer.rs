@@ -55,7 +55,7 @@ pub fn digest(bytes: &[u8]) -> Bytes {
 }
 
 /// If the clock is outside the calendar, the certificates will not be accepted.
-fn time_of(now_s: u64) -> OffsetDateTime {
+pub(super) fn time_of(now_s: u64) -> OffsetDateTime {
     let seconds = i64::try_from(now_s).unwrap_or(i64::MAX);
     OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }

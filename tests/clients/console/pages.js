@@ -25,7 +25,9 @@ function pagesOf(given, device, reading, label) {
 module.exports = {
   /** Every page in light, in dark and on a narrow phone, with a picture of each. */
   async pages(browser, given) {
+    drover(given, 'enrollments', 'put', 'line-1', '--group');
     const more = {
+      enrollment: '/enrollments?group=line-1',
       ...pagesOf(given, 'pump-1', 'temperature', 'The pump stays cool.'), keys: '/devices/pump-1/keys', modules: '/devices/pump-1/modules', mailbox: '/devices/pump-1/commands',
       alarm: '/alarms/pump-1/too-warm', rule: '/rules/too-warm', 'new-rule': '/rules?new=1&when=temperature%20%3E', missing: '/devices/nothing', nowhere: '/nowhere',
     };

@@ -314,6 +314,14 @@ async fn a_board_is_put_together_follows_its_devices_and_loses_no_change() -> Re
 }
 
 #[tokio::test]
+async fn a_group_is_enrolled_in_the_console_and_shows_its_devices() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let mut person = person("enrollments", &given(&nodes)?)?;
+    person.says("registered").await?;
+    person.says("done").await.map(drop)
+}
+
+#[tokio::test]
 async fn the_console_traces_a_message_and_says_why_none_comes() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let mut pump = pump(&nodes).await?;

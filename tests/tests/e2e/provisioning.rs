@@ -5,8 +5,9 @@ use anyhow::{Context as _, Result};
 use drover_proto::admin::{DeviceStatus, UpdateDeviceRequest};
 use drover_tests::certificates::{Authority, Identity};
 use drover_tests::clients::{Device, HOST, number};
-use drover_tests::nodes::Nodes;
+use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs::{self, Running};
+use drover_tests::service_sdks;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
@@ -211,5 +212,54 @@ async fn a_device_that_may_not_register_gets_the_exception_of_its_sdk() -> Resul
             assert_eq!(refusal(&nodes, sdk, id, scope, key).await?, expected, "{what}: {sdk:?}");
         }
     }
+    Ok(())
+}
+
+/// Runs a scenario of `tests/clients/provisioning` at the first hub. It has the command line of each hub.
+async fn scenario(name: &str, hubs: &[&Nodes]) -> Result<()> {
+    let described = hubs.iter().map(|hub| {
+        let (https, mqtts) = (hub.https(0).port(), hub.mqtts(0).port());
+        let (cli, owner) = (hub.cli_arguments(0)?, hub.admin_key()?);
+        Ok(json!({ "cli": cli, "owner": owner, "ca": hub.ca(), "https": https, "mqtts": mqtts }))
+    });
+    let described = described.collect::<Result<Vec<_>>>()?;
+    let given = json!({ "program": program()?, "folder": hubs[0].folder(), "hubs": described });
+    let mut script = service_sdks::script(hubs[0], 0, &format!("provisioning/{name}.js"))?;
+    let said = programs::run(script.arg(given.to_string())).await?;
+    assert!(said.trim().ends_with("done"), "{said}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_provisioning_service_sdk_manages_enrollments_and_registrations() -> Result<()> {
+    scenario("service", &[&Nodes::start(3).await?]).await
+}
+
+#[tokio::test]
+async fn only_the_enrolled_tpm_registers_and_then_signs_for_its_device() -> Result<()> {
+    scenario("tpm", &[&Nodes::start(1).await?]).await
+}
+
+#[tokio::test]
+async fn a_claim_certificate_is_exchanged_for_one_of_the_devices_own() -> Result<()> {
+    scenario("claims", &[&Nodes::start(1).await?]).await
+}
+
+#[tokio::test]
+async fn a_webhook_chooses_the_hub_or_the_registration_fails() -> Result<()> {
+    scenario("webhook", &[&Nodes::start(1).await?, &Nodes::start(1).await?]).await
+}
+
+#[tokio::test]
+async fn devices_move_between_hubs_as_their_enrollment_says() -> Result<()> {
+    let (mut home, east, west) =
+        tokio::try_join!(Nodes::start(1), Nodes::start(1), Nodes::start(1))?;
+    scenario("hubs", &[&home, &east, &west]).await?;
+    let before = home.drover(0, &["registrations", "list"]).await?;
+    assert!(before.contains("east.example") && before.contains("this hub"), "{before}");
+    home.kill(0)?;
+    home.restart(0)?;
+    home.until_ready().await;
+    assert_eq!(home.drover(0, &["registrations", "list"]).await?, before);
     Ok(())
 }

@@ -1,20 +1,21 @@
 //! Enrollments: which devices may register by themselves, and what they become (Azure: Device Provisioning Service).
 //!
 //! An [`Enrollment`] admits one device, by its registration id. An [`EnrollmentGroup`] admits every device that has a key derived
-//! from the group's, or a certificate of its authorities. Documents have the members of Azure's records, so that exported records
-//! can be used as they are.
+//! from the group's, a certificate of its authorities, or its claim certificate. Documents have the members of Azure's records, so
+//! that exported records can be used as they are.
 //!
 //! ```json
 //! {"attestation": {"type": "symmetricKey", "symmetricKey": {"primaryKey": "…", "secondaryKey": "…"}},
 //!  "initialTwin": {"tags": {"site": "north"}, "properties": {"desired": {"interval": 10}}}}
 //! ```
 
-use std::collections::BTreeSet;
-
-use super::{All, Define, Kind, Members, text, violation};
+use super::{
+    All, Allocation, Attestation, Define, Definition, GroupAttestation, Kind, Members, not_found,
+    violation,
+};
 use crate::change::DeviceSpec;
-use crate::device::{Authentication, Key, Status};
-use crate::document::{Object, Value, Violation};
+use crate::device::{Authentication, Status};
+use crate::document::{Object, Violation};
 use crate::ids::{DeviceId, Etag, LogTime};
 use crate::meta::MetaRefusal;
 use crate::operations::Again;
@@ -41,8 +42,7 @@ const READ_ONLY: [&str; 7] = [
 pub struct Enrollment {
     /// `None`: the registration id.
     pub device: Option<DeviceId>,
-    /// The device is registered with the same credential.
-    pub authentication: Authentication,
+    pub attestation: Attestation,
     pub terms: Terms,
 }
 
@@ -51,14 +51,6 @@ pub struct Enrollment {
 pub struct EnrollmentGroup {
     pub attestation: GroupAttestation,
     pub terms: Terms,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum GroupAttestation {
-    /// The key of a device is derived from one of these and its registration id.
-    Keys { primary: Key, secondary: Key },
-    /// The names of registered certificate authorities.
-    Authorities(BTreeSet<String>),
 }
 
 /// What both kinds of enrollments say.
@@ -70,6 +62,9 @@ pub struct Terms {
     pub tags: Object,
     pub desired: Object,
     pub again: Again,
+    pub allocation: Allocation,
+    /// The name of the issuer that signs the certificate requests of the devices. `None`: such requests are refused.
+    pub issuer: Option<String>,
 }
 
 impl Terms {
@@ -96,14 +91,20 @@ impl Terms {
             Some(_) => return Err(violation("provisioningStatus", "use enabled or disabled")),
         };
         let again = members.object("reprovisionPolicy")?.map(again).transpose();
-        assigned_here(members)?;
+        no_edge_device(members)?;
         Ok(Self {
             id_scope: members.text("idScope")?.map(str::to_owned),
             status,
             tags,
             desired,
             again: again.map_err(|wrong| wrong.under("reprovisionPolicy"))?.unwrap_or_default(),
+            allocation: Allocation::read(members)?,
+            issuer: members.text("credentialPolicyName")?.map(str::to_owned),
         })
+    }
+
+    fn admit(&self, all: &All) -> Result<(), MetaRefusal> {
+        self.issuer.iter().try_for_each(|issuer| exists(all, Kind::Issuer, issuer))
     }
 }
 
@@ -139,18 +140,7 @@ fn again(policy: &Object) -> Result<Again, Violation> {
     })
 }
 
-/// Accepts what Azure writes when there is nothing to choose, and refuses what would send devices elsewhere.
-fn assigned_here(members: &mut Members<'_>) -> Result<(), Violation> {
-    const HERE: &str = "devices are always assigned to this hub: leave it out";
-    match members.text("allocationPolicy")? {
-        None | Some("hashed" | "geoLatency") => {}
-        Some(_) => return Err(violation("allocationPolicy", HERE)),
-    }
-    for key in ["iotHubHostName", "iotHubs", "customAllocationDefinition"] {
-        if members.take(key).is_some() {
-            return Err(violation(key, HERE));
-        }
-    }
+fn no_edge_device(members: &mut Members<'_>) -> Result<(), Violation> {
     if let Some(capabilities) = members.object("capabilities")? {
         let mut members = Members::given(capabilities);
         if members.flag("iotEdge", false)? {
@@ -170,110 +160,22 @@ fn record(document: &Object) -> Members<'_> {
     members
 }
 
-/// Reads what an attestation of one type has to say.
-type Read<T> = fn(&Object) -> Result<T, Violation>;
-
-/// Reads `attestation`, which has a type and a member of that name.
-fn attestation<T>(members: &mut Members<'_>, kinds: &[(&str, Read<T>)]) -> Result<T, Violation> {
-    let names = || kinds.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" or ");
-    let here = |wrong: Violation| wrong.under("attestation");
-    let attestation = members.object("attestation")?;
-    let attestation = attestation.ok_or_else(|| {
-        violation("attestation", "say how devices prove who they are: give an object with a type")
-    })?;
-    let mut members = Members::given(attestation);
-    let given = members.text("type").map_err(here)?.unwrap_or_default();
-    let (name, read) = kinds
-        .iter()
-        .find(|(name, _)| *name == given)
-        .ok_or_else(|| violation("attestation.type", format!("use {}", names())))?;
-    let content = members.object(name).map_err(here)?.ok_or_else(|| violation(name, "is missing"));
-    let read = content.and_then(|content| read(content).map_err(|wrong| wrong.under(name)));
-    members.end().map_err(here)?;
-    read.map_err(here)
-}
-
-fn keys(content: &Object) -> Result<(Key, Key), Violation> {
-    let mut members = Members::given(content);
-    let keys = (text::key(&mut members, "primaryKey")?, text::key(&mut members, "secondaryKey")?);
-    members.end()?;
-    Ok(keys)
-}
-
-fn device_keys(content: &Object) -> Result<Authentication, Violation> {
-    keys(content).map(|(primary, secondary)| Authentication::Sas { primary, secondary })
-}
-
-fn group_keys(content: &Object) -> Result<GroupAttestation, Violation> {
-    keys(content).map(|(primary, secondary)| GroupAttestation::Keys { primary, secondary })
-}
-
-/// `{"clientCertificates": {"primary": {"info": {"sha256Thumbprint": "…"}}}}`
-fn device_certificates(content: &Object) -> Result<Authentication, Violation> {
-    let mut members = Members::given(content);
-    let none = || violation("clientCertificates", "give primary.info.sha256Thumbprint");
-    let mut certificates = Members::given(members.object("clientCertificates")?.ok_or_else(none)?);
-    let mut thumbprint = |which| {
-        let found = certificates.object(which)?.map(thumbprint).transpose();
-        found.map_err(|wrong| wrong.under(which).under("clientCertificates"))
-    };
-    let (primary, secondary) = (thumbprint("primary")?, thumbprint("secondary")?);
-    certificates.end().map_err(|wrong| wrong.under("clientCertificates"))?;
-    members.end()?;
-    if primary.is_none() && secondary.is_none() {
-        return Err(none());
-    }
-    Ok(Authentication::SelfSigned { primary, secondary })
-}
-
-/// Other members of `info` only describe the certificate.
-fn thumbprint(certificate: &Object) -> Result<String, Violation> {
-    const DIGITS: usize = 64;
-    let mut members = Members::given(certificate);
-    let info = members.object("info")?;
-    members.end()?;
-    let given = info.and_then(|info| info.get("sha256Thumbprint"));
-    let given =
-        given.and_then(|value| if let Value::Text(text) = value { Some(text) } else { None });
-    given
-        .filter(|text| text.len() == DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit()))
-        .map(|text| text.to_ascii_lowercase())
-        .ok_or_else(|| violation("info.sha256Thumbprint", "use 64 hexadecimal digits"))
-}
-
-/// `{"caReferences": {"primary": "factory"}}`
-fn authorities(content: &Object) -> Result<GroupAttestation, Violation> {
-    const WHAT: &str =
-        "register the certificate with drover authorities create, and give its name as primary";
-    let mut members = Members::given(content);
-    let references = members.object("caReferences")?;
-    let mut references = Members::given(references.ok_or_else(|| violation("caReferences", WHAT))?);
-    let here = |wrong: Violation| wrong.under("caReferences");
-    let names =
-        [references.text("primary").map_err(here)?, references.text("secondary").map_err(here)?];
-    references.end().map_err(here)?;
-    members.end()?;
-    let names: BTreeSet<_> = names.into_iter().flatten().map(str::to_owned).collect();
-    if names.is_empty() {
-        return Err(violation("caReferences", WHAT));
-    }
-    Ok(GroupAttestation::Authorities(names))
-}
-
 impl Define for Enrollment {
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = record(document);
-        let device = members.text("deviceId")?.map(str::parse).transpose();
+        let device =
+            members.text("deviceId")?.filter(|id| !id.is_empty()).map(str::parse).transpose();
         let enrollment = Self {
             device: device.map_err(|wrong| violation("deviceId", format!("{wrong}")))?,
-            authentication: attestation(
-                &mut members,
-                &[("symmetricKey", device_keys), ("x509", device_certificates)],
-            )?,
+            attestation: Attestation::read(&mut members)?,
             terms: Terms::read(&mut members)?,
         };
         members.end()?;
         Ok(enrollment)
+    }
+
+    fn admit(&self, _name: &str, all: &All) -> Result<(), MetaRefusal> {
+        self.terms.admit(all)
     }
 
     /// Registration ids are compared without regard to case, so only one form of them can be a name.
@@ -297,35 +199,50 @@ impl Define for EnrollmentGroup {
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = record(document);
         let group = Self {
-            attestation: attestation(
-                &mut members,
-                &[("symmetricKey", group_keys), ("x509", authorities)],
-            )?,
+            attestation: GroupAttestation::read(&mut members)?,
             terms: Terms::read(&mut members)?,
         };
         members.end()?;
+        if matches!(group.attestation, GroupAttestation::Claims(_)) && group.terms.issuer.is_none()
+        {
+            let problem =
+                "devices exchange a claim certificate for their own: name the issuer that signs it";
+            return Err(violation("credentialPolicyName", problem));
+        }
         Ok(group)
     }
 
     /// A credential must lead to one group only.
     fn admit(&self, name: &str, all: &All) -> Result<(), MetaRefusal> {
+        self.terms.admit(all)?;
         let others = || groups(all).filter(|(other, _)| *other != name);
         if others().count() >= GROUPS_MAX {
             return Err(MetaRefusal::TooManyEnrollmentGroups { limit: GROUPS_MAX });
         }
-        let same = others().find(|(_, other)| self.attestation.overlaps(&other.attestation));
+        let same = others().find(|(_, other)| self.attestation.overlaps(&other.attestation, all));
         if let Some((other, _)) = same {
             return Err(MetaRefusal::EnrollmentGroupsOverlap { other: other.to_owned() });
         }
         let GroupAttestation::Authorities(names) = &self.attestation else { return Ok(()) };
-        let is_unknown = |name: &&String| !all.contains_key(&(Kind::Authority, (*name).clone()));
-        match names.iter().find(is_unknown) {
-            None => Ok(()),
-            Some(name) => Err(MetaRefusal::DefinitionNotFound {
-                kind: Kind::Authority.name().to_owned(),
-                name: name.clone(),
-            }),
-        }
+        names.iter().try_for_each(|name| exists(all, Kind::Authority, name))
+    }
+}
+
+fn exists(all: &All, kind: Kind, name: &str) -> Result<(), MetaRefusal> {
+    if all.contains_key(&(kind, name.to_owned())) { Ok(()) } else { Err(not_found(kind, name)) }
+}
+
+/// Refuses to delete a definition while the terms of an enrollment need it.
+pub(super) fn check_unused(all: &All, needs: impl Fn(&Terms) -> bool) -> Result<(), MetaRefusal> {
+    let user = all.values().find(|definition| definition.terms().is_some_and(&needs));
+    user.map_or(Ok(()), |user| Err(MetaRefusal::NamedByEnrollment { name: user.name.clone() }))
+}
+
+impl Definition {
+    /// `None`: it is neither an enrollment nor a group.
+    pub fn terms(&self) -> Option<&Terms> {
+        let of_group = || self.enrollment_group().map(|group| &group.terms);
+        self.enrollment().map(|enrollment| &enrollment.terms).or_else(of_group)
     }
 }
 
@@ -335,25 +252,14 @@ fn groups(all: &All) -> impl Iterator<Item = (&str, &EnrollmentGroup)> {
         .map_while(|((_, name), definition)| Some((name.as_str(), definition.enrollment_group()?)))
 }
 
-impl GroupAttestation {
-    fn overlaps(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Keys { primary, secondary }, Self::Keys { primary: p, secondary: s }) => {
-                [primary, secondary].into_iter().any(|key| key == p || key == s)
-            }
-            (Self::Authorities(ours), Self::Authorities(theirs)) => !ours.is_disjoint(theirs),
-            (Self::Keys { .. } | Self::Authorities(_), _) => false,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
     use super::*;
     use crate::change::Condition;
-    use crate::definitions::{Change, apply};
+    use crate::definitions::{Change, apply, text};
+    use crate::document::Value;
     use crate::testing::{key, object};
 
     fn text(value: impl Into<String>) -> Value {
@@ -395,8 +301,8 @@ mod tests {
         let enrollment = Enrollment::read(&document).expect("it is complete");
         assert_eq!(enrollment.device, "Pump-7".parse().ok());
         let expected = Authentication::Sas { primary: key(1), secondary: key(2) };
-        assert_eq!(enrollment.authentication, expected);
-        let Terms { status, again, tags, desired, id_scope } = enrollment.terms;
+        assert_eq!(enrollment.attestation, Attestation::Credential(expected));
+        let Terms { status, again, tags, desired, id_scope, .. } = enrollment.terms;
         assert_eq!((status, again, id_scope), (Status::Disabled, Again::Reset, None));
         assert_eq!((tags, desired), (object("{a:1}"), object("{b:2}")));
     }
@@ -409,11 +315,13 @@ mod tests {
             Enrollment::read(&document).expect_err(more).path
         };
         for (more, path) in [
-            ("{attestation:{type:tpm}}", "attestation.type"),
+            ("{attestation:{type:none}}", "attestation.type"),
+            ("{attestation:{type:tpm,tpm:{}}}", "attestation.tpm.endorsementKey"),
             ("{attestation:{type:symmetricKey}}", "attestation.symmetricKey"),
             ("{attestation:{type:x509,x509:{}}}", "attestation.x509.clientCertificates"),
-            ("{allocationPolicy:custom}", "allocationPolicy"),
-            ("{iotHubs:[a]}", "iotHubs"),
+            ("{allocationPolicy:custom}", "customAllocationDefinition"),
+            ("{allocationPolicy:nearest}", "allocationPolicy"),
+            ("{allocationPolicy:static,iotHubs:[a,b]}", "iotHubs"),
             ("{capabilities:{iotEdge:true}}", "capabilities.iotEdge"),
             ("{deviceId:a/b}", "deviceId"),
             ("{provisioningStatus:on}", "provisioningStatus"),
@@ -444,6 +352,18 @@ mod tests {
         let refused = put(&mut all, Kind::EnrollmentGroup, "two", by_keys(3, 1));
         assert_eq!(refused, Err(MetaRefusal::EnrollmentGroupsOverlap { other: "one".to_owned() }));
         put(&mut all, Kind::EnrollmentGroup, "two", by_keys(3, 4)).expect("other keys");
+    }
+
+    #[test]
+    fn a_certificate_leads_to_one_group_whether_it_is_named_or_included() {
+        let mut all = All::new();
+        put(&mut all, Kind::Authority, "factory", object("{certificate:AAAA}")).expect("legal");
+        let named = object("{attestation:{type:x509,x509:{caReferences:{primary:factory}}}}");
+        put(&mut all, Kind::EnrollmentGroup, "one", named).expect("the first");
+        let included =
+            "{attestation:{type:x509,x509:{signingCertificates:{primary:{certificate:AAAA}}}}}";
+        let refused = put(&mut all, Kind::EnrollmentGroup, "two", object(included));
+        assert_eq!(refused, Err(MetaRefusal::EnrollmentGroupsOverlap { other: "one".to_owned() }));
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! Each is a record of its own in group 0, with an `ETag`. `kinds!` below lists the kinds, and each kind validates its documents
 //! in a file of its own. Storing, listing and deleting are the same for all kinds.
 
+mod allocation;
+mod attestation;
 mod authority;
 mod board;
 mod configuration;
@@ -11,6 +13,7 @@ mod enrollment;
 mod group;
 mod halt;
 mod health;
+mod issuer;
 mod job;
 mod policy;
 mod receiver;
@@ -24,14 +27,17 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+pub use allocation::{Allocation, AllocationWebhook, LINKED_HUBS_MAX, LinkedHub};
+pub use attestation::{Attestation, GroupAttestation, Tpm};
 pub use authority::{AUTHORITIES_MAX, Authority, CERTIFICATE_BYTES_MAX, Possession};
 pub use board::Board;
 pub use configuration::{CONFIGURATIONS_MAX, Configuration, Ranking};
 pub use enrichment::{ENRICHMENTS_MAX, Enrichment};
-pub use enrollment::{Enrollment, EnrollmentGroup, GROUPS_MAX, GroupAttestation, Terms};
+pub use enrollment::{Enrollment, EnrollmentGroup, GROUPS_MAX, Terms};
 pub use group::GroupBy;
 pub use halt::Halt;
 pub use health::{Delivery, Health};
+pub use issuer::Issuer;
 pub use job::{Action, Job, JobCall, JobEnd, JobStatus};
 pub use policy::{OWNER, POLICIES_MAX, Policy};
 pub use receiver::Receiver;
@@ -142,6 +148,8 @@ kinds! {
     Job = "job",
     Configuration = "configuration",
     Halt = "halt",
+    LinkedHub = "linked-hub",
+    Issuer = "issuer",
     Enrollment = "enrollment",
     EnrollmentGroup = "enrollment-group",
 }

@@ -48,7 +48,7 @@ pub struct Route {
 
 /// A password. Its `Debug` output hides it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Password(String);
+pub struct Password(pub(super) String);
 
 impl Password {
     pub fn expose(&self) -> &str {

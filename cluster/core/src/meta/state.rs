@@ -81,7 +81,10 @@ impl MetaChange {
             }
             Self::Define(change) if change.is_newer_route() => Some(Feature::Receivers),
             Self::Define(change)
-                if matches!(change.kind, Kind::Enrollment | Kind::EnrollmentGroup) =>
+                if matches!(
+                    change.kind,
+                    Kind::Enrollment | Kind::EnrollmentGroup | Kind::LinkedHub | Kind::Issuer
+                ) =>
             {
                 Some(Feature::Provisioning)
             }
@@ -150,6 +153,12 @@ refusals! {
         TooManyEnrollmentGroups { limit: usize }
             => Exhausted, "TOO_MANY_ENROLLMENT_GROUPS",
             "there are {limit} enrollment groups already: delete one first";
+        TooManyLinkedHubs { limit: usize }
+            => Exhausted, "TOO_MANY_LINKED_HUBS",
+            "there are {limit} linked hubs already: delete one first";
+        NamedByEnrollment { name: String }
+            => Precondition, "NAMED_BY_ENROLLMENT",
+            "the enrollment {name} names it: change or delete that first";
         EnrollmentGroupsOverlap { other: String }
             => AlreadyExists, "ENROLLMENT_GROUPS_OVERLAP",
             "the group {other} has the same key or authority, so a device could belong to both: use another one";

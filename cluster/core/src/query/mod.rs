@@ -11,6 +11,7 @@ mod functions;
 pub mod index;
 mod jobs;
 mod parser;
+pub mod records;
 pub mod routing;
 mod rows;
 pub mod signal;

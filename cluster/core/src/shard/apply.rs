@@ -15,6 +15,7 @@ use crate::ids::{DeviceId, LogTime, Offset};
 use crate::mailbox::{self, Commands, Needs};
 use crate::message::Item;
 use crate::operations::{Activity, Mail};
+use crate::provisioning::Registration;
 use crate::query::index::Retagged;
 use crate::stream::Stream;
 use crate::subject::Subject;
@@ -32,6 +33,8 @@ pub struct Records {
     pub alarms: Option<Alarms>,
     /// The device that the module belongs to. Loaded only for changes that need it; the shell writes it back.
     pub owner: Option<Box<Device>>,
+    /// The registration, if another hub has the device. Loaded only for changes that need it.
+    pub remote: Option<Box<Registration>>,
 }
 
 /// What a change did, for the shell to carry out.
@@ -46,6 +49,8 @@ pub struct Applied {
     pub owner_touched: bool,
     /// Whether the alarms have changed.
     pub alarms_touched: bool,
+    /// Whether the registration at another hub has changed.
+    pub remote_touched: bool,
     /// How the index of tags changes.
     pub retagged: Option<Retagged>,
     /// Changes of other identities that follow from this one, to be applied next in the same entry. Only the effects of their
@@ -80,6 +85,7 @@ impl Applied {
             twin_touched: false,
             owner_touched: false,
             alarms_touched: false,
+            remote_touched: false,
             retagged: None,
             follows: Vec::new(),
             appended: Vec::new(),

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::ids::{DEVICE_ID_CHARACTERS_MAX, DeviceId, LogTime};
+use crate::ids::{DEVICE_ID_CHARACTERS_MAX, DeviceId, Etag, LogTime};
 
 /// Why a text is not a registration id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -61,7 +61,17 @@ pub struct EnrollmentName {
     pub is_group: bool,
 }
 
-/// What the record of a device says about its registration. It is deleted together with the device.
+impl EnrollmentName {
+    /// Whether it may take over a device that exists. The owner of a group's key can make a credential for any id. So a group gets
+    /// no device of others, unless the device has the same credential already.
+    pub fn may_have(&self, registration: Option<&Registration>, is_same_credential: bool) -> bool {
+        let is_own = registration.is_some_and(|known| known.enrollment == *self);
+        !self.is_group || is_own || is_same_credential
+    }
+}
+
+/// How a device has registered. For a device of this hub it is part of the device's record, and is deleted with it. For a device of
+/// another hub it is a record of its own, in the same shard. No device id has both.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registration {
     pub id: RegistrationId,
@@ -69,6 +79,25 @@ pub struct Registration {
     pub created: LogTime,
     pub updated: LogTime,
     pub latest: Assignment,
+    /// The name of the linked hub that has the device; `None`: this hub.
+    pub hub: Option<String>,
+    /// SHA-256 of the public key that the hub has signed a certificate for, in hex.
+    pub certified_key: Option<String>,
+}
+
+impl Registration {
+    /// Rises with each registration.
+    pub fn etag(&self) -> Etag {
+        Etag::new(self.updated.get())
+    }
+}
+
+/// Registrations of one shard, in the order of their devices.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RegistrationPage {
+    pub registrations: Vec<(DeviceId, Registration)>,
+    /// The next page begins after this device; `None` after the last.
+    pub next: Option<DeviceId>,
 }
 
 /// What the latest registration did.
@@ -79,6 +108,8 @@ pub enum Assignment {
     Repeated,
     /// The device was registered before, and has got the twin of a new device.
     Reset,
+    /// The device has come from another hub, with its twin.
+    Migrated,
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use crate::feedback::FeedbackLog;
 use crate::ids::{DeviceId, LogTime};
 use crate::mailbox::{Commands, Mailbox};
 use crate::message::Item;
+use crate::provisioning::Registration;
 use crate::refusal::Refusal;
 use crate::shard::{Applied, Records, Stream};
 use crate::twin::Twin;
@@ -86,6 +87,18 @@ impl<'a> Subject<'a> {
     pub(crate) fn register(&mut self, records: Option<(Device, Twin)>) {
         (self.records.device, self.records.twin) = records.unzip();
         (self.applied.device_touched, self.applied.twin_touched) = (true, true);
+    }
+
+    /// The registration of the device, at this hub or at another one.
+    pub(crate) fn registration(&self) -> Option<&Registration> {
+        let here = || self.records.device.as_ref()?.registration.as_deref();
+        self.records.remote.as_deref().or_else(here)
+    }
+
+    /// Stores the registration at another hub, or removes it.
+    pub(crate) fn set_remote(&mut self, remote: Option<Registration>) {
+        self.applied.remote_touched |= remote.is_some() || self.records.remote.is_some();
+        self.records.remote = remote.map(Box::new);
     }
 
     pub(crate) fn take_commands(&mut self) -> Option<Commands> {

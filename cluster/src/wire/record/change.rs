@@ -10,9 +10,9 @@ use drover_core::ids::{
 };
 use drover_core::message::Sources;
 use drover_core::operations::{
-    CancelCommand, Connect, Create, Delete, Disconnect, EndConnection, PatchReported,
-    PurgeCommands, RunCommandTimers, SettleCommand, Subscribe, Supplement, Telemetry, Unsubscribe,
-    Update, UpdateTwin,
+    CancelCommand, Connect, Create, Delete, Disconnect, EndConnection, ForgetRegistration,
+    PatchReported, PurgeCommands, RunCommandTimers, SettleCommand, Subscribe, Supplement,
+    Telemetry, Unsubscribe, Update, UpdateTwin,
 };
 use drover_proto::record::{self, change::Kind};
 
@@ -27,7 +27,9 @@ use super::mailbox::{
     new_command_from_record, new_command_to_record, settle_command_from_record,
     settle_command_to_record, settle_fetched_from_record, settle_fetched_to_record,
 };
-use super::provisioning::{provision_from_record, provision_to_record};
+use super::provisioning::{
+    assign_from_record, assign_to_record, provision_from_record, provision_to_record,
+};
 use super::run::{run_from_record, run_to_record};
 use super::twin::{configure_from_record, configure_to_record, plans_from_record, plans_to_record};
 use super::upload::{
@@ -180,6 +182,12 @@ fn device_change_to_record(change: &DeviceChange) -> Kind {
         DeviceChange::Create(Create { generation, spec }) => {
             Kind::Create(create_to_record(*generation, spec))
         }
+        DeviceChange::AssignElsewhere(assign) => Kind::AssignElsewhere(assign_to_record(assign)),
+        DeviceChange::ForgetRegistration(ForgetRegistration { if_match }) => {
+            Kind::ForgetRegistration(record::ForgetRegistration {
+                if_match: condition_to_record(*if_match),
+            })
+        }
         DeviceChange::Provision(provision) => Kind::Provision(provision_to_record(provision)),
         DeviceChange::Update(Update { if_match, status: to, status_reason, authentication }) => {
             Kind::Update(record::Update {
@@ -276,7 +284,11 @@ fn device_change_to_record(change: &DeviceChange) -> Kind {
 fn device_change_from_record(kind: Kind) -> Result<DeviceChange, Invalid> {
     Ok(match kind {
         Kind::Create(create) => DeviceChange::Create(create_from_record(create)?),
-        Kind::Provision(provision) => DeviceChange::Provision(provision_from_record(provision)?),
+        Kind::AssignElsewhere(assign) => assign_from_record(assign)?.into(),
+        Kind::ForgetRegistration(forget) => {
+            ForgetRegistration { if_match: condition_from_record(forget.if_match) }.into()
+        }
+        Kind::Provision(provision) => Box::new(provision_from_record(provision)?).into(),
         Kind::Update(update) => DeviceChange::Update(Update {
             if_match: condition_from_record(update.if_match),
             status: update.disabled.map(status),
@@ -385,14 +397,14 @@ pub(super) fn create_from_record(create: record::Create) -> Result<Create, Inval
     Ok(Create { generation: GenerationId::new(create.generation), spec })
 }
 
-fn condition_to_record(condition: Condition) -> Option<u64> {
+pub(super) fn condition_to_record(condition: Condition) -> Option<u64> {
     match condition {
         Condition::Any => None,
         Condition::Match(etag) => Some(etag.get()),
     }
 }
 
-fn condition_from_record(etag: Option<u64>) -> Condition {
+pub(super) fn condition_from_record(etag: Option<u64>) -> Condition {
     etag.map_or(Condition::Any, |etag| Condition::Match(Etag::new(etag)))
 }
 

@@ -35,6 +35,7 @@ pub use mailbox::{
     feedback_to_bytes,
 };
 pub use meta::{meta_entry_from_bytes, meta_entry_to_bytes, meta_from_bytes, meta_to_bytes};
+pub use provisioning::{registration_from_bytes, registration_to_bytes};
 pub use run::{remembered_from_bytes, remembered_to_bytes, saved_from_bytes, saved_to_bytes};
 pub use stream::{
     authentication, chunk_end, messages, places, removed, stream_from_bytes, stream_to_bytes,

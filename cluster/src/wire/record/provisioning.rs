@@ -1,49 +1,58 @@
 //! Devices that register by themselves.
 
+use bytes::Bytes;
 use drover_core::ids::LogTime;
-use drover_core::operations::{Again, Create, Provision};
+use drover_core::operations::{Again, AssignElsewhere, Create, Provision, Registrant};
 use drover_core::provisioning::{Assignment, EnrollmentName, Registration, RegistrationId};
 use drover_proto::record;
 
-use super::change::{create_from_record, create_to_record};
-use super::required;
+use super::change::{
+    condition_from_record, condition_to_record, create_from_record, create_to_record,
+};
+use super::value::{object_from_record, object_to_record};
+use super::{decode, encode, required};
 use crate::wire::Invalid;
 
+pub fn registration_to_bytes(registration: &Registration) -> Bytes {
+    encode(&registration_to_record(registration))
+}
+
+pub fn registration_from_bytes(bytes: Bytes) -> Result<Registration, Invalid> {
+    registration_from_record(decode("registration", bytes)?)
+}
+
 pub(super) fn registration_to_record(registration: &Registration) -> record::Registration {
-    let Registration { id, enrollment, created, updated, latest } = registration;
-    let latest = match latest {
-        Assignment::Initial => record::Assignment::Initial,
-        Assignment::Repeated => record::Assignment::Repeated,
-        Assignment::Reset => record::Assignment::Reset,
-    };
+    let Registration { id, enrollment, created, updated, latest, hub, certified_key } =
+        registration;
     record::Registration {
         id: id.as_str().to_owned(),
         enrollment: Some(enrollment_to_record(enrollment)),
         created_ms: created.get(),
         updated_ms: updated.get(),
-        latest: latest.into(),
+        latest: assignment_to_record(*latest).into(),
+        hub: hub.clone(),
+        certified_key: certified_key.clone(),
     }
 }
 
 pub(super) fn registration_from_record(
     registration: record::Registration,
 ) -> Result<Registration, Invalid> {
-    let latest = match registration.latest() {
-        record::Assignment::Initial => Assignment::Initial,
-        record::Assignment::Repeated => Assignment::Repeated,
-        record::Assignment::Reset => Assignment::Reset,
-    };
+    let latest = assignment_from_record(registration.latest());
     Ok(Registration {
         id: registration_id(&registration.id)?,
         enrollment: enrollment_from_record(registration.enrollment)?,
         created: LogTime::new(registration.created_ms),
         updated: LogTime::new(registration.updated_ms),
         latest,
+        hub: registration.hub,
+        certified_key: registration.certified_key,
     })
 }
 
 pub(super) fn provision_to_record(provision: &Provision) -> record::Provision {
-    let Provision { generation, registration, enrollment, spec, again } = provision;
+    let Provision { generation, registrant, spec, again, migrated } = provision;
+    let Registrant { id, enrollment, certified_key, if_match } = registrant;
     let again = match again {
         Again::Keep => record::Again::Keep,
         Again::Reset => record::Again::Reset,
@@ -51,9 +60,12 @@ pub(super) fn provision_to_record(provision: &Provision) -> record::Provision {
     };
     record::Provision {
         device: Some(create_to_record(*generation, spec)),
-        registration: registration.as_str().to_owned(),
+        registration: id.as_str().to_owned(),
         enrollment: Some(enrollment_to_record(enrollment)),
         again: again.into(),
+        certified_key: certified_key.clone(),
+        if_match: condition_to_record(*if_match),
+        migrated: migrated.as_ref().map(object_to_record),
     }
 }
 
@@ -63,11 +75,65 @@ pub(super) fn provision_from_record(provision: record::Provision) -> Result<Prov
         record::Again::Reset => Again::Reset,
         record::Again::Never => Again::Never,
     };
-    let registration = registration_id(&provision.registration)?;
     let Create { generation, spec } =
         create_from_record(required("provision.device", provision.device)?)?;
-    let enrollment = enrollment_from_record(provision.enrollment)?;
-    Ok(Provision { generation, registration, enrollment, spec, again })
+    let registrant = Registrant {
+        id: registration_id(&provision.registration)?,
+        enrollment: enrollment_from_record(provision.enrollment)?,
+        certified_key: provision.certified_key,
+        if_match: condition_from_record(provision.if_match),
+    };
+    let migrated = provision.migrated.map(object_from_record).transpose()?;
+    Ok(Provision { generation, registrant, spec, again, migrated })
+}
+
+pub(super) fn assign_to_record(assign: &AssignElsewhere) -> record::AssignElsewhere {
+    let Registrant { id, enrollment, certified_key, if_match } = &assign.registrant;
+    record::AssignElsewhere {
+        hub: assign.hub.clone(),
+        twin_etag: condition_to_record(assign.twin),
+        registration: id.as_str().to_owned(),
+        enrollment: Some(enrollment_to_record(enrollment)),
+        latest: assignment_to_record(assign.latest).into(),
+        certified_key: certified_key.clone(),
+        if_match: condition_to_record(*if_match),
+    }
+}
+
+pub(super) fn assign_from_record(
+    assign: record::AssignElsewhere,
+) -> Result<AssignElsewhere, Invalid> {
+    let latest = assignment_from_record(assign.latest());
+    let registrant = Registrant {
+        id: registration_id(&assign.registration)?,
+        enrollment: enrollment_from_record(assign.enrollment)?,
+        certified_key: assign.certified_key,
+        if_match: condition_from_record(assign.if_match),
+    };
+    Ok(AssignElsewhere {
+        registrant,
+        hub: assign.hub,
+        latest,
+        twin: condition_from_record(assign.twin_etag),
+    })
+}
+
+fn assignment_to_record(assignment: Assignment) -> record::Assignment {
+    match assignment {
+        Assignment::Initial => record::Assignment::Initial,
+        Assignment::Repeated => record::Assignment::Repeated,
+        Assignment::Reset => record::Assignment::Reset,
+        Assignment::Migrated => record::Assignment::Migrated,
+    }
+}
+
+fn assignment_from_record(assignment: record::Assignment) -> Assignment {
+    match assignment {
+        record::Assignment::Initial => Assignment::Initial,
+        record::Assignment::Repeated => Assignment::Repeated,
+        record::Assignment::Reset => Assignment::Reset,
+        record::Assignment::Migrated => Assignment::Migrated,
+    }
 }
 
 fn enrollment_to_record(enrollment: &EnrollmentName) -> record::EnrollmentName {

@@ -2,7 +2,9 @@
 
 use drover_core::change::DeviceChange;
 use drover_core::ids::LogTime;
-use drover_core::operations::{Again, Create, Provision};
+use drover_core::operations::{
+    Again, AssignElsewhere, Create, ForgetRegistration, Provision, Registrant,
+};
 use drover_core::provisioning::{Assignment, EnrollmentName, Registration, RegistrationId};
 use proptest::prelude::*;
 
@@ -14,20 +16,43 @@ fn enrollment() -> impl Strategy<Value = EnrollmentName> {
     (".{0,4}", any::<bool>()).prop_map(|(name, is_group)| EnrollmentName { name, is_group })
 }
 
+fn text() -> impl Strategy<Value = Option<String>> {
+    prop::option::of(".{0,4}")
+}
+
+fn assignment() -> impl Strategy<Value = Assignment> {
+    use Assignment::{Initial, Migrated, Repeated, Reset};
+    prop::sample::select(vec![Initial, Repeated, Reset, Migrated])
+}
+
+fn registrant() -> impl Strategy<Value = Registrant> {
+    let parts = (id(), enrollment(), text(), super::condition());
+    parts.prop_map(|(id, enrollment, certified_key, if_match)| Registrant {
+        id,
+        enrollment,
+        certified_key,
+        if_match,
+    })
+}
+
 pub(super) fn registration() -> impl Strategy<Value = Option<Box<Registration>>> {
-    let latest = vec![Assignment::Initial, Assignment::Repeated, Assignment::Reset];
-    let parts = (id(), enrollment(), any::<[u64; 2]>(), prop::sample::select(latest));
-    let registration = parts.prop_map(|(id, enrollment, times, latest)| {
+    let parts = (id(), enrollment(), any::<[u64; 2]>(), assignment(), text(), text());
+    let registration = parts.prop_map(|(id, enrollment, times, latest, hub, certified_key)| {
         let [created, updated] = times.map(LogTime::new);
-        Box::new(Registration { id, enrollment, created, updated, latest })
+        Box::new(Registration { id, enrollment, created, updated, latest, hub, certified_key })
     });
     prop::option::of(registration)
 }
 
 pub(super) fn change() -> impl Strategy<Value = DeviceChange> {
     let again = prop::sample::select(vec![Again::Keep, Again::Reset, Again::Never]);
-    let parts = (super::create(), id(), enrollment(), again);
-    parts.prop_map(|(Create { generation, spec }, registration, enrollment, again)| {
-        Provision { generation, registration, enrollment, spec, again }.into()
-    })
+    let here = (super::create(), registrant(), again, prop::option::of(super::object()));
+    let here = here.prop_map(|(Create { generation, spec }, registrant, again, migrated)| {
+        DeviceChange::from(Box::new(Provision { generation, registrant, spec, again, migrated }))
+    });
+    let elsewhere = (registrant(), ".{0,4}", assignment(), super::condition()).prop_map(
+        |(registrant, hub, latest, twin)| AssignElsewhere { registrant, hub, latest, twin }.into(),
+    );
+    let forget = super::condition().prop_map(|if_match| ForgetRegistration { if_match }.into());
+    prop_oneof![here, elsewhere, forget].boxed()
 }

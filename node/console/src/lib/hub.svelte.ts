@@ -17,6 +17,7 @@ import { Modules } from '../gen/drover/admin/v1/modules_pb';
 import { Past } from '../gen/drover/admin/v1/past_pb';
 import { Queries } from '../gen/drover/admin/v1/queries_pb';
 import { Readings } from '../gen/drover/admin/v1/readings_pb';
+import { Registrations } from '../gen/drover/admin/v1/registrations_pb';
 import { Views } from '../gen/drover/admin/v1/views_pb';
 
 /** The node that has answered last, and how long that took. */
@@ -68,6 +69,7 @@ export const hub = {
   past: createClient(Past, transport),
   queries: createClient(Queries, transport),
   readings: createClient(Readings, transport),
+  registrations: createClient(Registrations, transport),
   twins: createClient(Twins, transport),
   views: createClient(Views, transport),
 };

@@ -1,11 +1,9 @@
 //! Converts device identities and their credentials between protobuf and typed values.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use drover_cluster::core::change::{Condition, DeviceSpec};
 use drover_cluster::core::device::{Authentication, Device, Key, Presence, Status};
 use drover_cluster::core::event::{Event, Happened};
-use drover_cluster::core::ids::{DeviceId, ShardCount, ShardId};
+use drover_cluster::core::ids::DeviceId;
 use drover_cluster::core::operations::Update;
 use drover_cluster::core::provisioning::Registration;
 use drover_cluster::hub::registry::DevicePage;
@@ -14,6 +12,7 @@ use drover_proto::admin::{self, DeviceEventKind, authentication::Kind};
 use super::documents;
 use crate::desk::credentials::authentication;
 pub(crate) use crate::desk::credentials::{authentication_or_keys, key, key_text, random_key};
+pub(crate) use crate::desk::pages::{page_start, page_token};
 use crate::desk::parameters::status_reason;
 use crate::desk::rights::Caller;
 use crate::grpc::status::Invalid;
@@ -182,18 +181,22 @@ pub(crate) fn device(device: Device) -> admin::Device {
         connection_state_updated: device.presence.changed.map(super::timestamp),
         connected_node: connected_node(&device.presence),
         last_activity: device.presence.active.map(super::timestamp),
-        registration: device.registration.map(|registration| registered(*registration)),
+        registration: device.registration.map(|registration| registered(&device.id, *registration)),
     }
 }
 
-fn registered(registration: Registration) -> admin::Registration {
-    let Registration { id, enrollment, created, updated, .. } = registration;
+pub(crate) fn registered(device: &DeviceId, registration: Registration) -> admin::Registration {
+    let etag = registration.etag().to_string();
+    let Registration { id, enrollment, created, updated, hub, .. } = registration;
     admin::Registration {
         registration_id: id.to_string(),
         enrollment: enrollment.name,
         is_group: enrollment.is_group,
         created: Some(super::timestamp(created)),
         updated: Some(super::timestamp(updated)),
+        device_id: device.to_string(),
+        linked_hub: hub.unwrap_or_default(),
+        etag,
     }
 }
 
@@ -231,32 +234,6 @@ pub(crate) fn page(page: DevicePage) -> admin::ListDevicesResponse {
         devices: page.devices.into_iter().map(device).collect(),
         next_page_token: page.next.map(page_token).unwrap_or_default(),
     }
-}
-
-/// Where a page begins: its shard, and the last device of the page before.
-pub(crate) type PageStart = (ShardId, Option<DeviceId>);
-
-/// The token is opaque to clients. It contains the shard and the last device or module.
-pub(crate) fn page_token((shard, device): PageStart) -> String {
-    let device = device.map(|device| device.to_string()).unwrap_or_default();
-    URL_SAFE_NO_PAD.encode(format!("{shard}/{device}"))
-}
-
-pub(crate) fn page_start(token: &str, shards: ShardCount) -> Result<Option<PageStart>, Invalid> {
-    if token.is_empty() {
-        return Ok(None);
-    }
-    parse_page_token(token, shards).map(Some).ok_or_else(|| {
-        Invalid::new("page_token", "use the next_page_token of the page before, unchanged")
-    })
-}
-
-fn parse_page_token(token: &str, shards: ShardCount) -> Option<PageStart> {
-    let text = String::from_utf8(URL_SAFE_NO_PAD.decode(token).ok()?).ok()?;
-    let (shard, device) = text.split_once('/')?;
-    let shard = ShardId::new(shard.parse().ok()?, shards)?;
-    let device = if device.is_empty() { None } else { Some(DeviceId::from_key(device).ok()?) };
-    Some((shard, device))
 }
 
 pub(super) fn connected_node(presence: &Presence) -> String {
@@ -301,6 +278,7 @@ pub(crate) fn event(happened: Happened) -> admin::DeviceEvent {
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
     use drover_cluster::core::device::Presence;
     use drover_cluster::core::ids::{Etag, GenerationId, LogTime};
@@ -408,20 +386,5 @@ mod tests {
         assert_eq!(thumbprint("t", &printed), Ok(Some("ab".repeat(20))));
         assert!(thumbprint("t", "abc").is_err());
         assert!(thumbprint("t", &"xy".repeat(20)).is_err());
-    }
-
-    #[test]
-    fn a_page_token_comes_back_as_the_place_it_was_made_from() {
-        let shards = ShardCount::new(4).expect("4 is a legal count");
-        let shard = ShardId::new(3, shards).expect("3 is below 4");
-        for device in [None, Some("a:b%/".trim_end_matches('/').parse().expect("a legal id"))] {
-            let token = page_token((shard, device.clone()));
-            assert_eq!(page_start(&token, shards), Ok(Some((shard, device))));
-        }
-        assert_eq!(page_start("", shards), Ok(None));
-        let fewer = ShardCount::new(3).expect("3 is a legal count");
-        for bad in [page_token((shard, None)), "%%%".to_owned(), URL_SAFE_NO_PAD.encode("3")] {
-            assert!(page_start(&bad, fewer).is_err(), "{bad}");
-        }
     }
 }

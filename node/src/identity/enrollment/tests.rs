@@ -46,7 +46,7 @@ fn verify(
     token: &str,
 ) -> Result<Admission, Denied> {
     let trust = Trust::default();
-    let enrollments = Enrollments { own, groups, trust: &trust };
+    let enrollments = Enrollments { own, groups, trust: &trust, issuer: &|_| None };
     let presented = Presented { token: token.as_bytes(), certificates: &[] };
     verify_applicant(&applicant(id), enrollments, presented, NOW_S)
 }
@@ -70,7 +70,7 @@ fn a_device_of_a_group_gets_its_derived_keys() {
         assert_eq!(admission.enrollment, enrollment);
         assert_eq!(admission.device.as_str(), "Pump");
         let [primary, secondary] = [b'g', b'h'].map(|letter| derive_key(&key(letter), "Pump"));
-        assert_eq!(admission.authentication, Authentication::Sas { primary, secondary });
+        assert_eq!(admission.proof, Proof::Credential(Authentication::Sas { primary, secondary }));
     }
     let by_tool = derive_key(&key(b'g'), "pump");
     let admission = verify("Pump", None, &groups, &token("Pump", &by_tool));
@@ -115,4 +115,18 @@ fn a_token_is_for_one_scope_and_one_registration_id() {
     let own = define(Kind::Enrollment, "pump", &document);
     let here = verify("pump", Some(&own), &[], &token("pump", &key(b'o')));
     assert_eq!(here, Err(Denied::OtherScope));
+}
+
+#[test]
+fn the_challenge_for_a_tpm_runs_out() {
+    let tpm =
+        json!({ "endorsementKey": "AAAA", "challengeKey": STANDARD.encode(key(b'c').as_bytes()) });
+    let own =
+        define(Kind::Enrollment, "pump", &json!({ "attestation": { "type": "tpm", "tpm": tpm } }));
+    let tpm = Tpm { endorsement_key: vec![0; 3], storage_root_key: None, challenge_key: key(b'c') };
+    let is_accepted = |periods: u64| {
+        let key = challenge(&tpm, NOW_S - periods * CHALLENGE_PERIOD_S);
+        verify("pump", Some(&own), &[], &token("pump", &key)).is_ok()
+    };
+    assert_eq!([0, 1, 2].map(is_accepted), [true, true, false]);
 }

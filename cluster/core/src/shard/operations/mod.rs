@@ -23,7 +23,7 @@ pub use configure::Configure;
 pub use connection::{Connect, Connected, Disconnect, Subscribe, Unsubscribe};
 pub use end_connection::EndConnection;
 pub use properties::{PatchReported, UpdateTwin};
-pub use provision::{Again, Provision};
+pub use provision::{Again, AssignElsewhere, ForgetRegistration, Provision, Registrant};
 pub use registration::{Create, Delete, Update};
 pub use supplement::Supplement;
 pub use telemetry::{Appended, Telemetry};
@@ -58,6 +58,8 @@ pub struct Facts<'a> {
     pub mail: Mail<'a>,
     /// It creates or deletes an identity: for a module, the device's record changes, too.
     pub registers: bool,
+    /// It reads or writes the registration at another hub.
+    pub remote: bool,
     /// The connection that it came over.
     pub epoch: Option<SessionEpoch>,
     /// It makes a connection the live one.
@@ -73,6 +75,7 @@ impl Facts<'_> {
         alarms: false,
         mail: Mail::Untouched,
         registers: false,
+        remote: false,
         epoch: None,
         connects: false,
         frees_room: false,
@@ -157,7 +160,9 @@ operations! {
     SettleFetched(SettleFetched),
     BeginUpload(BeginUpload),
     EndUpload(EndUpload),
-    Provision(Provision),
+    AssignElsewhere(AssignElsewhere),
+    ForgetRegistration(ForgetRegistration),
+    Provision(Box<Provision>),
 }
 
 /// The answer of an operation, as one variant of [`Done`].

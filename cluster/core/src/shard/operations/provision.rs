@@ -1,27 +1,53 @@
-//! A device registers by itself: it is created, or its record is brought in line with its enrollment.
+//! A device registers by itself: it is created, brought in line with its enrollment, or noted as a device of another hub.
 
-use super::registration::{Create, Update};
+use super::registration::{Create, Delete, Update};
 use super::{Facts, Mail, Operation, UpdateTwin, properties};
 use crate::change::{Condition, DeviceSpec, TwinUpdate};
-use crate::device::{Device, Status};
-use crate::document::Value;
-use crate::ids::GenerationId;
+use crate::device::{Device, Status, check_etag};
+use crate::document::{Object, difference};
+use crate::ids::{Etag, GenerationId, LogTime};
 use crate::provisioning::{Assignment, EnrollmentName, Registration, RegistrationId};
 use crate::refusal::Refusal;
 use crate::subject::Subject;
+use crate::twin::Twin;
 
-/// Registers the device, and answers it. A device that is there already gets the credentials of `spec`, because it has just proved
-/// them.
-///
-/// Whoever has the key of a group can make a credential for any id. So a group gets no device that others have created, unless the
-/// credential is the one that the device has already. A disabled device is refused: only a back end enables it again.
+/// The device that registers, whichever hub it is assigned to.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Registrant {
+    pub id: RegistrationId,
+    pub enrollment: EnrollmentName,
+    /// See [`Registration::certified_key`].
+    pub certified_key: Option<String>,
+    /// The registration that the caller has based its decision on. The etag 0 stands for none.
+    pub if_match: Condition,
+}
+
+/// Registers the device at this hub, and answers it. A device that is there already gets the credentials of `spec`, because it has
+/// just proved them, if [`EnrollmentName::may_have`] it. A disabled device is refused: only a back end enables it again.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Provision {
     pub generation: GenerationId,
-    pub registration: RegistrationId,
-    pub enrollment: EnrollmentName,
+    pub registrant: Registrant,
     pub spec: DeviceSpec,
     pub again: Again,
+    /// The reported properties of a device that comes from another hub with its twin. The rest of the twin is in `spec`.
+    pub migrated: Option<Object>,
+}
+
+/// Notes that a linked hub has the device. If it was registered at this hub, it is deleted here.
+#[derive(Debug, Clone, PartialEq)]
+pub struct AssignElsewhere {
+    pub registrant: Registrant,
+    pub hub: String,
+    pub latest: Assignment,
+    /// The twin that was copied from here. If a back end has changed it since, the device stays, so that the change is not lost.
+    pub twin: Condition,
+}
+
+/// Deletes the registration. The device stays at its hub, and is allocated anew when it registers again.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ForgetRegistration {
+    pub if_match: Condition,
 }
 
 /// What happens to a device that registers again (Azure: reprovisioning policies).
@@ -36,77 +62,148 @@ pub enum Again {
     Never,
 }
 
-impl Operation for Provision {
+impl Registrant {
+    fn check(&self, subject: &Subject<'_>) -> Result<(), Refusal> {
+        check_etag(self.if_match, subject.registration().map_or(Etag::new(0), Registration::etag))
+    }
+
+    fn registration(&self, subject: &Subject<'_>, latest: Assignment) -> Registration {
+        let (at, known) = (subject.at, subject.registration());
+        let later =
+            |known: &Registration| at.max(LogTime::new(known.updated.get().saturating_add(1)));
+        Registration {
+            id: self.id.clone(),
+            enrollment: self.enrollment.clone(),
+            created: known.map_or(at, |known| known.created),
+            // It serves as the etag, so it also differs within one millisecond.
+            updated: known.map_or(at, later),
+            latest,
+            hub: None,
+            certified_key: self.certified_key.clone(),
+        }
+    }
+}
+
+impl Operation for Box<Provision> {
     type Answer = Box<Device>;
 
     fn facts(&self) -> Facts<'_> {
-        Facts { twin: true, registers: true, mail: Mail::IfAnyWait, ..Facts::NONE }
+        Facts { twin: true, registers: true, remote: true, mail: Mail::IfAnyWait, ..Facts::NONE }
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<Box<Device>, Refusal> {
-        let Ok(known) = subject.device() else {
-            let Self { generation, spec, .. } = self;
-            Create { generation: *generation, spec: spec.clone() }.apply(subject)?;
-            return Ok(self.note(subject, Assignment::Initial));
+        self.check(subject)?;
+        let latest = match subject.registration() {
+            _ if self.migrated.is_some() => Assignment::Migrated,
+            Some(_) if self.again == Again::Reset => Assignment::Reset,
+            Some(known) if known.hub.is_none() => Assignment::Repeated,
+            Some(_) | None => Assignment::Initial,
         };
+        match subject.device() {
+            Ok(known) if latest == Assignment::Repeated && self.again == Again::Never => {
+                return Ok(Box::new(known.clone()));
+            }
+            Ok(_) => self.update(subject, latest)?,
+            Err(_) => self.create(subject)?,
+        }
+        let registration = self.registrant.registration(subject, latest);
+        subject.set_remote(None);
+        let device = subject.device_mut();
+        device.registration = Some(Box::new(registration));
+        Ok(Box::new(device.clone()))
+    }
+}
+
+impl Provision {
+    fn check(&self, subject: &Subject<'_>) -> Result<(), Refusal> {
+        self.registrant.check(subject)?;
+        if let Some(reported) = &self.migrated {
+            // They are written last, when a refusal would come too late.
+            let (empty, at) = (Object::new(), subject.at);
+            Twin::new(Etag::new(1), &empty, &empty, at)?.report(None, reported, at)?;
+        }
+        let Ok(known) = subject.device() else { return Ok(()) };
         if known.status == Status::Disabled {
             return Err(Refusal::DeviceDisabled { device: subject.id.clone() });
         }
-        if !self.may_have(known) {
+        let is_same = known.authentication == self.spec.authentication;
+        if !self.registrant.enrollment.may_have(known.registration.as_deref(), is_same) {
             return Err(Refusal::DeviceAlreadyExists { device: subject.id.clone() });
         }
-        let is_registered = known.registration.is_some();
-        if is_registered && self.again == Again::Never {
-            return Ok(Box::new(known.clone()));
-        }
-        if is_registered && self.again == Again::Reset {
-            self.reset_twin(subject)?;
+        Ok(())
+    }
+
+    fn create(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        Create { generation: self.generation, spec: self.spec.clone() }.apply(subject)?;
+        self.migrated.iter().try_for_each(|all| properties::report(subject, None, all).map(drop))
+    }
+
+    fn update(&self, subject: &mut Subject<'_>, latest: Assignment) -> Result<(), Refusal> {
+        if matches!(latest, Assignment::Reset | Assignment::Migrated) {
+            self.replace_twin(subject)?;
         }
         if subject.device()?.authentication != self.spec.authentication {
             let authentication = Some(self.spec.authentication.clone());
             let (if_match, status, status_reason) = (Condition::Any, None, None);
             Update { if_match, status, status_reason, authentication }.apply(subject)?;
         }
-        Ok(self.note(
-            subject,
-            match (is_registered, self.again) {
-                (false, _) => Assignment::Initial,
-                (true, Again::Reset) => Assignment::Reset,
-                (true, Again::Keep | Again::Never) => Assignment::Repeated,
-            },
-        ))
-    }
-}
-
-impl Provision {
-    fn may_have(&self, known: &Device) -> bool {
-        let registered_by = known.registration.as_ref().map(|known| &known.enrollment);
-        !self.enrollment.is_group
-            || registered_by == Some(&self.enrollment)
-            || known.authentication == self.spec.authentication
+        Ok(())
     }
 
-    fn note(&self, subject: &mut Subject<'_>, latest: Assignment) -> Box<Device> {
-        let at = subject.at;
-        let device = subject.device_mut();
-        let created = device.registration.as_ref().map_or(at, |known| known.created);
-        device.registration = Some(Box::new(Registration {
-            id: self.registration.clone(),
-            enrollment: self.enrollment.clone(),
-            created,
-            updated: at,
-            latest,
-        }));
-        Box::new(device.clone())
-    }
-
-    fn reset_twin(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+    fn replace_twin(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
         let (tags, desired) = (self.spec.tags.clone(), self.spec.desired.clone());
         let (if_match, mode) = (Condition::Any, TwinUpdate::Replace);
         let (expected_desired, tags, desired) = (None, Some(tags), Some(desired));
         UpdateTwin { if_match, expected_desired, mode, tags, desired }.apply(subject)?;
-        let reported = subject.twin().reported.properties.keys();
-        let nothing = reported.map(|key| (key.clone(), Value::Null)).collect();
-        properties::report(subject, None, &nothing).map(drop)
+        // In two steps, because one patch for both could exceed the limit of a patch.
+        let nothing = difference(&subject.twin().reported.properties, &Object::new());
+        properties::report(subject, None, &nothing)?;
+        self.migrated.iter().try_for_each(|all| properties::report(subject, None, all).map(drop))
+    }
+}
+
+const DELETE: Delete = Delete { if_match: Condition::Any };
+
+impl Operation for AssignElsewhere {
+    type Answer = ();
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { remote: true, frees_room: false, ..DELETE.facts() }
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        self.registrant.check(subject)?;
+        let hub = Some(self.hub.clone());
+        let registration =
+            Registration { hub, ..self.registrant.registration(subject, self.latest) };
+        // A device that a back end has created here only has the same id.
+        if let Some(known) = subject.device().ok().filter(|known| known.registration.is_some()) {
+            if known.status == Status::Disabled {
+                return Err(Refusal::DeviceDisabled { device: subject.id.clone() });
+            }
+            check_etag(self.twin, subject.twin().etag)?;
+            DELETE.apply(subject)?;
+        }
+        subject.set_remote(Some(registration));
+        Ok(())
+    }
+}
+
+impl Operation for ForgetRegistration {
+    type Answer = ();
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { remote: true, frees_room: true, ..Facts::NONE }
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        let none = || Refusal::RegistrationNotFound { id: subject.id.to_string() };
+        let known = subject.registration().ok_or_else(none)?;
+        check_etag(self.if_match, known.etag())?;
+        if known.hub.is_none() {
+            subject.device_mut().registration = None;
+        }
+        subject.set_remote(None);
+        Ok(())
     }
 }

@@ -1,0 +1,48 @@
+//! Issuers: certificate authorities whose keys the hub has, to sign the certificates that devices ask for when they register.
+//!
+//! ```json
+//! {"certificate": "-----BEGIN CERTIFICATE-----…", "key": "…", "validityDays": 365}
+//! ```
+
+use super::{All, Define, Definition, Members, Password, Spec, enrollment, violation};
+use crate::document::{Object, Violation};
+use crate::meta::MetaRefusal;
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Issuer {
+    /// PEM: its own certificate, then those above it.
+    pub certificate: String,
+    /// PEM, PKCS #8.
+    pub key: Password,
+    /// The lifetime of the certificates that it signs.
+    pub validity_days: u32,
+}
+
+impl Issuer {
+    pub const DEFAULT_DAYS: u32 = 365;
+}
+
+impl Define for Issuer {
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::given(document);
+        let mut pem = |name| {
+            let given = members.text(name)?.map(str::to_owned);
+            given.ok_or_else(|| violation(name, "give both certificate and key as PEM, or neither"))
+        };
+        let (certificate, key) = (pem("certificate")?, Password(pem("key")?));
+        let validity_days = members.number("validityDays", Self::DEFAULT_DAYS, 1..=3650)?;
+        members.end()?;
+        Ok(Self { certificate, key, validity_days })
+    }
+
+    fn dismiss(name: &str, all: &All) -> Result<(), MetaRefusal> {
+        enrollment::check_unused(all, |terms| terms.issuer.as_deref() == Some(name))
+    }
+}
+
+impl Definition {
+    /// `None`: it is not an issuer.
+    pub fn issuer(&self) -> Option<&Issuer> {
+        if let Spec::Issuer(issuer) = self.content.spec() { Some(issuer) } else { None }
+    }
+}

@@ -1,0 +1,49 @@
+//! Queries over plain JSON records, such as enrollments: `*`, or `SELECT * FROM name` with an optional `WHERE`.
+
+use super::parser::{Parser, Path};
+use super::{Datum, Expression, Name, Scope, Segment, Wrong};
+use crate::document::Object;
+
+/// The condition of such a query. Its names are paths in the record.
+#[derive(Debug)]
+pub struct Filter(Expression<Member>);
+
+#[derive(Debug)]
+struct Member(Vec<Segment>);
+
+impl Name for Member {
+    fn resolve(path: &[Segment]) -> Result<Self, String> {
+        Ok(Self(path.to_vec()))
+    }
+}
+
+impl Scope<Member> for Object {
+    fn get<'a>(&'a self, Member(path): &'a Member) -> Datum<'a> {
+        Segment::find(self, path).map_or(Datum::Undefined, Datum::from)
+    }
+}
+
+impl Filter {
+    /// The caller knows which records are meant, so any name may follow `FROM`.
+    pub fn parse(query: &str) -> Result<Self, Wrong> {
+        let mut parser = Parser::new(query)?;
+        let mut condition = Expression::condition("*")?;
+        if !query.trim().is_empty() && !parser.symbol("*") {
+            let begins = parser.word("SELECT") && parser.symbol("*") && parser.word("FROM");
+            if !begins || parser.name(&[]).is_none() {
+                return parser.wrong("write * or SELECT * FROM name WHERE condition");
+            }
+            if parser.word("WHERE") {
+                condition = parser
+                    .expression()?
+                    .resolved(&|path: &Path| Member::resolve(&path.segments))?;
+            }
+        }
+        parser.end()?;
+        Ok(Self(condition))
+    }
+
+    pub fn holds(&self, record: &Object) -> bool {
+        self.0.holds(record)
+    }
+}

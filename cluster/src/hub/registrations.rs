@@ -1,0 +1,126 @@
+//! Devices that register by themselves: methods of the [`Cluster`] handle to write, read and delete their registrations.
+
+use drover_core::change::{Condition, DeviceSpec, Refusal};
+use drover_core::definitions::Kind;
+use drover_core::document::Object;
+use drover_core::ids::{DeviceId, GenerationId, ShardId};
+use drover_core::operations::{Again, AssignElsewhere, ForgetRegistration, Provision, Registrant};
+use drover_core::provisioning::{Registration, RegistrationId, RegistrationPage};
+
+use crate::error::{Error, check_limit, unexpected};
+use crate::hub::cluster::Cluster;
+use crate::wire::request::{Answer, Request};
+
+/// Requests to shards for one page. Each looks at a thousand devices, of which few may belong to the wanted group.
+const READS_MAX: usize = 100;
+
+/// A page of registrations, in the order of shards and then device ids. It may be short or empty although more follow.
+#[derive(Debug, Clone)]
+pub struct Registrations {
+    pub registrations: Vec<(DeviceId, Registration)>,
+    /// Where the next page begins; `None` after the last.
+    pub next: Option<(ShardId, Option<DeviceId>)>,
+}
+
+impl Cluster {
+    /// Registers a device at this hub: see [`Provision`]. The caller has checked the credential in `spec`.
+    pub async fn provision_device(
+        &self,
+        device: &DeviceId,
+        registrant: Registrant,
+        spec: DeviceSpec,
+        again: Again,
+        migrated: Option<Object>,
+    ) -> Result<Registration, Error> {
+        let generation = GenerationId::new(self.shared.draw());
+        let provision = Box::new(Provision { generation, registrant, spec, again, migrated });
+        let shard = self.shard_of(device)?;
+        let device = self.in_turn(shard, || self.ask(device, provision)).await?;
+        Ok(*device.registration.ok_or_else(|| unexpected(shard))?)
+    }
+
+    /// Notes that a linked hub has the device. The caller has created it there.
+    pub async fn assign_elsewhere(
+        &self,
+        device: &DeviceId,
+        assign: AssignElsewhere,
+    ) -> Result<(), Error> {
+        self.in_turn(self.shard_of(device)?, || self.ask(device, assign)).await
+    }
+
+    /// The registration of a device, at whichever hub. Linearizable.
+    pub async fn registration_of(&self, device: &DeviceId) -> Result<Option<Registration>, Error> {
+        let (shard, request) = (self.shard_of(device)?, Request::Registration(device.clone()));
+        let mut page = self.in_turn(shard, || self.read_registrations(shard, request)).await?;
+        Ok(page.registrations.pop().map(|(_, registration)| registration))
+    }
+
+    /// The device that has registered with this id: the one that its enrollment names, or the one of the same id, as it is written
+    /// or in lower case. Linearizable.
+    pub async fn registration(
+        &self,
+        id: &RegistrationId,
+    ) -> Result<(DeviceId, Registration), Error> {
+        let folded = id.folded();
+        let own = self.definition(Kind::Enrollment, &folded).ok();
+        let named = own.and_then(|own| own.enrollment()?.device.clone());
+        let mut devices: Vec<_> =
+            [named, Some(id.device().clone()), folded.parse().ok()].into_iter().flatten().collect();
+        devices.dedup();
+        for device in devices {
+            let found = self.registration_of(&device).await?;
+            if let Some(found) = found.filter(|found| found.id.folded() == folded) {
+                return Ok((device, found));
+            }
+        }
+        Err(Refusal::RegistrationNotFound { id: id.to_string() }.into())
+    }
+
+    /// The device stays at its hub.
+    pub async fn forget_registration(
+        &self,
+        id: &RegistrationId,
+        if_match: Condition,
+    ) -> Result<(), Error> {
+        // That a registration exists also shows that the feature level allows this change.
+        let (device, _) = self.registration(id).await?;
+        self.ask(&device, ForgetRegistration { if_match }).await
+    }
+
+    /// The registrations of an enrollment group, or all. `limit`: 1 to 1000.
+    pub async fn registrations(
+        &self,
+        group: Option<&str>,
+        from: Option<(ShardId, Option<DeviceId>)>,
+        limit: u32,
+    ) -> Result<Registrations, Error> {
+        let count = self.meta().ok_or(Error::NotInitialized)?.shard_count;
+        let limit = check_limit(limit)?;
+        let start_after =
+            |former| count.shards().find(|shard| Some(*shard) > former).map(|shard| (shard, None));
+        let mut page =
+            Registrations { registrations: Vec::new(), next: from.or_else(|| start_after(None)) };
+        for _ in 0..READS_MAX {
+            let left = limit.saturating_sub(page.registrations.len() as u32);
+            let Some((shard, after)) = page.next.take_if(|_| left > 0) else { break };
+            let request =
+                Request::Registrations { group: group.map(str::to_owned), after, limit: left };
+            let RegistrationPage { registrations, next } =
+                self.read_registrations(shard, request).await?;
+            page.registrations.extend(registrations);
+            page.next = if next.is_some() { Some((shard, next)) } else { start_after(Some(shard)) };
+        }
+        Ok(page)
+    }
+
+    async fn read_registrations(
+        &self,
+        shard: ShardId,
+        request: Request,
+    ) -> Result<RegistrationPage, Error> {
+        let Answer::Registrations(page) = self.read(shard, request).await? else {
+            return Err(unexpected(shard));
+        };
+        Ok(page)
+    }
+}

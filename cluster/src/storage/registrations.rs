@@ -1,0 +1,95 @@
+//! Reads and writes registrations. Those at this hub are in the records of their devices, the others in `Table::Registration`.
+
+use bytes::Bytes;
+use drover_core::ids::{DeviceId, GroupId};
+use drover_core::provisioning::{Registration, RegistrationPage};
+
+use super::state::{self, decoded};
+use super::{Error, Order, ScanLimit, Storage, Table, Write, keys};
+use crate::wire::record;
+
+/// Records of each table that are read for one page.
+const SCANNED: ScanLimit = ScanLimit { records: 1000, bytes: usize::MAX };
+
+/// The registration of a device that another hub has.
+pub fn remote(
+    storage: &dyn Storage,
+    group: GroupId,
+    device: &DeviceId,
+) -> Result<Option<Registration>, Error> {
+    storage.get(Table::Registration, &keys::device(group, device))?.map(decode).transpose()
+}
+
+pub fn write_remote(group: GroupId, device: &DeviceId, remote: Option<&Registration>) -> Write {
+    let (table, key) = (Table::Registration, keys::device(group, device));
+    match remote {
+        Some(remote) => Write::Put { table, key, value: record::registration_to_bytes(remote) },
+        None => Write::Delete { table, key },
+    }
+}
+
+/// A page with the registration of one device, if it has one.
+pub fn of_device(
+    storage: &dyn Storage,
+    group: GroupId,
+    device: &DeviceId,
+) -> Result<RegistrationPage, Error> {
+    let found = match state::device(storage, group, device)?.and_then(|found| found.registration) {
+        Some(here) => Some(*here),
+        None => remote(storage, group, device)?,
+    };
+    let registrations = found.map(|found| (device.clone(), found)).into_iter().collect();
+    Ok(RegistrationPage { registrations, next: None })
+}
+
+/// Up to `limit` registrations after `after`, of one enrollment group or of all. The page may be empty although more follow.
+pub fn page(
+    storage: &dyn Storage,
+    group: GroupId,
+    enrollment_group: Option<&str>,
+    after: Option<&DeviceId>,
+    limit: usize,
+) -> Result<RegistrationPage, Error> {
+    let (mut registrations, mut ends) = (Vec::new(), Vec::new());
+    for table in [Table::Device, Table::Registration] {
+        let records =
+            storage.scan(table, keys::devices_after(group, after), Order::Ascending, SCANNED)?;
+        if let Some((last, _)) = records.get(SCANNED.records - 1) {
+            ends.push(device_of(last)?);
+        }
+        for (key, value) in records {
+            let found = if table == Table::Device {
+                decoded("a device", record::device_from_bytes(value))?
+                    .registration
+                    .map(|here| *here)
+            } else {
+                Some(decode(value)?)
+            };
+            if let Some(found) = found.filter(|found| is_of(found, enrollment_group)) {
+                registrations.push((device_of(&key)?, found));
+            }
+        }
+    }
+    // The page is complete only as far as both tables were read.
+    let mut next = ends.into_iter().min();
+    registrations.retain(|(device, _)| next.as_ref().is_none_or(|end| device <= end));
+    registrations.sort_by(|(one, _), (other, _)| one.cmp(other));
+    if registrations.len() > limit {
+        registrations.truncate(limit);
+        next = registrations.last().map(|(device, _)| device.clone());
+    }
+    Ok(RegistrationPage { registrations, next })
+}
+
+fn is_of(registration: &Registration, group: Option<&str>) -> bool {
+    let enrollment = &registration.enrollment;
+    group.is_none_or(|group| enrollment.is_group && enrollment.name == group)
+}
+
+fn decode(value: Bytes) -> Result<Registration, Error> {
+    decoded("a registration", record::registration_from_bytes(value))
+}
+
+fn device_of(key: &[u8]) -> Result<DeviceId, Error> {
+    keys::device_of(key).ok_or_else(|| Error::Corrupt { what: "a key has no device id".to_owned() })
+}

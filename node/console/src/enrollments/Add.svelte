@@ -1,0 +1,89 @@
+<!-- The form for a new enrollment. The hub makes the keys and checks everything else. -->
+<script lang="ts">
+  import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
+  import { AGAIN, GROUP, SINGLE } from '../lib/enrollment';
+  import { hub, reason } from '../lib/hub.svelte';
+  import { loaded } from '../lib/loaded.svelte';
+  import Act from '../parts/Act.svelte';
+  import Problem from '../parts/Problem.svelte';
+
+  let { done }: { done: (made?: Definition) => void } = $props();
+
+  /** The etag of a definition that does not exist. */
+  const ABSENT = '0';
+  const keys = () => ({ type: 'symmetricKey' });
+  const x509 = (member: string) => (certificate: string) => ({ type: 'x509', x509: { [member]: { primary: { certificate } } } });
+  const WAYS = {
+    'A group, by derived keys': { kind: GROUP, asks: '', attest: keys },
+    'A group, by certificates of an authority': { kind: GROUP, asks: 'Root or intermediate certificate, as PEM', attest: x509('signingCertificates') },
+    'A group, by a claim certificate': { kind: GROUP, asks: 'Claim certificate, as PEM', attest: x509('clientCertificates') },
+    'One device, by a key': { kind: SINGLE, asks: '', attest: keys },
+    'One device, by its certificate': { kind: SINGLE, asks: 'Certificate, as PEM', attest: x509('clientCertificates') },
+    'One device, by its TPM': { kind: SINGLE, asks: 'Endorsement key, as base64', attest: (endorsementKey: string) => ({ type: 'tpm', tpm: { endorsementKey } }) },
+  };
+  const choices = loaded(async (signal) => {
+    const names = async (kind: string) => (await hub.definitions.listDefinitions({ kind }, { signal })).definitions.map(({ name }) => name);
+    const [{ hostNames }, linked, issuers] = await Promise.all([hub.cluster.getHub({}, { signal }), names('linked-hub'), names('issuer')]);
+    return { hubs: [...new Set([...hostNames.slice(0, 1), ...linked])], issuers };
+  });
+  let way = $state<keyof typeof WAYS>('A group, by derived keys');
+  let again = $state<keyof typeof AGAIN>('keeps its twin');
+  let hubs = $state<string[]>([]);
+  let said = $state('');
+  const form = $state({ name: '', pasted: '', webhook: '', issuer: '', tags: '', desired: '' });
+  const { kind, asks, attest } = $derived(WAYS[way]);
+
+  async function add() {
+    const [name, webhookUrl] = [form.name.trim(), form.webhook.trim()];
+    try {
+      const document = JSON.stringify({
+        attestation: attest(form.pasted.trim()),
+        deviceId: kind === SINGLE ? name : undefined,
+        iotHubs: hubs,
+        allocationPolicy: webhookUrl ? 'custom' : 'hashed',
+        customAllocationDefinition: webhookUrl ? { webhookUrl } : undefined,
+        credentialPolicyName: form.issuer || undefined,
+        reprovisionPolicy: AGAIN[again],
+        initialTwin: { tags: JSON.parse(form.tags || '{}'), properties: { desired: JSON.parse(form.desired || '{}') } },
+      });
+      done(await hub.definitions.putDefinition({ kind, name: kind === SINGLE ? name.toLowerCase() : name, document, ifMatch: ABSENT }));
+    } catch (error) {
+      said = error instanceof SyntaxError ? 'Write tags and desired properties as JSON objects.' : reason(error);
+    }
+  }
+</script>
+
+<Problem error={choices.error} again={() => choices.again()} />
+<section class="panel" aria-label="Add an enrollment">
+  <label class="field">Who registers <select bind:value={way}>{#each Object.keys(WAYS) as name (name)}<option>{name}</option>{/each}</select></label>
+  <label class="field">{kind === GROUP ? 'Name of the group' : 'Registration id'} <input bind:value={form.name} maxlength="128" spellcheck="false"></label>
+  {#if asks}<label class="field wide">{asks} <textarea bind:value={form.pasted} rows="5" spellcheck="false"></textarea></label>{/if}
+  <label class="field">First tags <input bind:value={form.tags} spellcheck="false" placeholder={'{"site": "north"}'}></label>
+  <label class="field">First desired properties <input bind:value={form.desired} spellcheck="false" placeholder={'{"interval": 10}'}></label>
+  <label class="field">A device that registers again <select bind:value={again}>{#each Object.keys(AGAIN) as name (name)}<option>{name}</option>{/each}</select></label>
+  <label class="field">Webhook that chooses hub and twin, if any <input bind:value={form.webhook} type="url" spellcheck="false" placeholder="https://"></label>
+  {#if choices.value?.issuers.length}
+    <label class="field">Issuer that signs certificate requests
+      <select bind:value={form.issuer}><option value="">none</option>{#each choices.value.issuers as name (name)}<option>{name}</option>{/each}</select></label>
+  {/if}
+  {#if choices.value && choices.value.hubs.length > 1}
+    <fieldset>
+      <legend>Only these hubs</legend>
+      {#each choices.value.hubs as name (name)}<label class="row"><input type="checkbox" value={name} bind:group={hubs}> {name}</label>{/each}
+    </fieldset>
+  {/if}
+  <p class="mid wide"><code>drover linked-hubs put</code> adds other hubs, and <code>drover issuers put</code> an issuer for claim certificates.</p>
+  {#if said}<p class="note wide" role="alert">{said}</p>{/if}
+  <div class="row wide">
+    <Act needs="cluster-admin" go press={add} off={form.name.trim() ? '' : 'Give it a name.'}>Add</Act>
+    <button type="button" class="btn" onclick={() => done()}>Close</button>
+  </div>
+</section>
+
+<style>
+  section { display: grid; grid-template-columns: repeat(auto-fit, minmax(min(300px, 100%), 1fr)); align-items: start; gap: 14px; max-width: 820px; margin-bottom: 16px; }
+  .wide { grid-column: 1 / -1; }
+  select { min-width: 0; }
+  fieldset { border: 0; padding: 0; display: grid; gap: 4px; }
+  legend { font-size: 12px; color: var(--ink2); margin-bottom: 4px; padding: 0; }
+</style>

@@ -1,0 +1,360 @@
+//! Creates a device at the hub that was chosen for it, or moves it there (`docs/decisions/0030`).
+//!
+//! A move has three steps: create the device at the new hub, commit the registration, delete the device at the former hub. After a
+//! failure between any two, the twin is at the hub that the registration names.
+
+use std::sync::Arc;
+
+use drover_cluster::{Cluster, Error};
+use drover_core::change::{Condition, DeviceSpec, Refusal};
+use drover_core::definitions::{ABSENT, Kind};
+use drover_core::operations::{Again, AssignElsewhere, Registrant};
+use drover_core::provisioning::{Assignment, Registration, RegistrationId};
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tracing::warn;
+
+use super::allocation::{self, Choice, Hub, Hubs};
+use super::credential::Credential;
+use super::hub::{Identity, Remote, Sections};
+use super::outbound::Outbound;
+use super::problem::{ALLOCATION_FAILED, BUSY, Problem};
+use super::records;
+use crate::identity::enrollment::{Admission, Proof};
+
+/// Registrations of several steps that a node carries out at a time. They go on when their device hangs up, so the limit of
+/// connections does not bound them.
+const RUNNING_MAX: usize = 10_000;
+
+/// Assigns the devices that register at a node.
+pub(crate) struct Assigner {
+    cluster: Cluster,
+    host_names: Vec<String>,
+    outbound: Outbound,
+    running: Semaphore,
+}
+
+/// An admitted device that wants a hub.
+pub(crate) struct Application {
+    pub(crate) id: RegistrationId,
+    pub(crate) admission: Admission,
+    pub(crate) credential: Credential,
+    /// For the webhook.
+    pub(crate) payload: Value,
+    /// The certificate that the device has shown, as PEM. For the webhook.
+    pub(crate) certificate: Option<String>,
+}
+
+/// A registration that is durable on a majority. The device exists at its hub.
+pub(crate) struct Assigned {
+    pub(crate) registration: Registration,
+    /// From the webhook.
+    pub(crate) payload: Value,
+}
+
+/// How the device was registered before.
+struct Former<'a> {
+    registration: Registration,
+    hub: Hub<'a>,
+    /// `None`: it was deleted at its hub.
+    identity: Option<Identity>,
+}
+
+/// What is written at the chosen hub.
+struct Plan {
+    twin: Sections,
+    latest: Assignment,
+    /// The registration that the plan rests on.
+    if_match: Condition,
+    /// The twin that was copied from this hub.
+    copied: Condition,
+}
+
+impl Assigner {
+    pub(crate) fn new(cluster: Cluster, host_names: Vec<String>) -> Self {
+        Self {
+            cluster,
+            host_names,
+            outbound: Outbound::default(),
+            running: Semaphore::new(RUNNING_MAX),
+        }
+    }
+
+    pub(crate) async fn assign(
+        self: &Arc<Self>,
+        application: Application,
+    ) -> Result<Assigned, Problem> {
+        let hubs = Hubs::of(&self.cluster, &self.host_names)?;
+        let Admission { terms, proof, .. } = &application.admission;
+        hubs.candidates(&terms.allocation)?;
+        // Without a choice, and with a credential that proves the id, the shard decides everything in one change.
+        let has_choice = hubs.others().next().is_some() || terms.allocation.webhook.is_some();
+        if !has_choice && matches!(proof, Proof::Credential(_) | Proof::Tpm(_)) {
+            let registration = self.place_here(&application, application.plan(None)).await?;
+            return Ok(Assigned { registration, payload: Value::Null });
+        }
+        let assigner = Arc::clone(self);
+        let task = tokio::spawn(async move { assigner.in_steps(&application).await });
+        task.await.map_err(|_| Error::Stopping)?
+    }
+
+    async fn in_steps(&self, application: &Application) -> Result<Assigned, Problem> {
+        let busy =
+            |_| Problem::new(BUSY, "too many registrations wait for other servers: try again");
+        let _running = self.running.try_acquire().map_err(busy)?;
+        let hubs = Hubs::of(&self.cluster, &self.host_names)?;
+        let known = self.cluster.registration_of(&application.admission.device).await?;
+        let if_match = known.as_ref().map_or(ABSENT, |known| Condition::Match(known.etag()));
+        let former = self.former(application, &hubs, known).await?;
+        let former = former.as_ref();
+        application.check_former(former)?;
+        let Choice { hub, twin, payload } = self.choose(application, &hubs, former).await?;
+        let plan = Plan { if_match, ..application.plan(twin) };
+        let plan = self.with_former(application, plan, former, hub).await?;
+        let resident = self.resident(application, former, hub).await?;
+        let registration = match self.remote(application, hub) {
+            None => self.place_here(application, plan).await?,
+            Some(remote) => self.place_there(application, &remote, resident, plan).await?,
+        };
+        if let Some(Former { hub: left, identity: Some(identity), .. }) = former
+            && *left != hub
+            && let Some(remote) = self.remote(application, *left)
+            && let Err(Problem { message: reason, .. }) = remote.delete(identity).await
+        {
+            warn!(device = %remote.device, reason, "a device has moved, but its former hub still has it: delete it there");
+        }
+        Ok(Assigned { registration, payload })
+    }
+
+    /// A device of a hub that is not linked any more counts as new.
+    async fn former<'a>(
+        &self,
+        application: &Application,
+        hubs: &'a Hubs<'_>,
+        known: Option<Registration>,
+    ) -> Result<Option<Former<'a>>, Problem> {
+        let Some(registration) = known else { return Ok(None) };
+        let hub = registration.hub.as_ref().map_or(Some(hubs.own()), |name| hubs.find(name));
+        let Some(hub) = hub else { return Ok(None) };
+        Ok(Some(Former { registration, hub, identity: self.identity(application, hub).await? }))
+    }
+
+    async fn choose<'a>(
+        &self,
+        application: &Application,
+        hubs: &'a Hubs<'_>,
+        former: Option<&Former<'a>>,
+    ) -> Result<Choice<'a>, Problem> {
+        let terms = &application.admission.terms;
+        if let Some(former) = former.filter(|_| terms.again == Again::Never) {
+            return Ok(former.hub.into());
+        }
+        let candidates = hubs.candidates(&terms.allocation)?;
+        let Some(webhook) = &terms.allocation.webhook else {
+            return Ok(allocation::hashed(&application.id, &candidates).into());
+        };
+        let question = application.question(&self.cluster, former)?;
+        hubs.ask(&self.outbound, webhook, &candidates, question).await
+    }
+
+    /// Applies the reprovisioning policy to the plan for a new device.
+    async fn with_former(
+        &self,
+        application: &Application,
+        plan: Plan,
+        former: Option<&Former<'_>>,
+        hub: Hub<'_>,
+    ) -> Result<Plan, Problem> {
+        let Some(former) = former.filter(|former| former.identity.is_some()) else {
+            return Ok(plan);
+        };
+        if application.again() == Again::Reset {
+            return Ok(Plan { latest: Assignment::Reset, ..plan });
+        }
+        if former.hub == hub {
+            return Ok(Plan { latest: Assignment::Repeated, ..plan });
+        }
+        let latest = Assignment::Migrated;
+        if let Some(remote) = self.remote(application, former.hub) {
+            return Ok(Plan { twin: remote.twin().await?, latest, ..plan });
+        }
+        let here = self.cluster.twin(&application.admission.device).await?;
+        let [desired, reported] =
+            [&here.desired, &here.reported].map(|section| section.properties.clone());
+        let twin = Sections { tags: (*here.tags).clone(), desired, reported };
+        Ok(Plan { twin, latest, copied: Condition::Match(here.etag), ..plan })
+    }
+
+    /// The device that the chosen hub has under this id. Fails if the applicant may not take it over.
+    async fn resident(
+        &self,
+        application: &Application,
+        former: Option<&Former<'_>>,
+        hub: Hub<'_>,
+    ) -> Result<Option<Identity>, Problem> {
+        let known = former.and_then(|former| former.identity.as_ref());
+        if former.is_some_and(|former| former.hub == hub) {
+            return Ok(known.cloned());
+        }
+        let Some(resident) = self.identity(application, hub).await? else { return Ok(None) };
+        // The last step of the move would delete the only copy.
+        if known.is_some_and(|known| known.is_same_record(&resident)) {
+            let problem =
+                format!("{} is the device's hub under another name: link each hub once", hub.name);
+            return Err(Problem::new(ALLOCATION_FAILED, problem));
+        }
+        application.check_takeover(&resident, None)?;
+        Ok(Some(resident))
+    }
+
+    async fn place_here(
+        &self,
+        application: &Application,
+        plan: Plan,
+    ) -> Result<Registration, Problem> {
+        let Admission { device, terms, .. } = &application.admission;
+        let Sections { tags, desired, reported } = plan.twin;
+        let spec = DeviceSpec {
+            tags,
+            desired,
+            ..terms.spec(application.credential.authentication.clone())
+        };
+        let migrated = (plan.latest == Assignment::Migrated).then_some(reported);
+        let (registrant, again) = (application.registrant(plan.if_match), application.again());
+        Ok(self.cluster.provision_device(device, registrant, spec, again, migrated).await?)
+    }
+
+    async fn place_there(
+        &self,
+        application: &Application,
+        remote: &Remote<'_>,
+        resident: Option<Identity>,
+        plan: Plan,
+    ) -> Result<Registration, Problem> {
+        let Plan { twin, latest, if_match, copied } = plan;
+        let credential = &application.credential.authentication;
+        if let Some(resident) = resident {
+            let is_frozen = latest == Assignment::Repeated && application.again() == Again::Never;
+            if !is_frozen && !resident.has(credential) {
+                remote.set_credential(resident, credential).await?;
+            }
+            if matches!(latest, Assignment::Reset | Assignment::Migrated) {
+                remote.replace_twin(&twin).await?;
+            }
+        } else {
+            remote.create(credential, &twin).await?;
+        }
+        let (registrant, hub) = (application.registrant(if_match), remote.name.to_owned());
+        let assign = AssignElsewhere { registrant, hub, latest, twin: copied };
+        self.cluster.assign_elsewhere(remote.device, assign).await?;
+        self.cluster.registration_of(remote.device).await?.ok_or_else(Problem::not_registered)
+    }
+
+    async fn identity(
+        &self,
+        application: &Application,
+        hub: Hub<'_>,
+    ) -> Result<Option<Identity>, Problem> {
+        if let Some(remote) = self.remote(application, hub) {
+            return remote.identity().await;
+        }
+        match self.cluster.device(&application.admission.device).await {
+            Err(Error::Refused(Refusal::DeviceNotFound { .. })) => Ok(None),
+            found => Ok(Some(Identity::of(&found?))),
+        }
+    }
+
+    /// `None` for this hub.
+    fn remote<'a>(&'a self, application: &'a Application, hub: Hub<'a>) -> Option<Remote<'a>> {
+        let (device, now_s) = (&application.admission.device, self.cluster.now_s());
+        Some(Remote { outbound: &self.outbound, name: hub.name, hub: hub.link?, device, now_s })
+    }
+}
+
+impl Application {
+    /// A credential that is handed to the device must be stored, whatever the policy says.
+    fn again(&self) -> Again {
+        let again = self.admission.terms.again;
+        if again == Again::Never && self.credential.handed.is_some() { Again::Keep } else { again }
+    }
+
+    /// The plan for a new device. `twin` replaces that of the enrollment.
+    fn plan(&self, twin: Option<Sections>) -> Plan {
+        let terms = &self.admission.terms;
+        let enrolled = || (terms.tags.clone(), terms.desired.clone());
+        let (tags, desired) = twin.map_or_else(enrolled, |twin| (twin.tags, twin.desired));
+        let twin = Sections { tags, desired, ..Sections::default() };
+        Plan { twin, latest: Assignment::Initial, if_match: Condition::Any, copied: Condition::Any }
+    }
+
+    fn registrant(&self, if_match: Condition) -> Registrant {
+        Registrant {
+            id: self.id.clone(),
+            enrollment: self.admission.enrollment.clone(),
+            certified_key: self.credential.certified_key.clone(),
+            if_match,
+        }
+    }
+
+    /// An issued certificate is for a device that exists: it does not bring a deleted one back.
+    fn check_former(&self, former: Option<&Former<'_>>) -> Result<(), Problem> {
+        match former {
+            Some(Former { identity: Some(identity), registration, .. }) => {
+                self.check_takeover(identity, Some(registration))
+            }
+            _ if matches!(self.admission.proof, Proof::Issued { .. }) => {
+                Err(Problem::not_registered())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A claim certificate proves no id. So a device of such a group belongs to the holder of the key that was certified last: it
+    /// shows the certificate, or it asks again for that key because the answer was lost.
+    fn check_takeover(
+        &self,
+        identity: &Identity,
+        registration: Option<&Registration>,
+    ) -> Result<(), Problem> {
+        let Admission { device, enrollment, proof, .. } = &self.admission;
+        if identity.is_disabled() {
+            return Err(Refusal::DeviceDisabled { device: device.clone() }.into());
+        }
+        let certified = registration.and_then(|known| known.certified_key.as_ref());
+        let asks_again = certified.is_some() && certified == self.credential.certified_key.as_ref();
+        let proves_id = match proof {
+            Proof::Credential(_) | Proof::Tpm(_) => true,
+            Proof::Claim => asks_again,
+            Proof::Issued { key, .. } => asks_again || certified == Some(key),
+        };
+        if proves_id
+            && enrollment.may_have(registration, identity.has(&self.credential.authentication))
+        {
+            return Ok(());
+        }
+        Err(Refusal::DeviceAlreadyExists { device: device.clone() }.into())
+    }
+
+    /// What the webhook is told. It gets no keys.
+    fn question(&self, cluster: &Cluster, former: Option<&Former<'_>>) -> Result<Value, Error> {
+        let Admission { device, enrollment, .. } = &self.admission;
+        let (kind, member) = if enrollment.is_group {
+            (Kind::EnrollmentGroup, "enrollmentGroup")
+        } else {
+            (Kind::Enrollment, "individualEnrollment")
+        };
+        let record = records::enrollment(&*cluster.definition(kind, &enrollment.name)?);
+        let mut context = json!({ "registrationId": self.id.as_str(), "payload": self.payload });
+        let attestation = record["attestation"]["type"].as_str().unwrap_or_default();
+        context[attestation] = match attestation {
+            "x509" => json!({ "clientCertificate": self.certificate }),
+            "tpm" => record["attestation"]["tpm"].clone(),
+            _ => json!({}),
+        };
+        if let Some(former) = former {
+            context["currentIotHubHostName"] = former.hub.name.into();
+            context["currentDeviceId"] = device.as_str().into();
+        }
+        Ok(json!({ member: record, "deviceRuntimeContext": context }))
+    }
+}

@@ -1,0 +1,222 @@
+//! Reads and writes a device at a linked hub, through the REST API that Drover and Azure IoT Hub have for back ends.
+
+use drover_cluster::wire::json::{parse_object, render_object, render_value};
+use drover_core::definitions::LinkedHub;
+use drover_core::device::{Authentication, Device};
+use drover_core::document::{self, Object};
+use drover_core::ids::DeviceId;
+use reqwest::header::{AUTHORIZATION, IF_MATCH};
+use reqwest::{Method, RequestBuilder, StatusCode};
+use serde_json::{Value, json};
+
+use super::outbound::Outbound;
+use super::problem::{BUSY, HUB_REFUSED, Problem, UNAVAILABLE};
+use crate::desk::exported::{Keys, credentials};
+use crate::identity::connection_string::Subject;
+use crate::identity::token::percent_encode;
+use crate::identity::{ConnectionString, sign};
+
+const API_VERSION: &str = "2021-04-12";
+const TOKEN_LIFETIME_S: u64 = 600;
+/// Characters of the other hub's error text that are passed on.
+const REASON_CHARACTERS_MAX: usize = 300;
+
+/// The identity of a device at any hub, as that API shows it.
+#[derive(Debug, Clone)]
+pub(super) struct Identity(Value);
+
+impl Identity {
+    pub(super) fn of(device: &Device) -> Self {
+        Self(json!({
+            "generationId": device.generation.to_string(),
+            "status": device.status.name(),
+            "authentication": authentication(&device.authentication),
+        }))
+    }
+
+    pub(super) fn is_disabled(&self) -> bool {
+        self.0["status"] == "disabled"
+    }
+
+    /// Whether both are one record, seen under two names of one hub.
+    pub(super) fn is_same_record(&self, other: &Self) -> bool {
+        self.0["generationId"] == other.0["generationId"]
+    }
+
+    pub(super) fn has(&self, credential: &Authentication) -> bool {
+        let (known, given) = (&self.0["authentication"], authentication(credential));
+        let thumbprints = |of: &Value| {
+            ["primaryThumbprint", "secondaryThumbprint"].map(|which| {
+                of["x509Thumbprint"][which].as_str().unwrap_or_default().to_ascii_lowercase()
+            })
+        };
+        let has_keys = ["primaryKey", "secondaryKey"]
+            .iter()
+            .all(|which| known["symmetricKey"][which] == given["symmetricKey"][which]);
+        known["type"] == given["type"] && has_keys && thumbprints(known) == thumbprints(&given)
+    }
+}
+
+fn authentication(credential: &Authentication) -> Value {
+    serde_json::from_str(&render_value(&credentials(credential, Keys::Shown))).unwrap_or_default()
+}
+
+/// The content of a twin, without versions and metadata.
+#[derive(Debug, Default)]
+pub(super) struct Sections {
+    pub(super) tags: Object,
+    pub(super) desired: Object,
+    pub(super) reported: Object,
+}
+
+impl Sections {
+    /// Reads a twin in Azure's form.
+    pub(super) fn of(mut twin: Object) -> Self {
+        let take = |from: &mut Object, name: &str| {
+            let Some(document::Value::Object(mut section)) = from.remove(name) else {
+                return Object::new();
+            };
+            section.retain(|key, _| !key.starts_with('$'));
+            section
+        };
+        let mut properties = take(&mut twin, "properties");
+        let [desired, reported] = ["desired", "reported"].map(|name| take(&mut properties, name));
+        Self { tags: take(&mut twin, "tags"), desired, reported }
+    }
+}
+
+/// The address of a linked hub's API, and a token for it.
+pub(super) fn access(hub: &LinkedHub, now_s: u64) -> Result<(String, String), String> {
+    const WANTED: &str =
+        "give the connection string of a policy that may write the registry and twins";
+    let text = hub.connection_string.as_ref().ok_or(WANTED)?.expose();
+    let ConnectionString { host_name, subject, key } =
+        text.parse().map_err(|invalid| format!("{invalid}"))?;
+    let Subject::Policy(policy) = subject else { return Err(WANTED.to_owned()) };
+    let token = sign(&host_name, &key, Some(&policy), now_s + TOKEN_LIFETIME_S);
+    Ok((format!("https://{host_name}"), token))
+}
+
+/// One device at one linked hub. Twins are written as text, so that their numbers keep their digits.
+pub(super) struct Remote<'a> {
+    pub(super) outbound: &'a Outbound,
+    pub(super) name: &'a str,
+    pub(super) hub: &'a LinkedHub,
+    pub(super) device: &'a DeviceId,
+    pub(super) now_s: u64,
+}
+
+impl Remote<'_> {
+    pub(super) async fn identity(&self) -> Result<Option<Identity>, Problem> {
+        let found = self.call(Method::GET, &self.path("devices"), |request| request).await?;
+        found.map(|body| self.json(&body).map(Identity)).transpose()
+    }
+
+    pub(super) async fn twin(&self) -> Result<Sections, Problem> {
+        let body = self.call(Method::GET, &self.path("twins"), |request| request).await?;
+        let twin = parse_object(&body.ok_or_else(|| self.changed())?);
+        twin.map(Sections::of).map_err(|invalid| self.problem(HUB_REFUSED, &invalid.to_string()))
+    }
+
+    /// Only the bulk call creates a device together with its twin.
+    pub(super) async fn create(
+        &self,
+        credential: &Authentication,
+        twin: &Sections,
+    ) -> Result<(), Problem> {
+        let (id, credential) = (json!(self.device.as_str()), authentication(credential));
+        let [tags, desired, reported] =
+            [&twin.tags, &twin.desired, &twin.reported].map(render_object);
+        let body = format!(
+            r#"[{{"id":{id},"importMode":"create","status":"enabled","authentication":{credential},
+            "tags":{tags},"properties":{{"desired":{desired},"reported":{reported}}}}}]"#
+        );
+        let answer = self.call(Method::POST, "devices", |request| request.body(body)).await?;
+        let answer = self.json(&answer.unwrap_or_default())?;
+        // Azure reports a twin that it has not written as a warning.
+        let has_twin = answer["warnings"].as_array().is_none_or(Vec::is_empty);
+        if answer["isSuccessful"] == true && has_twin {
+            return Ok(());
+        }
+        Err(self.problem(HUB_REFUSED, &answer.to_string()))
+    }
+
+    /// Fails if the identity has changed since it was read, so that a device that was just disabled stays so.
+    pub(super) async fn set_credential(
+        &self,
+        Identity(mut identity): Identity,
+        credential: &Authentication,
+    ) -> Result<(), Problem> {
+        identity["authentication"] = authentication(credential);
+        self.put("devices", &identity["etag"].to_string(), identity.to_string()).await
+    }
+
+    /// The API cannot change the reported properties of a device that exists.
+    pub(super) async fn replace_twin(&self, twin: &Sections) -> Result<(), Problem> {
+        let [tags, desired] = [&twin.tags, &twin.desired].map(render_object);
+        let body = format!(r#"{{"tags":{tags},"properties":{{"desired":{desired}}}}}"#);
+        self.put("twins", "\"*\"", body).await
+    }
+
+    pub(super) async fn delete(&self, Identity(identity): &Identity) -> Result<(), Problem> {
+        let unchanged =
+            |request: RequestBuilder| request.header(IF_MATCH, identity["etag"].to_string());
+        self.call(Method::DELETE, &self.path("devices"), unchanged).await.map(drop)
+    }
+
+    async fn put(&self, collection: &str, etag: &str, body: String) -> Result<(), Problem> {
+        let complete = |request: RequestBuilder| request.header(IF_MATCH, etag).body(body);
+        let answer = self.call(Method::PUT, &self.path(collection), complete).await?;
+        answer.map(drop).ok_or_else(|| self.changed())
+    }
+
+    fn path(&self, collection: &str) -> String {
+        format!("{collection}/{}", percent_encode(self.device.as_str()))
+    }
+
+    /// `None`: the hub has no such device. Any other 404, such as that of a proxy, must not make a device lose its twin.
+    async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        complete: impl FnOnce(RequestBuilder) -> RequestBuilder,
+    ) -> Result<Option<Vec<u8>>, Problem> {
+        let (address, token) =
+            access(self.hub, self.now_s).map_err(|problem| self.problem(HUB_REFUSED, &problem))?;
+        let url = format!("{address}/{path}?api-version={API_VERSION}");
+        let complete = |request| complete(request).header(AUTHORIZATION, token);
+        let answer = self.outbound.call(method, &url, self.hub.ca.as_deref(), complete).await;
+        let (status, body) =
+            answer.map_err(|error| self.problem(UNAVAILABLE, &error.to_string()))?;
+        if status.is_success() {
+            return Ok(Some(body));
+        }
+        let text = String::from_utf8_lossy(&body);
+        let is_about_device = text.contains("DeviceNotFound") || text.contains("404001");
+        let code = match status {
+            StatusCode::NOT_FOUND if is_about_device => return Ok(None),
+            StatusCode::PRECONDITION_FAILED | StatusCode::TOO_MANY_REQUESTS => BUSY,
+            // Another attempt of the same device was faster.
+            _ if text.contains("DeviceAlreadyExists") => BUSY,
+            _ if status.is_server_error() => UNAVAILABLE,
+            _ => HUB_REFUSED,
+        };
+        Err(self.problem(code, &format!("{status} {text}")))
+    }
+
+    fn json(&self, body: &[u8]) -> Result<Value, Problem> {
+        let object = serde_json::from_slice(body).ok().filter(Value::is_object);
+        object.ok_or_else(|| {
+            self.problem(HUB_REFUSED, "it does not answer like a hub: check its address")
+        })
+    }
+
+    fn changed(&self) -> Problem {
+        self.problem(BUSY, "the device was deleted while it registered: try again")
+    }
+
+    fn problem(&self, code: u32, reason: &str) -> Problem {
+        let reason: String = reason.chars().take(REASON_CHARACTERS_MAX).collect();
+        Problem::new(code, format!("the linked hub {}: {reason}", self.name))
+    }
+}

@@ -1,0 +1,49 @@
+// The scenario of the page Enrollments.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { SymmetricKeySecurityClient } = require('azure-iot-security-symmetric-key');
+const { drover, say, signedIn } = require('./person');
+
+module.exports = {
+  /** A person enrolls a group. A device registers with the key that the page shows, until the group is disabled. */
+  async enrollments(browser, given) {
+    const page = await signedIn(browser, given);
+    await page.at('/enrollments');
+    await page.answer('^No device may register');
+    await page.button('Add an enrollment').click();
+    await page.getByLabel('Who registers').selectOption('A group, by certificates of an authority');
+    await page.getByLabel('Name of the group').fill('line-1');
+    await page.getByLabel('First tags').fill('{"line": 1}');
+    await page.button('Add').click();
+    await page.getByRole('alert').getByText('give one certificate').waitFor();
+    await page.picture('enrollment-form');
+    await page.getByLabel('Who registers').selectOption('A group, by derived keys');
+    await page.button('Add').click();
+    await page.answer('^1 group and');
+
+    await page.getByLabel('Show the key of the device').fill('pump');
+    const token = await new SymmetricKeySecurityClient('pump', await page.locator('pre').innerText()).createSharedAccessSignature('0ne1');
+    const register = async () => (await page.request.put(`${given.url}/0ne1/registrations/pump/register`, { headers: { authorization: String(token) } })).status();
+    assert.equal(await register(), 200);
+    assert.deepEqual(drover(given, 'twins', 'get', 'pump')[0].tags, { line: 1 });
+    say('registered');
+    await page.button('Disable').click();
+    await page.button('Enable').waitFor();
+    assert.equal(await register(), 403);
+    await page.link('pump').waitFor();
+    await page.picture('enrollment-devices');
+
+    await page.button('Edit').click();
+    const editor = page.getByLabel('The enrollment, as JSON');
+    await editor.fill((await editor.inputValue()).replace('disabled', 'enabled'));
+    await page.button('Save').click();
+    await page.button('Disable').waitFor();
+    await page.button('Forget the registration').click();
+    await page.getByText('No device has registered by it.').waitFor();
+    await page.button('Delete').click();
+    await page.button('Delete it: its devices stay').click();
+    await page.answer('^No device may register');
+    assert.deepEqual(page.errors, []);
+  },
+};
