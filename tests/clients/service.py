@@ -13,7 +13,7 @@ import time
 import urllib.request
 
 from azure.iot.device import IoTHubDeviceClient, IoTHubModuleClient, MethodResponse
-from azure.iot.hub import DigitalTwinClient, IoTHubHttpRuntimeManager, IoTHubJobManager, IoTHubRegistryManager
+from azure.iot.hub import DigitalTwinClient, IoTHubConfigurationManager, IoTHubHttpRuntimeManager, IoTHubJobManager, IoTHubRegistryManager
 from azure.iot.hub.protocol import models
 from msrest.exceptions import HttpOperationError
 
@@ -204,7 +204,7 @@ def transfers(folder):
     jobs = IoTHubJobManager.from_connection_string(HUB)
 
     def run(**properties):
-        job = jobs.create_import_export_job(models.JobProperties(output_blob_container_uri=folder, **properties))
+        job = jobs.create_import_export_job(models.JobProperties(output_blob_container_uri=folder, include_configurations=True, **properties))
         while job.status in ("enqueued", "running"):
             time.sleep(0.05)
             job = jobs.get_import_export_job(job.job_id)
@@ -216,13 +216,18 @@ def transfers(folder):
         credentials = [one.authentication.as_dict() for one in (registry.get_device("pump"), module)]
         return credentials, module.managed_by, twin.tags, content(twin.properties.desired), content(twin.properties.reported)
 
+    configurations = IoTHubConfigurationManager.from_connection_string(HUB)
+    slow = models.ConfigurationContent(device_content={"properties.desired.rate": 1})
+    configurations.create_configuration(models.Configuration(id="slow", content=slow, target_condition="tags.lot = 8"))
     before = state()
     exported = run(type="export", output_blob_name="all.txt")
     with urllib.request.urlopen(f"{folder}/all.txt") as lines:
         same(len([json.loads(line) for line in lines]), 28 + 2)
     registry.delete_device("pump")
+    configurations.delete_configuration("slow")
     imported = run(type="import", input_blob_container_uri=folder, input_blob_name="all.txt")
     same(state(), before)
+    same(configurations.get_configuration("slow").content, slow)
     jobs.cancel_import_export_job(imported.job_id)
     same([(job.job_id, job.status) for job in jobs.get_import_export_jobs()], [(job.job_id, "completed") for job in (imported, exported)])
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use drover_cluster::wire::Invalid;
 use drover_cluster::{Cluster, Error};
-use drover_core::change::{Condition, DeviceSpec, Refusal, TwinUpdate};
+use drover_core::change::{Condition, DeviceSpec, Refusal};
 use drover_core::device::{Authentication, Device, Status};
 use drover_core::document::{Object, difference};
 use drover_core::ids::DeviceId;
@@ -53,8 +53,8 @@ async fn one(cluster: &Cluster, entry: &Entry) -> Result<Done, Problem> {
         Mode::Create => drop(create(cluster, &id, entry).await?),
         Mode::Delete => cluster.ask(&id, Delete { if_match: if_match? }).await?,
         Mode::UpdateTwin => {
-            let patch = patch(if_match?, entry.tags.clone(), entry.desired.clone());
-            cluster.ask(&id, patch).await?;
+            let patch = UpdateTwin::merge(entry.tags.clone(), entry.desired.clone());
+            cluster.ask(&id, UpdateTwin { if_match: if_match?, ..patch }).await?;
         }
         Mode::Update | Mode::CreateOrUpdate => match cluster.device(&id).await {
             Err(Error::Refused(refusal))
@@ -123,7 +123,8 @@ async fn align(
     let tags = patch_for(&twin.tags, &entry.tags);
     let desired = patch_for(&twin.desired.properties, &entry.desired);
     if tags.is_some() || desired.is_some() {
-        cluster.ask(&id, patch(Condition::Match(twin.etag), tags, desired)).await?;
+        let if_match = Condition::Match(twin.etag);
+        cluster.ask(&id, UpdateTwin { if_match, ..UpdateTwin::merge(tags, desired) }).await?;
         is_changed = true;
     }
     let has_connected = device.presence.changed.is_some();
@@ -183,13 +184,4 @@ async fn supplement(
         return Ok(device);
     }
     Ok(cluster.supplement(&device.id, Supplement { managed_by, reported }).await?)
-}
-
-/// A merge of the sections that are given.
-pub(crate) fn patch(
-    if_match: Condition,
-    tags: Option<Object>,
-    desired: Option<Object>,
-) -> UpdateTwin {
-    UpdateTwin { if_match, expected_desired: None, mode: TwinUpdate::Merge, tags, desired }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use drover_cluster::Error;
 use drover_cluster::hub::configurations::ConfigurationReport;
+use drover_cluster::{Cluster, Error};
 use drover_core::access::Permission::{
     self, RegistryRead, RegistryWrite, ServiceConnect, ServiceRead,
 };
@@ -19,7 +19,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::answer::{self, Answer};
-use super::call::{Call, invalid};
+use super::call::{Call, invalid, parse};
 use super::configuration_content::{self as content, Content, INVALID_CONTENT};
 use super::router::{Operation, operation};
 use crate::azure_http::problem::{Code, Problem};
@@ -49,6 +49,8 @@ type Texts = BTreeMap<String, String>;
 #[serde(rename_all = "camelCase")]
 struct Request {
     id: Option<String>,
+    /// Only in files.
+    import_mode: Option<String>,
     content: Option<Box<RawValue>>,
     target_condition: Option<String>,
     priority: Option<i64>,
@@ -141,6 +143,28 @@ async fn apply(call: Call) -> Answer {
     Ok(answer::no_content())
 }
 
+/// The lines of `configurations.txt`.
+pub(super) async fn export(cluster: &Cluster) -> Result<Vec<String>, Error> {
+    Ok(cluster.configurations().await?.iter().filter_map(shown).collect())
+}
+
+/// Creates or changes the configuration of such a line, unless it is so already.
+pub(super) async fn import(cluster: &Cluster, line: &str) -> Result<(), Problem> {
+    let request: Request = parse(line.as_bytes())?;
+    if request.import_mode.as_ref().is_some_and(|mode| !mode.eq_ignore_ascii_case("createOrUpdate"))
+    {
+        return Err(invalid("importMode of a configuration: use createOrUpdate"));
+    }
+    let name = request.id.clone().unwrap_or_default();
+    let former = cluster.definition(Kind::Configuration, &name).ok();
+    let document = document(request, former.as_deref().and_then(Definition::configuration))?;
+    if former.as_ref().is_none_or(|former| *former.content.document() != document) {
+        let if_match = former.map_or(ABSENT, |former| Condition::Match(former.etag));
+        cluster.define(Kind::Configuration, &name, if_match, document).await.map_err(problem)?;
+    }
+    Ok(())
+}
+
 fn document(request: Request, former: Option<&Configuration>) -> Result<Object, Problem> {
     let given = request.content.map(|content| content.get().to_owned());
     let given = given.or_else(|| former.map(content::of)).unwrap_or_else(|| "{}".to_owned());
@@ -224,5 +248,6 @@ fn shown(report: &ConfigurationReport) -> Option<String> {
         },
     });
     let content = RawValue::from_string(content::of(configuration)).ok()?;
-    serde_json::to_string(&Shown { content, others }).ok()
+    // The content has the line breaks that it came with, and a file has one configuration a line.
+    Some(serde_json::to_string(&Shown { content, others }).ok()?.replace(['\r', '\n'], " "))
 }

@@ -14,13 +14,13 @@ use drover_core::access::Permission::{ServiceConnect, ServiceRead};
 use drover_core::change::{Condition, Refusal};
 use drover_core::document::{Object, Value, difference};
 use drover_core::documents::{iso_time, text, version};
+use drover_core::operations::UpdateTwin;
 use drover_core::twin::{Metadata, Section, Twin};
 
 use super::answer::{self, Answer};
 use super::call::{Call, invalid};
 use super::router::{Operation, operation};
 use super::twins;
-use crate::desk::import;
 
 const MARKER: &str = "__t";
 const METADATA: &str = "$metadata";
@@ -58,7 +58,8 @@ async fn update(call: Call) -> Answer {
         let twin = call.cluster().twin(&id).await?;
         let desired = merge_patch(&twin, &steps).map_err(invalid)?;
         let if_match = given.unwrap_or(Condition::Match(twin.etag));
-        match call.cluster().ask(&id, import::patch(if_match, None, Some(desired))).await {
+        let patch = UpdateTwin { if_match, ..UpdateTwin::merge(None, Some(desired)) };
+        match call.cluster().ask(&id, patch).await {
             Err(Error::Refused(Refusal::EtagMismatch { .. }))
                 if given.is_none() && attempt < ATTEMPTS_MAX =>
             {

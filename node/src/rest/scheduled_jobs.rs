@@ -16,6 +16,7 @@ use super::answer::{self, Answer};
 use super::call::{Call, invalid};
 use super::methods;
 use super::router::{Operation, operation};
+use super::transfers::JOB_NOT_FOUND;
 use crate::azure_http::problem::{Code, Problem};
 
 pub(super) fn operations() -> Vec<Operation> {
@@ -96,7 +97,7 @@ fn one(report: Result<JobReport, Error>) -> Answer {
 fn problem(error: Error) -> Problem {
     let refusal = if let Error::RefusedByMeta(refusal) = &error { Some(refusal) } else { None };
     let code = match refusal {
-        Some(MetaRefusal::DefinitionNotFound { .. }) => Code(404_002, "JobNotFound"),
+        Some(MetaRefusal::DefinitionNotFound { .. }) => JOB_NOT_FOUND,
         Some(MetaRefusal::DefinitionAlreadyExists { .. }) => Code(409_104, "JobAlreadyExists"),
         Some(MetaRefusal::TooManyJobs { .. }) => Code(403_003, "JobQuotaExceeded"),
         Some(MetaRefusal::InvalidDefinition { path, problem }) => {

@@ -29,7 +29,7 @@ use crate::desk::parameters::PAGE_SIZE_MAX;
 
 /// A new job deletes those that are older than so many others.
 const JOBS_KEPT: usize = 100;
-const JOB_NOT_FOUND: Code = Code(404_002, "JobNotFound");
+pub(super) const JOB_NOT_FOUND: Code = Code(404_002, "JobNotFound");
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

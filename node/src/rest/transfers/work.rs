@@ -15,7 +15,7 @@ use crate::desk::exported::{self, Entry, Keys};
 use crate::desk::import;
 use crate::desk::parameters::BULK_MAX;
 use crate::pasted;
-use crate::rest::bulk;
+use crate::rest::{bulk, configurations};
 
 const ERRORS_BLOB: &str = "importErrors.log";
 
@@ -66,11 +66,13 @@ impl Work<'_> {
         let output = self.containers.open(&self.transfer.output)?;
         let Some(input) = &self.transfer.input else {
             self.export(&output).await?;
+            self.export_configurations(&output).await?;
             return Ok(None);
         };
         let input = self.containers.open(input)?;
         let mut errors = Errors { log: output.write(ERRORS_BLOB), count: 0 };
         self.import(&input, &mut errors).await?;
+        self.import_configurations(&input, &mut errors).await?;
         let Errors { log, count } = errors;
         log.finish().await?;
         Ok((count > 0).then(|| format!("refused lines: {count}, see {ERRORS_BLOB}")))
@@ -121,6 +123,40 @@ impl Work<'_> {
             }
         }
         Ok(())
+    }
+
+    async fn import_configurations(
+        &self,
+        input: &Container,
+        errors: &mut Errors,
+    ) -> Result<(), Failure> {
+        let Some(name) = &self.transfer.configurations_blob else { return Ok(()) };
+        let (mut file, mut number) = (input.read(name).await?, 0);
+        while let Some(text) = file.next().await? {
+            for line in text.lines() {
+                number += 1;
+                let line = pasted::trimmed(line);
+                if !line.is_empty()
+                    && let Err(problem) = configurations::import(self.cluster, line).await
+                {
+                    if problem.status().is_server_error() {
+                        return Err(Failure::Transient(problem.text().to_owned()));
+                    }
+                    let error = json!({ "file": name, "errorCode": problem.code.1, "errorStatus": problem.text() });
+                    errors.add(number, error).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn export_configurations(&self, output: &Container) -> Result<(), Failure> {
+        let Some(name) = &self.transfer.configurations_blob else { return Ok(()) };
+        let mut file = output.write(name);
+        for line in configurations::export(self.cluster).await? {
+            file.line(line).await?;
+        }
+        Ok(file.finish().await?)
     }
 
     /// Devices are read one after the other, so an export is not one snapshot of all of them.
