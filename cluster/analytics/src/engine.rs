@@ -264,6 +264,7 @@ async fn start(
         .with_disk_manager_builder(disk)
         .with_memory_pool(Arc::new(GreedyMemoryPool::new(memory)))
         .build_arc()?;
+    let plan = tables::group_by_numbers(state.optimize(plan)?)?;
     let plan = pauses::plan(state, plan, end).await?;
     let context = TaskContext::from(state).with_runtime(resources);
     Ok(execute_stream(plan, Arc::new(context))?)

@@ -30,15 +30,15 @@ pub(crate) struct End {
     pub(crate) unwanted: CancellationToken,
 }
 
-/// Plans a query so that it ends in time.
+/// Plans an optimized query so that it ends in time.
 pub(crate) async fn plan(
     state: &SessionState,
-    plan: &LogicalPlan,
+    plan: LogicalPlan,
     end: End,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let asking =
         ScalarUDF::from(IsWanted { end, signature: Signature::nullary(Volatility::Volatile) });
-    let plan = state.optimize(plan)?.transform_up(|node| {
+    let plan = plan.transform_up(|node| {
         let LogicalPlan::Join(Join { filter: Some(filter), .. }) = &node else {
             return Ok(Transformed::no(node));
         };

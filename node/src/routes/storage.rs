@@ -26,6 +26,7 @@ use url::Url;
 use super::cloud_event;
 use crate::bucket;
 
+const DAY_MS: u64 = 24 * 3_600_000;
 /// Limits of one object.
 const JSON: (usize, usize) = (10_000, 8 * 1024 * 1024);
 const PARQUET: (usize, usize) = (256 * 1024, 64 * 1024 * 1024);
@@ -59,8 +60,8 @@ impl Storage {
     }
 
     async fn write(&self, messages: &[Routed]) -> Result<(), String> {
-        let is_one_day = |one: &Routed, next: &Routed| date(&one.stored) == date(&next.stored);
-        for messages in messages.chunk_by(is_one_day) {
+        let day = |message: &Routed| message.stored.at.get() / DAY_MS;
+        for messages in messages.chunk_by(|one, next| day(one) == day(next)) {
             let bytes = match self.format {
                 Format::Json => lines(messages)?,
                 Format::Parquet => {

@@ -20,6 +20,14 @@ const STATEMENTS: [&str; 8] = [
     "SELECT count(*), max(body), sum(stream_offset) FROM messages WHERE device = 'pump'",
     "SELECT count(*), min(body) FROM messages WHERE time > now() - interval '1 day'",
 ];
+/// Each has the same answer for the key `device`, which is grouped by numbers, and for an expression, which is not.
+const GROUPED: [&str; 5] = [
+    "SELECT KEY AS id, name, max(value) FROM readings r WHERE value > 0 GROUP BY 1, 2 ORDER BY 1 DESC, 2",
+    "SELECT KEY AS id, max(value) FROM readings WHERE name = 'n' GROUP BY 1 ORDER BY 2 DESC LIMIT 2",
+    "SELECT DISTINCT KEY AS id FROM messages ORDER BY 1 DESC LIMIT 2",
+    "SELECT count(DISTINCT name) AS names, KEY AS id FROM readings GROUP BY 2 ORDER BY 2",
+    "SELECT id, n, status FROM devices JOIN (SELECT KEY AS id, count(*) AS n FROM messages GROUP BY 1) m ON id = device ORDER BY 1",
+];
 
 async fn send(nodes: &Nodes, id: &str) -> Result<()> {
     let key = nodes.admin(0)?.create_device(id).await?;
@@ -37,6 +45,11 @@ async fn answers(nodes: &Nodes) -> Result<Vec<String>> {
     let mut answers = Vec::new();
     for statement in STATEMENTS {
         answers.push(nodes.drover(0, &["sql", statement, "--csv"]).await?);
+    }
+    for statement in GROUPED {
+        let by =
+            async |key| nodes.drover(0, &["sql", &statement.replace("KEY", key), "--csv"]).await;
+        assert_eq!(by("device").await?, by("lower(device)").await?, "{statement}");
     }
     for name in ["n", "on", "state"] {
         let chart = ["readings", "valve", name, "--since", "1h", "--every", "1s", "--json"];

@@ -12,11 +12,11 @@ use datafusion::arrow::array::{
 use datafusion::arrow::compute::{and, cast, filter_record_batch, is_not_null};
 use datafusion::arrow::datatypes::{Int64Type, SchemaRef};
 use datafusion::error::Result;
-use datafusion::parquet::arrow::ProjectionMask;
 use datafusion::parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
     ParquetRecordBatchReaderBuilder, RowSelection, RowSelectionPolicy,
 };
+use datafusion::parquet::arrow::{ProjectionMask, parquet_to_arrow_schema};
 use drover_cluster::storage::segments::ReadingColumns;
 use drover_cluster::storage::segments::parts::SealedPart;
 use drover_core::ids::{Offset, ShardId};
@@ -24,6 +24,7 @@ use drover_core::message::Source;
 use drover_core::query::Path;
 use drover_core::readings;
 
+use super::by_device::{DEVICE, dictionary, with_devices_as};
 use super::items::{self, Fact, Items};
 
 const ROWS_AT_ONCE: usize = 8 * 1024;
@@ -104,7 +105,14 @@ impl Wanted {
         let wanted = leaves.filter(|(_, leaf)| self.reads(leaf.path().parts(), is_cut));
         let mask = ProjectionMask::leaves(schema, wanted.map(|(leaf, _)| leaf));
         let end = part.rows.end;
-        let columns = ArrowReaderMetadata::try_new(part.columns, ArrowReaderOptions::new())?;
+        let mut options = ArrowReaderOptions::new();
+        if self.schema.fields().iter().any(|field| *field.data_type() == dictionary()) {
+            options = options.with_schema(with_devices_as(
+                &parquet_to_arrow_schema(schema, None)?,
+                &dictionary(),
+            ));
+        }
+        let columns = ArrowReaderMetadata::try_new(part.columns, options)?;
         let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(part.file, columns)
             .with_projection(mask)
             .with_batch_size(ROWS_AT_ONCE.min(part.rows.len()))
@@ -140,7 +148,7 @@ const READINGS: &str = "readings";
 fn column(fact: Fact) -> Option<&'static str> {
     let name = match fact {
         Fact::Time => "time",
-        Fact::Device => "device",
+        Fact::Device => DEVICE,
         Fact::Offset => OFFSET,
         Fact::Body => "body",
         _ => return None,

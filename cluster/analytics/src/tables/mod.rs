@@ -2,6 +2,7 @@
 
 mod batch;
 mod bounds;
+mod by_device;
 mod columns;
 mod feed;
 mod fleet;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::error::Result;
 use datafusion::execution::memory_pool::MemoryConsumer;
@@ -25,12 +26,14 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::{DeviceId, LogTime, ShardCount, ShardId};
-use futures::stream;
+use futures::{StreamExt as _, stream};
 
+pub(crate) use self::by_device::group_by_numbers;
 pub(crate) use self::information::InformationSchema;
 
 use self::batch::{Batch, schema};
 use self::bounds::{Bounds, pushdown};
+use self::by_device::{Numbers, dictionary, with_devices_as};
 use self::feed::{Feed, Page};
 use self::fleet::Fleet;
 use self::items::{Items, Rows};
@@ -55,11 +58,13 @@ enum Content {
     Items(Items),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Table {
     cluster: Cluster,
     content: Content,
     schema: SchemaRef,
+    /// If `device` has numbers instead of ids.
+    numbers: Option<Numbers>,
 }
 
 impl Table {
@@ -72,7 +77,7 @@ impl Table {
                 schema(items.columns().iter().map(|(name, kind, _)| (*name, *kind)))
             }
         };
-        Self { cluster, content, schema }
+        Self { cluster, content, schema, numbers: None }
     }
 
     /// The parts that can have matching rows.
@@ -111,6 +116,10 @@ impl Table {
             Content::Items(items) => {
                 let columns = picked(items.columns(), wanted);
                 let schema = schema(columns.iter().map(|(name, kind, _)| (*name, *kind)));
+                let numbered = self
+                    .numbers
+                    .clone()
+                    .map(|numbers| (numbers, with_devices_as(&schema, &DataType::UInt32)));
                 let is_open = items == Items::Commands;
                 // The end of a command comes after the time at which it was queued.
                 let end = if is_open { LogTime::new(u64::MAX) } else { bounds.times.end };
@@ -127,6 +136,7 @@ impl Table {
                     names: bounds.names.clone(),
                     columns,
                     schema,
+                    numbered,
                 })
             }
         }
@@ -210,20 +220,40 @@ struct ItemsPart {
     names: Option<std::collections::BTreeSet<String>>,
     columns: Vec<items::Column>,
     schema: SchemaRef,
+    /// If the rows get numbers instead of ids: these, and the schema with them.
+    numbered: Option<(Numbers, SchemaRef)>,
 }
 
 impl PartitionStream for ItemsPart {
     fn schema(&self) -> &SchemaRef {
-        &self.schema
+        self.numbered.as_ref().map_or(&self.schema, |(_, schema)| schema)
     }
 
     fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
+        let batches = match self.numbered.clone() {
+            None => self.batches(&context, &self.schema),
+            Some((numbers, schema)) => {
+                let memory = MemoryConsumer::new("devices").register(context.memory_pool());
+                let batches = self.batches(&context, &with_devices_as(&self.schema, &dictionary()));
+                batches.map(move |rows| numbers.replace_ids(&rows?, &schema, &memory)).boxed()
+            }
+        };
+        Box::pin(RecordBatchStreamAdapter::new(SchemaRef::clone(self.schema()), batches))
+    }
+}
+
+impl ItemsPart {
+    /// `sealed` is the schema of the rows that come from columns.
+    fn batches(
+        &self,
+        context: &TaskContext,
+        sealed: &SchemaRef,
+    ) -> stream::BoxStream<'static, Result<RecordBatch>> {
         let reservation = MemoryConsumer::new("commands").register(context.memory_pool());
         let columns: Vec<_> = self.columns.iter().map(|(_, kind, fact)| (*fact, *kind)).collect();
         let batch = Batch::new(SchemaRef::clone(&self.schema), &columns);
         let rows = Rows::new(self.items, batch, self.names.as_ref(), reservation);
-        let wanted =
-            columns::Wanted::of(self.items, &self.columns, &self.schema, self.names.as_ref());
+        let wanted = columns::Wanted::of(self.items, &self.columns, sealed, self.names.as_ref());
         let feed = Feed::new(self.cluster.clone(), self.part.clone(), wanted);
         let state = Some(Reading { feed, rows, sealed: None });
         let batches = stream::try_unfold(state, |state| async move {
@@ -231,7 +261,7 @@ impl PartitionStream for ItemsPart {
             let (batch, goes_on) = reading.next().await?;
             Ok(Some((batch, goes_on.then_some(reading))))
         });
-        Box::pin(RecordBatchStreamAdapter::new(SchemaRef::clone(&self.schema), batches))
+        batches.boxed()
     }
 }
 
