@@ -88,12 +88,12 @@ async function methodsAndDigitalTwins() {
 
   const client = new DigitalTwinClient(new IoTHubTokenCredentials(hub));
   const patch = [{ op: 'replace', path: '/rate', value: 6 }];
-  const { eTag } = await client.getDigitalTwin('pump');
+  const eTag = (await client.getDigitalTwin('pump'))._response.headers.get('etag');
   await client.updateDigitalTwin('pump', patch, eTag);
   await assert.rejects(client.updateDigitalTwin('pump', patch, eTag), { name: 'RestError', statusCode: 412 });
   same((await client.getDigitalTwin('pump')).$metadata, { $model: 'dtmi:com:example:Pump;1', rate: { desiredValue: 6, desiredVersion: 3 } });
   const answers = [await client.invokeCommand('pump', 'echo', { a: 1 }), await client.invokeComponentCommand('pump', 'motor', 'echo', { a: 2 })];
-  same(answers.map(({ xMsCommandStatuscode, a }) => [xMsCommandStatuscode, a]), [[201, 1], [202, 2]]);
+  same(answers.map(({ _response, a }) => [_response.parsedHeaders.xMsCommandStatuscode, a]), [[201, 1], [202, 2]]);
   await Promise.all([pump.close(), ai.close()]);
 }
 

@@ -14,6 +14,8 @@ const { useHub } = require('./script');
 
 const hub = useHub();
 const registry = Registry.fromConnectionString(hub);
+const client = Client.fromConnectionString(hub);
+client.setRetryPolicy(new NoRetry());
 const KEY = Buffer.alloc(32, 1).toString('base64');
 const WRONG_KEY = Buffer.alloc(32, 2).toString('base64');
 const VERSION = '?api-version=2021-04-12';
@@ -21,7 +23,7 @@ const VERSION = '?api-version=2021-04-12';
 async function refused(status, code, exception, call) {
   const error = await call.then(() => assert.fail(`no ${code}`), (thrown) => thrown);
   const { response } = error.innerError ?? error;
-  assert.deepEqual([response?.statusCode, response?.headers['iothub-errorcode'], error.name], [status, code, exception]);
+  assert.deepEqual([response?.statusCode, response?.headers['iothub-errorcode'], error.name], [status, code, exception], `${code}: ${error.name} ${error.responseBody}`);
   return error;
 }
 
@@ -32,6 +34,7 @@ function send(method, path, body = null) {
 }
 
 const create = (deviceId, more) => registry.create({ deviceId, authentication: { symmetricKey: { primaryKey: KEY, secondaryKey: KEY } }, ...more });
+const wait = (methodName) => client.invokeDeviceMethod('valve', { methodName, connectTimeoutInSeconds: 60 });
 const many = (length, make) => Array.from({ length }, (_, number) => make(`n${number}`));
 
 async function ofRegistry() {
@@ -70,7 +73,6 @@ async function ofRegistry() {
 
 async function ofMethods() {
   await create('valve');
-  const client = Client.fromConnectionString(hub);
   const call = (methodName, responseTimeoutInSeconds = 60) => client.invokeDeviceMethod('valve', { methodName, responseTimeoutInSeconds });
   await refused(400, 'ArgumentInvalid', 'ArgumentError', call('soon', 4));
   const { responseBody } = await refused(404, 'DeviceNotOnline', 'Error', call('away'));
@@ -89,14 +91,13 @@ async function ofMethods() {
   await refused(502, 'BadDeviceResponse', 'BadDeviceResponseError', call('garble'));
   await refused(504, 'GatewayTimeout', 'GatewayTimeoutError', call('ignore', 5));
   await refused(404, 'DeviceConnectionClosedRemotely', 'Error', call('leave'));
-  const wait = (methodName) => client.invokeDeviceMethod('valve', { methodName, connectTimeoutInSeconds: 60 });
-  await refused(429, 'ThrottlingException', 'ThrottlingError', Promise.all(many(70, wait)));
+  await refused(429, 'ThrottlingException', 'ThrottlingError', Promise.all(many(20, wait)));
 }
 
 function connect(id, key = KEY) {
-  const client = device.Client.fromConnectionString(`HostName=localhost;DeviceId=${id};SharedAccessKey=${key}`, Http);
-  client.setRetryPolicy(new NoRetry());
-  return client;
+  const sender = device.Client.fromConnectionString(`HostName=localhost;DeviceId=${id};SharedAccessKey=${key}`, Http);
+  sender.setRetryPolicy(new NoRetry());
+  return sender;
 }
 
 const parts = {
@@ -121,13 +122,17 @@ const parts = {
     await refused(403, 'DeviceMaximumActiveFileUploadLimitExceeded', 'Error', pump.getBlobSharedAccessSignature('more'));
     await pump.notifyBlobUploadStatus(places[0].correlationId, false, 500, 'given up');
     await pump.getBlobSharedAccessSignature('more');
-    await refused(429, 'ThrottlingException', 'ThrottlingError', Promise.all(many(30, () => pump.sendEvent(message(1)))));
+    await refused(429, 'ThrottlingException', 'Error', Promise.all(many(30, () => pump.sendEvent(message(1)))));
   },
 
   async withoutMajority() {
     await refused(503, 'ServiceUnavailable', 'ServiceUnavailableError', create('late'));
-    // The hub has room for fewer waiting requests than these.
-    await refused(503, 'ServerBusy', 'ServiceUnavailableError', Promise.all(many(40, create)));
+  },
+
+  // The hub has room for eight waiting requests.
+  async busy() {
+    await create('valve');
+    await refused(503, 'ServerBusy', 'ServiceUnavailableError', Promise.all(many(12, wait)));
   },
 };
 

@@ -55,8 +55,14 @@ async fn each_error_of_a_device_over_https_is_an_exception_of_its_sdk() -> Resul
 }
 
 #[tokio::test]
+async fn a_full_node_tells_the_sdk_to_try_again() -> Result<()> {
+    let nodes = Nodes::start_with(1, &[("limits.requests", "8")]).await?;
+    programs::run(script(&nodes, 0, "service_errors.js")?.arg("busy")).await.map(drop)
+}
+
+#[tokio::test]
 async fn a_hub_without_a_majority_tells_the_sdk_to_try_again() -> Result<()> {
-    let mut nodes = Nodes::start_with(3, &[("limits.requests", "16")]).await?;
+    let mut nodes = Nodes::start(3).await?;
     nodes.kill(1)?;
     nodes.kill(2)?;
     programs::run(script(&nodes, 0, "service_errors.js")?.arg("withoutMajority")).await.map(drop)
