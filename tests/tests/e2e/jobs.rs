@@ -1,6 +1,7 @@
 //! Tests jobs and configurations: with Azure's service SDKs, and with the command line while nodes are killed.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use anyhow::{Context as _, Result};
 use drover_core::documents::{iso_time, parse_time};
@@ -13,8 +14,8 @@ use serde_json::{Value, json};
 
 use crate::queries::lines;
 
-/// With [`large_patch`], a job takes more than a hundred steps for so many twins.
-const TWINS: usize = 1_000;
+/// With [`large_patch`], a job takes about 35 steps for so many twins: time enough to kill a node in between.
+const TWINS: usize = 300;
 /// More than a job calls at once in all shards of one node.
 const ABSENT: usize = 300;
 
@@ -34,11 +35,11 @@ async fn first(
     until(command, look, |lines| lines.first().is_some_and(&is_met)).await.remove(0)
 }
 
-async fn create(nodes: &Nodes, count: usize) -> Result<()> {
+async fn create(nodes: &Nodes, node: usize, numbers: Range<usize>) -> Result<()> {
     let device = |n| CreateDeviceRequest { id: format!("d-{n}"), ..Default::default() };
-    for devices in (0..count).map(device).collect::<Vec<_>>().chunks(100) {
+    for devices in numbers.map(device).collect::<Vec<_>>().chunks(100) {
         let request = BulkCreateDevicesRequest { devices: devices.to_vec() };
-        nodes.admin(0)?.devices.clone().bulk_create_devices(request).await?;
+        nodes.admin(node)?.devices.clone().bulk_create_devices(request).await?;
     }
     Ok(())
 }
@@ -102,7 +103,7 @@ async fn the_node_sdk_runs_jobs_and_configurations() -> Result<()> {
 #[tokio::test]
 async fn a_job_patches_each_twin_once_although_a_leader_is_killed() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;
-    create(&nodes, TWINS).await?;
+    create(&nodes, 0, 0..TWINS).await?;
     let (leader, other) = leader_and_other(&nodes).await?;
     run(&nodes, leader, &format!("jobs patch all --devices * --desired {}", large_patch())).await?;
     let seen = first(&nodes, other, "jobs get all", |job| job["succeeded"] != 0).await;
@@ -113,12 +114,13 @@ async fn a_job_patches_each_twin_once_although_a_leader_is_killed() -> Result<()
     assert_written(&nodes, other, 1).await;
 
     // The rows of two jobs need more than one page.
+    create(&nodes, other, TWINS..800).await?;
     run(&nodes, other, "jobs call absent reboot --devices *").await?;
     let failed = run(&nodes, other, "jobs wait absent").await.expect_err("none is connected");
-    assert!(failed.to_string().contains("has failed for 1000 devices"), "{failed}");
+    assert!(failed.to_string().contains("has failed for 800 devices"), "{failed}");
     let rows = lines(&nodes, other, &["query", "SELECT * FROM devices.jobs"]).await?;
     let distinct: BTreeSet<_> = rows.iter().map(Value::to_string).collect();
-    assert_eq!([rows.len(), distinct.len()], [2 * TWINS; 2]);
+    assert_eq!([rows.len(), distinct.len()], [TWINS + 800; 2]);
     let of_one = ["query", "SELECT * FROM devices.jobs WHERE deviceId = 'd-1'"];
     let rows = lines(&nodes, other, &of_one).await?;
     assert_eq!(rows.iter().map(|row| &row["status"]).collect::<Vec<_>>(), ["failed", "completed"]);
@@ -146,7 +148,7 @@ async fn a_job_does_not_repeat_a_call_that_a_killed_leader_has_made() -> Result<
 #[tokio::test]
 async fn a_job_that_is_cancelled_or_out_of_time_leaves_the_other_devices_alone() -> Result<()> {
     let nodes = Nodes::start(1).await?;
-    create(&nodes, ABSENT).await?;
+    create(&nodes, 0, 0..ABSENT).await?;
     let waiting = "reboot --devices * --connect-timeout 5m";
     run(&nodes, 0, &format!("jobs call late {waiting} --within 1s")).await?;
     run(&nodes, 0, &format!("jobs call long {waiting}")).await?;
@@ -163,7 +165,7 @@ async fn a_job_that_is_cancelled_or_out_of_time_leaves_the_other_devices_alone()
 #[tokio::test]
 async fn a_job_waits_for_its_start_and_is_deleted_after_thirty_days() -> Result<()> {
     let mut nodes = Nodes::start(1).await?;
-    create(&nodes, 1).await?;
+    create(&nodes, 0, 0..1).await?;
     let time = |text: &Value| text.as_str().and_then(parse_time).context("a time");
     let patch = r#"--devices * --tags {"a":1}"#;
     let now = time(&run(&nodes, 0, &format!("jobs patch now {patch}")).await?[0]["created"])?;
@@ -190,7 +192,7 @@ async fn a_job_waits_for_its_start_and_is_deleted_after_thirty_days() -> Result<
 #[tokio::test]
 async fn a_configuration_reaches_each_twin_once_although_a_leader_is_killed() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;
-    create(&nodes, TWINS - 1).await?;
+    create(&nodes, 0, 0..TWINS - 1).await?;
     let (leader, other) = leader_and_other(&nodes).await?;
     let put = format!("configurations put all --devices * --desired {}", large_patch());
     run(&nodes, leader, &put).await?;
