@@ -90,10 +90,10 @@ async function methodsAndDigitalTwins() {
   const patch = [{ op: 'replace', path: '/rate', value: 6 }];
   const eTag = (await client.getDigitalTwin('pump'))._response.headers.get('etag');
   await client.updateDigitalTwin('pump', patch, eTag);
-  await assert.rejects(client.updateDigitalTwin('pump', patch, eTag), { name: 'RestError', statusCode: 412 });
+  await assert.rejects(client.updateDigitalTwin('pump', patch, eTag), { statusCode: 412, message: /PreconditionFailed/ });
   same((await client.getDigitalTwin('pump')).$metadata, { $model: 'dtmi:com:example:Pump;1', rate: { desiredValue: 6, desiredVersion: 3 } });
   const answers = [await client.invokeCommand('pump', 'echo', { a: 1 }), await client.invokeComponentCommand('pump', 'motor', 'echo', { a: 2 })];
-  same(answers.map(({ _response, a }) => [_response.parsedHeaders.xMsCommandStatuscode, a]), [[201, 1], [202, 2]]);
+  same(answers.map((answer) => [answer.xMsCommandStatuscode, answer.body.a]), [[201, 1], [202, 2]]);
   await Promise.all([pump.close(), ai.close()]);
 }
 
@@ -162,7 +162,7 @@ async function transfers(folder) {
   for (const elsewhere of ['file:///etc', 'file:///etc?sig=1', `${folder}x`, `${folder}/..`, `${folder}/a%2F..%2F..`, 's3://other', 'http://example.com/c?sig=1']) {
     await assert.rejects(registry.exportDevicesToBlobByIdentity(elsewhere, false), { name: 'ArgumentError' }, elsewhere);
   }
-  same((await registry.listJobs()).map(({ status }) => status), ['completed', 'completed', 'cancelled', 'failed', 'failed', 'completed', 'completed']);
+  same((await body(registry.listJobs())).map(({ status }) => status), ['completed', 'completed', 'cancelled', 'failed', 'failed', 'completed', 'completed']);
 }
 
 async function main() {
