@@ -22,8 +22,11 @@ use crate::storage::{Error, Storage, at_length, state};
 /// Runs until it is dropped.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut known = BTreeMap::new();
+    let mut has_more = false;
     loop {
-        sleep(shared.config.limits.retention_interval).await;
+        if !std::mem::take(&mut has_more) {
+            sleep(shared.config.limits.retention_interval).await;
+        }
         let meta = shared.groups.meta().borrow().clone();
         if meta.is_none_or(|meta| meta.allows(Feature::Segments).is_err()) {
             continue;
@@ -32,28 +35,29 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         known.retain(|shard, _| replicas.contains_key(shard));
         for (shard, replica) in &*replicas {
             let cuts = known.entry(*shard).or_default();
-            if let Err(error) = look(&shared, *shard, &replica.group, cuts).await {
-                warn!(%shard, %error, "the stream cannot be sealed");
-                unreadable(&replica.group, error);
+            match look(&shared, *shard, &replica.group, cuts).await {
+                Ok(has_sealed) => has_more |= has_sealed,
+                Err(error) => {
+                    warn!(%shard, %error, "the stream cannot be sealed");
+                    unreadable(&replica.group, error);
+                }
             }
         }
     }
 }
 
-/// Seals everything that is old enough. Then frees the disk that removed messages take, if there are new cuts.
+/// Seals one segment, so that shards take turns, and answers whether it has. If there is none, it frees the disk that removed messages
+/// take.
 async fn look(
     shared: &Shared,
     shard: ShardId,
     group: &Group,
     known: &mut CutCount,
-) -> Result<(), Error> {
+) -> Result<bool, Error> {
     let storage = &*shared.storage;
     at_length(|| seal::clean(storage, shard))?;
-    while let Some(segment) = next(shared, shard).await? {
-        if !put(storage, group, shard, segment).await? {
-            return Ok(());
-        }
-        at_length(|| seal::clean(storage, shard))?;
+    if let Some(segment) = next(shared, shard).await? {
+        return Ok(put(group, shard, segment).await);
     }
     let cuts = state::stream(storage, GroupId::Shard(shard))?.cuts;
     let mut from = (cuts != *known).then_some(Offset::default());
@@ -61,14 +65,14 @@ async fn look(
         let (segment, next) =
             in_background(shared, move |storage| rewritten(storage, shard, offset)).await?;
         if let Some(segment) = segment
-            && !put(storage, group, shard, segment).await?
+            && !put(group, shard, segment).await
         {
-            return Ok(());
+            return Ok(false);
         }
         from = next;
     }
     *known = cuts;
-    Ok(())
+    Ok(false)
 }
 
 async fn next(shared: &Shared, shard: ShardId) -> Result<Option<Encoded>, Error> {
@@ -104,20 +108,14 @@ async fn in_background<T: Send + 'static>(
 }
 
 /// Whether the segment is in its place. If not, the next round sees what is left.
-async fn put(
-    storage: &dyn Storage,
-    group: &Group,
-    shard: ShardId,
-    segment: Encoded,
-) -> Result<bool, Error> {
-    let segment = at_length(|| segment.store(storage))?;
-    let (messages, bytes) = segment.size();
-    // Otherwise retention was faster, or the replica has stopped.
-    let is_put = matches!(group.seal(segment).await, Ok(true));
-    if is_put {
-        metrics::sealed(messages, bytes);
-    } else {
-        debug!(%shard, "a segment has come too late");
+async fn put(group: &Group, shard: ShardId, segment: Encoded) -> bool {
+    for step in segment.steps {
+        // Retention or a snapshot was faster, or the replica has stopped.
+        if !matches!(group.seal(step).await, Ok(true)) {
+            debug!(%shard, "a segment has come too late");
+            return false;
+        }
     }
-    Ok(is_put)
+    metrics::sealed(segment.messages, segment.bytes);
+    true
 }

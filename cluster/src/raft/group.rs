@@ -21,7 +21,7 @@ use super::state_machine::{StateMachine, View};
 use super::types::{LogId, PeerNode, Proposal, TypeConfig};
 use super::{Error, Leadership, Response};
 use crate::metrics;
-use crate::storage::segments::seal::Replacement;
+use crate::storage::segments::seal::Step;
 
 pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -316,10 +316,10 @@ impl Group {
         }
     }
 
-    /// Puts a segment in the place of its chunks, on this replica alone. `false`: the stream has changed since it was made.
-    pub async fn seal(&self, segment: Replacement) -> Result<bool, Error> {
+    /// Writes a batch of a segment, on this replica alone. `false`: the stream has changed since it was made.
+    pub async fn seal(&self, step: Step) -> Result<bool, Error> {
         let sealed = self.inner.raft.with_state_machine(move |machine| {
-            let sealed = machine.seal(&segment);
+            let sealed = machine.seal(step);
             Box::pin(async move { sealed })
         });
         let sealed = sealed.await.map_err(|fatal| self.stopped(&fatal))?;

@@ -160,8 +160,9 @@ impl Replica {
     }
 
     fn put(&mut self, segment: Seal) {
-        let segment = segment.encode().expect("encoded").store(&self.storage).expect("written");
-        assert!(self.machine.seal(&segment).expect("written"), "nothing has changed it");
+        for step in segment.encode().expect("encoded").steps {
+            assert!(self.machine.seal(step).expect("written"), "nothing has changed it");
+        }
     }
 
     fn page(&self, from: Offset, messages: usize, sources: Sources) -> StreamPage {
@@ -283,6 +284,19 @@ async fn both(steps: Vec<Step>) -> [Replica; 2] {
 /// Either replica may be the leader that plans a cut.
 fn step_is_odd(next: Offset) -> bool {
     next.get() % 2 == 1
+}
+
+#[test]
+fn no_record_of_a_segment_is_written_after_another_has_taken_its_place() {
+    let send =
+        |later_ms| Step::Send { device: 0, bodies: vec![Content::default().encode()], later_ms };
+    let [mut replica, _] = futures::executor::block_on(both(vec![send(1), send(1), send(500)]));
+    let late = seal::next(&replica.storage, shard(), &Sealing::default(), LogTime::new(1 << 40));
+    let late = late.expect("readable").expect("old enough").encode().expect("encoded");
+    replica.seal(100);
+    for step in late.steps {
+        assert!(!replica.machine.seal(step).expect("readable"));
+    }
 }
 
 proptest! {

@@ -34,7 +34,7 @@ use super::thinning;
 use super::types::{LogId, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use super::working_set::WorkingSet;
 use crate::storage::segments::cut;
-use crate::storage::segments::seal::Replacement;
+use crate::storage::segments::seal;
 use crate::storage::{
     self, Error, Order, ScanLimit, Storage, Table, Write, fleet, jobs, keys, state,
 };
@@ -328,9 +328,9 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Puts a segment in the place of its chunks. `false`: the stream has changed since the segment was made.
-    pub(super) fn seal(&mut self, segment: &Replacement) -> Result<bool, Error> {
-        let writes = segment.writes(&*self.storage, &self.stream)?;
+    /// Writes a batch of a segment. `false`: the stream has changed since the segment was made.
+    pub(super) fn seal(&mut self, step: seal::Step) -> Result<bool, Error> {
+        let writes = step.writes(&*self.storage, &self.stream)?;
         let is_current = writes.is_some();
         self.storage.write(storage::Batch { writes: writes.unwrap_or_default() })?;
         Ok(is_current)

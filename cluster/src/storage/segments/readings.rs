@@ -12,6 +12,8 @@ use crate::wire::json::parse_value;
 
 /// Readings with a column of their own, the most frequent ones. Others are only in the bodies.
 const READINGS_MAX: usize = 64;
+/// Names that are counted. One body can have a hundred thousand.
+const NAMES_MAX: usize = 4_096;
 /// Metadata of the file: the columns that have every reading of their name, by their numbers among the readings.
 const WHOLE_READINGS: &str = "drover.whole_readings";
 /// Metadata of the file: whether there are readings that such columns lack.
@@ -96,9 +98,13 @@ impl Readings {
         for (row, body) in bodies {
             let Ok(body) = parse_value(body) else { continue };
             readings::visit(&body, &mut |name, value| {
+                let has_room = found.len() < NAMES_MAX;
                 match found.get_mut(name) {
                     Some(series) => series.add(row, value),
-                    None => drop(found.insert(name.to_owned(), Series::new(row, value))),
+                    None if has_room => {
+                        drop(found.insert(name.to_owned(), Series::new(row, value)))
+                    }
+                    None => {}
                 }
                 ControlFlow::Continue(())
             });

@@ -1,7 +1,8 @@
 //! Sealing: turns the oldest chunks of a stream into a segment, in three steps.
 //!
-//! 1. [`next`] finds chunks that are old enough, [`Seal::encode`] makes their file, and [`Encoded::store`] writes it. Readers do not see it yet.
-//! 2. The state machine puts the segment in the place of the chunks ([`Replacement`]), unless a cut has changed them.
+//! 1. [`next`] finds chunks that are old enough, and [`Seal::encode`] makes their file.
+//! 2. The state machine writes it in parts that readers do not see, and then puts it in the place of the chunks ([`Step`]). It refuses
+//!    each part if a cut or a snapshot has changed the stream.
 //! 3. [`clean`] deletes the chunks' entries in the history, which readers ignore since the second step.
 //!
 //! A crash between the steps leaves records that no reader uses. The next attempt replaces them.
@@ -21,7 +22,7 @@ use crate::storage::{Batch, Error, Order, ScanLimit, Storage, Table, Write, keys
 use crate::wire;
 
 /// Writes in one batch: others must not wait for long.
-const WRITES_AT_ONCE: usize = 1_000;
+const WRITES_AT_ONCE: usize = 256;
 
 /// When chunks become a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -192,8 +193,13 @@ impl Seal {
             Some(former) => (Some([former, history].concat()), Vec::new()),
             None => (None, history),
         };
-        let replacement = Replacement { group, from, end, cuts, chunk, bytes, former };
-        Ok(Encoded { file: Batch { writes }, history, replacement })
+        let step = |work| Step { group, from, cuts, work };
+        let (mut records, mut steps) = (writes.into_iter().chain(history).peekable(), Vec::new());
+        while records.peek().is_some() {
+            steps.push(step(Work::Stage(records.by_ref().take(WRITES_AT_ONCE).collect())));
+        }
+        steps.push(step(Work::Replace { end, chunk, former }));
+        Ok(Encoded { steps, messages: self.messages.len() as u64, bytes })
     }
 
     fn file(&self, runs: &[record::SegmentRun]) -> Result<(record::Segment, Vec<Write>), Error> {
@@ -208,7 +214,9 @@ impl Seal {
             })
             .collect();
         let index = record::SegmentRuns { runs: runs.to_vec() };
-        writes.push(put(keys::segment_runs(group, self.first, version), index.encode_to_vec()));
+        // The first record, so that a snapshot which removes any of them removes this one.
+        writes
+            .insert(0, put(keys::segment_runs(group, self.first, version), index.encode_to_vec()));
         let segment = record::Segment {
             end: self.end.get(),
             last_at_ms: self.last_at.get(),
@@ -244,18 +252,11 @@ fn record_bytes(write: &Write) -> u64 {
 /// The records of a segment.
 #[derive(Debug)]
 pub struct Encoded {
-    file: Batch,
-    history: Vec<Write>,
-    replacement: Replacement,
-}
-
-impl Encoded {
-    /// Writes the records, which no reader uses yet. Answers what takes the place of the chunks.
-    pub fn store(self, storage: &dyn Storage) -> Result<Replacement, Error> {
-        storage.write(self.file)?;
-        write_in_parts(storage, self.history.into_iter())?;
-        Ok(self.replacement)
-    }
+    /// To be written in this order, until one is refused.
+    pub steps: Vec<Step>,
+    pub messages: u64,
+    /// Of the file and the runs of its devices.
+    pub bytes: u64,
 }
 
 /// Sorts messages as the rows of a segment are.
@@ -302,59 +303,55 @@ pub fn run_key(group: GroupId, run: &record::SegmentRun) -> Vec<u8> {
     keys::history(group, &run.device, shelf(run).sealed(), at, first)
 }
 
-fn write_in_parts(storage: &dyn Storage, writes: impl Iterator<Item = Write>) -> Result<(), Error> {
-    let mut writes = writes.peekable();
-    while writes.peek().is_some() {
-        storage.write(Batch { writes: writes.by_ref().take(WRITES_AT_ONCE).collect() })?;
-    }
-    Ok(())
-}
-
-/// A stored segment that can take the place of its chunks.
+/// One batch of a segment's records.
 #[derive(Debug)]
-pub struct Replacement {
+pub struct Step {
     group: GroupId,
     from: Offset,
-    end: Offset,
     cuts: CutCount,
-    chunk: record::Chunk,
-    bytes: u64,
-    /// If it replaces a segment: the writes that replace the history of that, too.
-    former: Option<Vec<Write>>,
+    work: Work,
 }
 
-impl Replacement {
-    /// How many messages the segment has, and how many bytes its records take: the file and the runs of its devices.
-    pub fn size(&self) -> (u64, u64) {
-        self.chunk.segment.as_ref().map_or((0, 0), |segment| (segment.rows, self.bytes))
-    }
+#[derive(Debug)]
+enum Work {
+    /// Records that no reader uses yet.
+    Stage(Vec<Write>),
+    /// Puts the segment in the place of its chunks. If it replaces a segment, `former` replaces the history of that, too.
+    Replace { end: Offset, chunk: record::Chunk, former: Option<Vec<Write>> },
+}
 
-    /// The writes that put the segment in place. `None`: the stream has changed since it was read. The caller must be the only
-    /// one who writes to the stream.
+impl Step {
+    /// `None`: the stream has changed since it was read. The caller must be the only one who writes to the stream.
     pub fn writes(
-        &self,
+        self,
         storage: &dyn Storage,
         stream: &Stream,
     ) -> Result<Option<Vec<Write>>, Error> {
-        let (group, first) = (self.group, Offset::new(self.chunk.first_offset));
+        let Self { group, from, cuts, work } = self;
         let sealed = SealState::of(storage, group)?;
-        let is_same = stream.cuts == self.cuts && sealed.until == self.from;
-        // A snapshot that was installed meanwhile has replaced all records of the group.
-        let runs = keys::segment_runs(group, first, self.cuts.get());
-        let is_stored =
-            self.chunk.segment.is_none() || storage.get(Table::Segment, &runs)?.is_some();
-        if !is_same || !is_stored {
+        if stream.cuts != cuts || sealed.until != from {
             return Ok(None);
         }
-        let put = |table, key, value: Vec<u8>| Write::Put { table, key, value: value.into() };
-        let chunk = put(Table::Stream, keys::chunk(group, first), self.chunk.encode_to_vec());
-        if let Some(former) = &self.former {
-            let sealed = sealed.advanced(group, self.from);
-            return Ok(Some(former.iter().cloned().chain([chunk, sealed]).collect()));
+        let (end, chunk, former) = match work {
+            Work::Stage(writes) => return Ok(Some(writes)),
+            Work::Replace { end, chunk, former } => (end, chunk, former),
+        };
+        let first = Offset::new(chunk.first_offset);
+        // A snapshot that was installed meanwhile has replaced all records of the group.
+        let runs = keys::segment_runs(group, first, cuts.get());
+        if chunk.segment.is_some() && storage.get(Table::Segment, &runs)?.is_none() {
+            return Ok(None);
         }
-        let range = keys::chunk(group, first.next())..keys::chunk(group, self.end);
+        let (key, value) = (keys::chunk(group, first), chunk.encode_to_vec().into());
+        let chunk = Write::Put { table: Table::Stream, key, value };
+        if let Some(former) = former {
+            return Ok(Some(
+                former.into_iter().chain([chunk, sealed.advanced(group, from)]).collect(),
+            ));
+        }
+        let range = keys::chunk(group, first.next())..keys::chunk(group, end);
         let replaced = Write::DeleteRange { table: Table::Stream, range };
-        Ok(Some(vec![replaced, chunk, sealed.advanced(group, self.end)]))
+        Ok(Some(vec![replaced, chunk, sealed.advanced(group, end)]))
     }
 }
 
@@ -367,12 +364,14 @@ pub fn clean(storage: &dyn Storage, shard: ShardId) -> Result<(), Error> {
         let found = between_cuts(storage, group, |view| {
             let start = cleaned.max(view.stream.first);
             let chunk = stream::chunk_before(storage, group, start.next())?;
+            // Earlier runs are deleted already, and the store would step over each deletion.
+            let since = stream::earliest_stamp(storage, group, &view.stream, start)?;
             let segment = chunk.and_then(|chunk| Segment::of(storage, shard, &chunk));
-            segment.map(|segment| Ok((segment.end(), segment.runs()?))).transpose()
+            segment.map(|segment| Ok((since, segment.end(), segment.runs()?))).transpose()
         });
-        let Some((end, runs)) = found?.filter(|(end, _)| *end > cleaned) else { break };
+        let Some((since, end, runs)) = found?.filter(|(_, end, _)| *end > cleaned) else { break };
         for run in runs {
-            clean_run(storage, group, &run, until)?;
+            clean_run(storage, group, &run, since, until)?;
         }
         cleaned = end;
         let value = cleaned.get().to_be_bytes().to_vec().into();
@@ -386,11 +385,12 @@ fn clean_run(
     storage: &dyn Storage,
     group: GroupId,
     run: &record::SegmentRun,
+    since: LogTime,
     until: Offset,
 ) -> Result<(), Error> {
     let key =
         |at| keys::history(group, &run.device, shelf(run), LogTime::new(at), Offset::default());
-    let mut range = key(0)..key(run.last_at_ms + 1);
+    let mut range = key(since.get())..key(run.last_at_ms + 1);
     let some = ScanLimit { records: WRITES_AT_ONCE, bytes: usize::MAX };
     loop {
         let found = storage.scan(Table::History, range.clone(), Order::Ascending, some)?;
@@ -400,5 +400,8 @@ fn clean_run(
         let old = found.iter().filter(|(key, _)| is_sealed(key));
         let writes = old.map(|(key, _)| Write::Delete { table: Table::History, key: key.to_vec() });
         storage.write(Batch { writes: writes.collect() })?;
+        if found.len() < some.records {
+            return Ok(());
+        }
     }
 }
