@@ -115,7 +115,7 @@
           {/each}
         </nav>
         <footer>
-          <p>{#if answered.node}Answered by node {answered.node} in {Math.max(1, Math.round(answered.ms))} ms{/if}</p>
+          <p class="cut">{#if answered.node}Node {answered.node} answered in {Math.max(1, Math.round(answered.ms))} ms{/if}</p>
           <button onclick={() => theme.toggle()}>{theme.name === 'dark' ? 'Light' : 'Dark'}</button>
           <button onclick={() => help?.open()}>Keys</button>
           <button onclick={() => void session.leave()} title="Signed in as {session.policy}">Sign out</button>

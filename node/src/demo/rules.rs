@@ -11,7 +11,7 @@ pub fn rules() -> [(&'static str, Value); 3] {
             json!({
                 "devices": "STARTS_WITH(deviceId, 'cold-room')",
                 "when": "temperature > 7",
-                "until": "temperature < 5",
+                "until": "temperature < 6",
                 "alarm": "high",
                 "text": "the goods get warm",
                 "advice": "Look whether the door is open. The compressor was switched on again.",

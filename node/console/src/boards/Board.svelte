@@ -46,7 +46,7 @@
 </script>
 
 <Head {answer}>
-  {#snippet detail()}{#if shown}<span class="mono">{name}</span>&ensp;has {counted(shown.tiles.length, 'reading')}. {draft ? 'Nothing changes before you save.' : `Version ${shown.etag}, of ${time(shown.changed)}.`}{/if}{/snippet}
+  {#snippet detail()}{#if shown}<span class="mono">{name}</span>&ensp;has {counted(shown.tiles.length, 'reading')}. {draft ? 'Nothing changes before you save.' : `It was saved at ${time(shown.changed)}.`}{/if}{/snippet}
   {#snippet actions()}
     {#if draft}
       <Act needs="service-connect" bare press={() => draft && remove(draft)}>Delete the board</Act>

@@ -7,6 +7,7 @@ import { hub } from './hub.svelte';
 import { live } from './live.svelte';
 import { unitOf, valuesOf } from './readings';
 import type { Bucket } from './series.svelte';
+import { digits, number } from './text';
 import { clock, ms, range, SECOND, stamp, step } from './time.svelte';
 import { notTaken, parse } from './twin';
 
@@ -82,5 +83,6 @@ async function glance(deviceId: string): Promise<Partial<Glance>> {
   const every = { seconds: BigInt(step(until - from, POINTS) / SECOND), nanos: 0 };
   const { buckets } = await hub.readings.summarizeReadings({ deviceId, name: first.name, from: stamp(from), until: stamp(until), every });
   const course = buckets.flatMap(({ start, mean }) => (mean === undefined ? [] : [{ start: ms(start) ?? 0, count: 1, mean, least: mean, greatest: mean, last: mean }]));
-  return { name: first.name, value: time ? buckets.findLast(({ last }) => last)?.last : first.value, unit: unitOf(first.name, valuesOf(readings)), course, notTaken: behind };
+  const values = [...buckets.map(({ last }) => last), time ? '' : first.value].map(parseFloat).filter(Number.isFinite), last = values.at(-1);
+  return { name: first.name, value: last === undefined ? undefined : number(last, digits(values)), unit: unitOf(first.name, valuesOf(readings)), course, notTaken: behind };
 }

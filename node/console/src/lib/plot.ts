@@ -51,7 +51,7 @@ export interface Picture {
   left: number;
 }
 
-const LANE = 20, RIGHT = 46, FLOOR = 22, TOP = 8;
+const LANE = 20, RIGHT = 54, FLOOR = 22, TOP = 8;
 /** What is missing for longer than this many usual distances is a gap. */
 const GAP = 3.5;
 
@@ -190,7 +190,7 @@ export class Plot {
 
   /** Fills what is between a limit and the line beyond it. */
   #drawPassed({ value, above, severity }: Limit): void {
-    const { left, top, right, bottom } = this.#box(), context = this.#chart.ctx, y = this.#y(value);
+    const { left, top, right, bottom } = this.#box(), context = this.#chart.ctx, y = Math.max(top, Math.min(bottom, this.#y(value)));
     const [times = [], means = []] = this.#chart.data as (number | null)[][];
     context.save();
     context.beginPath();
@@ -272,7 +272,7 @@ export class Plot {
       context.fill();
       context.font = `600 12px ${colour('sans')}`;
       context.textAlign = 'left';
-      context.fillText(number(present, this.#picture.places), right + 8, y);
+      context.fillText(number(present, this.#picture.places), right + 8, y, RIGHT - 8);
       context.font = `11px ${colour('sans')}`;
     }
     this.#picture.lanes.forEach((lane, index) => this.#drawLane(lane, index));

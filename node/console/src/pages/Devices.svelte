@@ -9,7 +9,7 @@
   import { atOption, both, condition, segment, shell, statement } from '../lib/query';
   import { device, route } from '../lib/route.svelte';
   import { capital, count, counted, short, verb } from '../lib/text';
-  import { be, edge, range, time } from '../lib/time.svelte';
+  import { be, edge, length, range, time } from '../lib/time.svelte';
   import { title } from '../lib/readings';
   import AddDevices from '../parts/AddDevices.svelte';
   import Age from '../parts/Age.svelte';
@@ -114,7 +114,7 @@
   {:else}
     <div class="grid" role="grid" aria-label="Devices" aria-rowcount={(list.count ?? 0) + 1}>
       <div class="r head" role="row" aria-rowindex={1}>
-        {#each ['State', 'Device', 'What it is', capital(tags[0] ?? 'group'), 'Reading', range.name.replace(/(\d+)/, '$1 ') || 'Course', 'Twin', 'Firmware', 'Heard'] as column, i (i)}
+        {#each ['State', 'Device', 'What it is', capital(tags[0] ?? 'group'), 'Reading', length(range.span), 'Twin', 'Firmware', 'Heard'] as column, i (i)}
           <span role="columnheader" class:num={i === 4 || i === 8}>{#if i}{column}{:else}<span class="hide">State</span>{/if}</span>
         {/each}
       </div>

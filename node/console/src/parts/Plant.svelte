@@ -54,7 +54,7 @@
     [canvas.width, canvas.height] = [width * ratio, height * ratio];
     context.scale(ratio, ratio);
     const place = (i: number): [x: number, y: number] => [(i % across) * pitch, Math.floor(i / across) * pitch];
-    rows.forEach((row, i) => draw(context, row, ...place(i), now));
+    rows.forEach((row, i) => wrong.has(row.deviceId) || draw(context, row, ...place(i), now));
     // Alarms are larger than squares, so they come last.
     for (const [id, alarm] of wrong) drawAlarm(context, alarm, ...place(places.get(id) ?? 0));
   });

@@ -48,7 +48,7 @@
     context.beginPath();
     context.roundRect(left, 8, right - left, height - 8, 3);
     context.fill();
-    for (const [token, clips] of [['edge', [[0, left], [right, width]]], ['accent', [[left, right]]]] as const) {
+    for (const [token, clips] of [['edge', [[0, left], [right, x(clock.now)]]], ['accent', [[left, right]]]] as const) {
       context.save();
       context.beginPath();
       for (const [begin, end] of clips) context.rect(begin, 0, end - begin, height);
@@ -78,16 +78,19 @@
   function drawCounts(context: CanvasRenderingContext2D, height: number) {
     const known = received.value;
     if (!known) return;
+    let y = height;
     const most = Math.max(1, ...known.counts);
     context.beginPath();
     context.moveTo(x(known.start), height);
     known.counts.forEach((value, i) => {
       // The last bucket is not complete. It is as high as it will be, or as the one before while too little of it is known.
-      const begin = known.start + i * known.every, part = Math.min(1, (clock.now - begin) / known.every);
+      const begin = known.start + i * known.every, part = Math.min(1, (received.at - begin) / known.every);
       const whole = part > 0.3 ? value / part : (known.counts[i - 1] ?? value);
-      context.lineTo(x(begin + known.every / 2), height - (Math.min(most, whole) / most) * (height - 14));
+      y = height - (Math.min(most, whole) / most) * (height - 14);
+      context.lineTo(x(begin + known.every / 2), y);
     });
-    context.lineTo(x(known.start + known.counts.length * known.every), height);
+    context.lineTo(width, y);
+    context.lineTo(width, height);
     context.fill();
   }
 

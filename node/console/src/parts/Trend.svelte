@@ -44,7 +44,7 @@
       {:else if series.isLoaded}<p class="dim">no reading in this time</p>{/if}
     </div>
   {:else}
-    <Chart name={title(name)} {unit} buckets={series.buckets} every={series.every} limits={limits.all} height={196} bind:width />
+    <Chart name={title(name)} {unit} buckets={series.buckets} every={series.every} limits={limits.all} height={220} bind:width />
   {/if}
 </section>
 
