@@ -144,7 +144,7 @@ impl Cluster {
     ) -> Result<(), Error> {
         let mut next = self.offset_at(shard, moment.at.next()).await?;
         let stream = self.stream_state(shard).await?;
-        if next <= stream.first && stream.first != Offset::default() {
+        if moment.at < self.stream_kept_from(shard).await? {
             return Err(untold("not all events since then are kept: ask for a later time"));
         }
         let limits =
@@ -178,7 +178,7 @@ impl Cluster {
     }
 
     /// The devices with events after a time in the segment that has an offset, and its end. Reads no messages. `None`: this node
-    /// has no such segment, or retention has removed events from it.
+    /// has no such segment, or retention may have removed events from it.
     fn changed_in_segment(
         &self,
         shard: ShardId,
@@ -187,6 +187,10 @@ impl Cluster {
     ) -> Option<(Vec<DeviceId>, Offset)> {
         let store = self.local_store(shard)?;
         let segment = segment_at(store, shard, offset).ok()?.filter(|it| it.has_all(TELLING))?;
+        // A file that was written anew has fewer rows, and no note of what was removed.
+        if segment.first.get() + segment.all_rows().len() as u64 != segment.end().get() {
+            return None;
+        }
         let mut runs = segment.runs().ok()?;
         runs.retain(|run| {
             run.last_at_ms > after.get() && TELLING.has(source_from_record(run.source()))

@@ -7,7 +7,7 @@ use std::ops::Range;
 use drover_core::change::Refusal;
 use drover_core::documents::iso_time;
 use drover_core::event::Event;
-use drover_core::ids::{DeviceId, LogTime, Offset};
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources};
 use drover_core::past::{Later, Now, Then, Untold};
 use drover_core::source_limits::SourceLimit;
@@ -26,6 +26,8 @@ const BEFORE_MAX: usize = 50_000;
 const AHEAD_MS: u64 = 60_000;
 /// A device that has lost messages for the size of its shard still has at least this part of it (`drover_core::shares`).
 const HEAVY_PART: u64 = 128;
+/// No message or event of the usual limits is larger.
+const ITEM_BYTES_MAX: u64 = 512 << 10;
 
 const END: LogTime = LogTime::new(u64::MAX);
 
@@ -141,15 +143,27 @@ impl Cluster {
         }
     }
 
+    /// From when on retention has cut nothing from the front of a stream.
+    pub(super) async fn stream_kept_from(&self, shard: ShardId) -> Result<LogTime, Error> {
+        let (messages_max, bytes_max, wait_ms, sources) = (1, 1, 0, Sources::ALL);
+        let limits = ReadLimits { messages_max, bytes_max, wait_ms, sources };
+        let oldest = self.read_stream(shard, Offset::default(), limits).await?;
+        if oldest.first == Offset::default() {
+            return Ok(LogTime::default());
+        }
+        let (now, retention) = (self.now(), &self.shared.config.retention);
+        let begin = oldest.messages.first().map_or(now, |oldest| oldest.at);
+        // A quiet shard may have no item from long after the last cut. If it is too small to be cut for its size, only age has cut it.
+        let items = self.stream_state(shard).await?.next.get().saturating_sub(oldest.first.get());
+        let is_small = retention.bytes_max.is_none_or(|max| items < max / ITEM_BYTES_MAX);
+        let age_ms = retention.age_ms_max.filter(|_| is_small);
+        Ok(age_ms.map_or(begin, |age_ms| begin.min(now.minus_ms(age_ms))))
+    }
+
     /// From when on the shard of the device keeps changes of twins and the creation of devices.
     async fn kept_from(&self, device: &DeviceId) -> Result<LogTime, Error> {
         let now = self.now();
-        let (messages_max, bytes_max, wait_ms, sources) = (1, 1, 0, Sources::ALL);
-        let limits = ReadLimits { messages_max, bytes_max, wait_ms, sources };
-        let oldest = self.read_stream(self.shard_of(device)?, Offset::default(), limits).await?;
-        let is_whole = oldest.first == Offset::default();
-        let begin = oldest.messages.first().map_or(now, |oldest| oldest.at);
-        let mut kept = if is_whole { LogTime::default() } else { begin };
+        let mut kept = self.stream_kept_from(self.shard_of(device)?).await?;
         for SourceLimit { source, retention } in &self.shared.config.source_limits {
             if !matches!(source, Source::TwinChanges | Source::Lifecycle) {
                 continue;

@@ -14,12 +14,15 @@ use tokio::time::sleep;
 const KEPT_MAX: usize = 2;
 const KEPT_FOR: Duration = Duration::from_mins(2);
 
+/// The time that was asked for, and the answer. A refusal is kept, too: it costs as much.
+type Kept = (LogTime, Result<Arc<Moment>, Error>);
+
 /// Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Moments {
     cluster: Cluster,
     /// The newest first. Locked during a read, so that one moment is read at a time, and once.
-    kept: Arc<Mutex<VecDeque<Arc<Moment>>>>,
+    kept: Arc<Mutex<VecDeque<Kept>>>,
 }
 
 impl Moments {
@@ -29,17 +32,19 @@ impl Moments {
 
     pub(crate) async fn at(&self, at: LogTime) -> Result<Arc<Moment>, Error> {
         let mut kept = self.kept.lock().await;
-        if let Some(known) = kept.iter().find(|moment| moment.at == at) {
-            return Ok(Arc::clone(known));
+        if let Some((_, known)) = kept.iter().find(|(asked, _)| *asked == at) {
+            return known.clone();
         }
-        kept.truncate(KEPT_MAX - 1);
-        let moment = Arc::new(Box::pin(self.cluster.moment(at)).await?);
-        kept.push_front(Arc::clone(&moment));
-        let (all, expiring) = (Arc::clone(&self.kept), moment.at);
-        tokio::spawn(async move {
-            sleep(KEPT_FOR).await;
-            all.lock().await.retain(|moment| moment.at != expiring);
-        });
-        Ok(moment)
+        let moment = Box::pin(self.cluster.moment(at)).await.map(Arc::new);
+        if matches!(moment, Ok(_) | Err(Error::Refused(_))) {
+            kept.push_front((at, moment.clone()));
+            kept.truncate(KEPT_MAX);
+            let all = Arc::clone(&self.kept);
+            tokio::spawn(async move {
+                sleep(KEPT_FOR).await;
+                all.lock().await.retain(|(asked, _)| *asked != at);
+            });
+        }
+        moment
     }
 }

@@ -86,8 +86,8 @@ fn buckets(request: &CountMessagesRequest) -> Result<Buckets, Invalid> {
     };
     let times = time("from", request.from)?..time("until", request.until)?;
     let every = request.every.and_then(|every| Duration::try_from(every).ok()).unwrap_or_default();
-    if every < Duration::from_secs(1) {
-        return Err(Invalid::new("every", "give the length of a bucket: at least 1 s"));
+    if !(Duration::from_secs(1)..=Duration::from_hours(366 * 24)).contains(&every) {
+        return Err(Invalid::new("every", "give the length of a bucket: 1 s to a year"));
     }
     let buckets = Buckets::covering(times, every.as_millis() as u64);
     if buckets.count > BUCKETS_MAX {
@@ -215,7 +215,9 @@ impl Latest {
         });
         let look = move |()| {
             let latest = self.clone();
-            async move { latest.get().await.map(News::Cluster) }
+            // In a task of its own: the stream of a client that does not read would keep the lock from all others.
+            let asked = tokio::spawn(async move { latest.get().await });
+            async move { asked.await.ok()?.map(News::Cluster) }
         };
         looks.filter_map(look)
     }

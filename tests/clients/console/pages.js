@@ -85,7 +85,7 @@ module.exports = {
     await page.getByText('No node answers.').waitFor({ state: 'detached' });
     await eachPage(page, async (name) => {
       if (name === 'overview' || name === 'cluster') await page.answer('^Node 1 does not answer. Every shard has a leader.');
-      else assert.deepEqual(await page.getByRole('alert').allInnerTexts(), [], name);
+      else await page.getByRole('alert').first().waitFor({ state: 'detached' });
       await page.picture(`${name}-node-down`);
     });
     say('seen all');

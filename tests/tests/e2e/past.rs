@@ -136,6 +136,19 @@ async fn a_query_of_the_past_gives_the_rows_that_it_gave_then() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_quiet_hub_has_a_past_as_far_back_as_its_retention() -> Result<()> {
+    let nodes = Nodes::start_with(1, &[("retention.age", "10s")]).await?;
+    nodes.admin(0)?.create_device("valve").await?;
+    let ask =
+        async |at| lines(&nodes, 0, &["query", "SELECT deviceId FROM devices", "--at", at]).await;
+    let early = async || ask("1h").await.map_err(|error| error.to_string());
+    let refused = until("retention to cut the stream", early, Result::is_err).await;
+    assert!(refused.is_err_and(|text| text.contains("not all events since then are kept")));
+    assert_eq!(ask("1s").await?, [json!({ "deviceId": "valve" })]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_deleted_device_has_a_past_and_one_that_was_not_there_has_none() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     nodes.admin(0)?.create_device("valve").await?;

@@ -5,9 +5,13 @@
 //!  "tiles": [{"device": "cold-room-3", "reading": "temperature", "show": "chart", "width": 8, "label": "Fish"}]}
 //! ```
 
-use super::{Define, Members, violation};
+use super::{All, Define, Kind, Members, check_room, violation};
 use crate::document::{Object, Value, Violation};
 use crate::ids::{DeviceId, ModuleId};
+use crate::meta::MetaRefusal;
+
+/// Back ends may make them, and must not use up the room of other definitions.
+const BOARDS_MAX: usize = 200;
 
 /// One live stream can follow the devices of so many tiles.
 const TILES_MAX: usize = 48;
@@ -18,6 +22,10 @@ const COLUMNS: u32 = 12;
 pub struct Board;
 
 impl Define for Board {
+    fn admit(&self, name: &str, all: &All) -> Result<(), MetaRefusal> {
+        check_room(all, Kind::Board, name, BOARDS_MAX)
+    }
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         members.text("title")?;

@@ -4,8 +4,12 @@
 //! {"reason": "maintenance"}
 //! ```
 
-use super::{Define, Members};
+use super::{All, Define, Kind, Members, check_room};
 use crate::document::{Object, Violation};
+use crate::meta::MetaRefusal;
+
+/// Back ends may make them, and must not use up the room of other definitions.
+const HALTS_MAX: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Halt {
@@ -13,6 +17,10 @@ pub struct Halt {
 }
 
 impl Define for Halt {
+    fn admit(&self, name: &str, all: &All) -> Result<(), MetaRefusal> {
+        check_room(all, Kind::Halt, name, HALTS_MAX)
+    }
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let reason = members.text("reason")?.unwrap_or_default().to_owned();

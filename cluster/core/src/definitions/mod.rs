@@ -260,6 +260,14 @@ fn of_kind(all: &All, kind: Kind) -> impl Iterator<Item = &Definition> {
     rest.take_while(move |definition| definition.kind == kind)
 }
 
+/// Refuses a new definition of a kind that has so many already.
+fn check_room(all: &All, kind: Kind, name: &str, limit: usize) -> Result<(), MetaRefusal> {
+    if of_kind(all, kind).filter(|other| other.name != name).count() >= limit {
+        return Err(MetaRefusal::TooManyDefinitions { limit });
+    }
+    Ok(())
+}
+
 fn not_found(kind: Kind, name: &str) -> MetaRefusal {
     MetaRefusal::DefinitionNotFound { kind: kind.name().to_owned(), name: name.to_owned() }
 }

@@ -48,5 +48,5 @@
   li > :global(.btn) { justify-self: end; }
   p { color: var(--ink2); }
   @media (max-width: 1250px) { li { grid-template-columns: 20px minmax(0, 1fr) 112px 68px 124px; } .course { display: none; } }
-  @media (max-width: 620px) { li { grid-template-columns: 20px minmax(0, 1fr) auto; } li > .num { display: none; } }
+  @media (max-width: 620px) { li { grid-template-columns: 20px minmax(0, 1fr) auto; } li > .num { display: none; } li { gap: 6px 12px; padding-block: 10px; } .what { grid-column: 2 / 4; } li > :global(.btn) { grid-column: 2; justify-self: start; } }
 </style>

@@ -60,4 +60,5 @@
   svg { vertical-align: -1px; margin-right: 6px; stroke: var(--edge); fill: none; stroke-width: 1.5; }
   .done { stroke: var(--accent); }
   circle.done { fill: var(--accent); }
+  @media (max-width: 620px) { .state { grid-column: 2 / 4; } }
 </style>

@@ -4,14 +4,21 @@
   import { short } from '../lib/text';
 
   let { all, before, after }: { all: Difference[]; before: string; after: string } = $props();
+
+  /** Values of the twin stay JSON. An alarm, the status and the connection are words. */
+  function say(path: string, value: string): string {
+    if (/^(tags|properties)\b/.test(path)) return value;
+    const said = JSON.parse(value) as string | { severity?: string; text?: string };
+    return typeof said === 'string' ? said : [said.severity, said.text].filter(Boolean).join(': ') || value;
+  }
 </script>
 
-{#snippet cell(value: string | undefined)}<td class={value === undefined ? 'dim' : 'mono'}>{short(value ?? 'not there', 400)}</td>{/snippet}
+{#snippet cell(path: string, value: string | undefined)}<td class={value === undefined ? 'dim' : 'mono'}>{short(value === undefined ? 'not there' : say(path, value), 400)}</td>{/snippet}
 
 {#if all.length}
   <table>
     <thead><tr><th>What</th><th>{before}</th><th>{after}</th></tr></thead>
-    <tbody>{#each all as each (each.path)}<tr><td class="mono mid">{short(each.path.replace(/^properties\./, ''))}</td>{@render cell(each.before)}{@render cell(each.after)}</tr>{/each}</tbody>
+    <tbody>{#each all as each (each.path)}<tr><td class="mono mid">{short(each.path.replace(/^properties\./, ''))}</td>{@render cell(each.path, each.before)}{@render cell(each.path, each.after)}</tr>{/each}</tbody>
   </table>
 {/if}
 

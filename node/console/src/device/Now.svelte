@@ -74,10 +74,10 @@
   <Chart name={name ? title(name) : 'Readings'} {unit} buckets={series.buckets} every={series.every} lanes={[alarmLane, ...happened.lanes]} limits={limits.all} away={happened.away} summary height={312} bind:width />
 </div>
 <div class="two">
-  <Twin {subject} />
+  {#if subject.twin}<Twin {subject} />{:else}<div></div>{/if}
   <section>
     <div class="row head"><h2 class="grow">Commands</h2>{#if subject.commands?.length}<a class="btn bare" href={device(subject.id, 'commands')}>All {count(subject.commands.length)}</a>{/if}</div>
-    {#each subject.commands?.slice(0, COMMANDS) ?? [] as command (command.sequence)}<CommandRow {command} name={subject.names.get(command.messageId)} />{:else}<p class="dim">None was sent that the hub still remembers.</p>{/each}
+    {#each subject.commands?.slice(0, COMMANDS) ?? [] as command (command.sequence)}<CommandRow {command} name={subject.names.get(command.messageId)} />{:else}{#if subject.commands}<p class="dim">None was sent that the hub still remembers.</p>{/if}{/each}
   </section>
 </div>
 

@@ -56,6 +56,8 @@ export class List {
         if (state) this.#update(deviceId, state);
         if (kind !== DeviceEventKind.TWIN_CHANGED && !this.changed.has(deviceId)) this.changed = new Set([...this.changed, deviceId]);
       }
+      // An empty list has no row that could move under the pointer.
+      if (this.count === 0 && !this.#where && this.changed.size) this.read();
     }));
   }
 

@@ -20,8 +20,6 @@ const PAUSES = [0.3, 1, 2, 4, 8].map((pause) => pause * SECOND);
 class Live {
   /** Since when there is no stream although one is wanted; 0 while there is one. */
   brokenSince = $state(0);
-  /** While nobody sees the tab, nothing is open. */
-  isHidden = $state(document.hidden);
   /** How often the stream was opened again after a pause. */
   opened = $state(0);
   /** How often a stream has begun. What reads this loads again then, so that it misses nothing from before the stream. */
@@ -112,7 +110,6 @@ class Live {
 export const live = new Live();
 
 document.addEventListener('visibilitychange', () => {
-  live.isHidden = document.hidden;
   if (document.hidden) live.restart();
   else live.resume();
 });

@@ -1,6 +1,13 @@
 // Data that a page has asked for. What was there before stays until the new is here.
+import { Code } from '@connectrpc/connect';
+
+import { codeOf } from './hub.svelte';
 import { live } from './live.svelte';
-import { clock } from './time.svelte';
+import { clock, SECOND } from './time.svelte';
+
+/** These pass by themselves, such as while a shard elects a leader. */
+const PASSING = [Code.Unavailable, Code.DeadlineExceeded];
+const PAUSE = 3 * SECOND;
 
 export class Loaded<T> {
   value = $state.raw<T>();
@@ -20,7 +27,9 @@ export class Loaded<T> {
         [this.value, this.error, this.at] = [value, undefined, clock.read()];
       };
       ask(stop.signal)?.then(take, (error: unknown) => {
-        if (!stop.signal.aborted) this.error = error;
+        if (stop.signal.aborted) return;
+        this.error = error;
+        if (PASSING.includes(codeOf(error))) setTimeout(() => stop.signal.aborted || document.hidden || this.again(), PAUSE);
       });
       return () => stop.abort();
     });

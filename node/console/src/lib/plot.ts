@@ -184,7 +184,7 @@ export class Plot {
       if (x > left + 14 && x < right - 12) context.fillText(label, x, height - 9);
     }
     for (const [begin, end] of this.#gaps) this.#drawGap(begin, end);
-    this.#drawSteps();
+    if (this.#picture.buckets.length) this.#drawSteps();
     for (const limit of this.#picture.limits) if (!limit.isEnd) this.#drawPassed(limit);
   }
 
@@ -261,9 +261,22 @@ export class Plot {
     return last && !this.#gaps.some(([, end]) => end === until) ? last.last : undefined;
   }
 
+  /** A reading between two gaps makes no line, so it is a dot. */
+  #drawLone(): void {
+    const [times = [], means = []] = this.#chart.data as (number | null)[][], context = this.#chart.ctx;
+    context.fillStyle = colour('accent');
+    means.forEach((mean, i) => {
+      if (mean === null || (means[i - 1] ?? means[i + 1] ?? null) !== null) return;
+      context.beginPath();
+      context.arc(this.#x(times[i] ?? 0), this.#y(mean), 2.5, 0, 7);
+      context.fill();
+    });
+  }
+
   #drawAbove(): void {
     const present = this.#present(), { right } = this.#box(), context = this.#chart.ctx;
     for (const limit of this.#picture.limits) this.#drawLimit(limit);
+    this.#drawLone();
     if (present !== undefined) {
       const y = this.#y(present), passed = this.#picture.limits.filter(({ value, above, isEnd }) => !isEnd && (above ? present > value : present < value));
       context.fillStyle = colour(passed.length ? `t${Math.min(...passed.map(({ severity }) => severity))}` : 'accent');
@@ -285,7 +298,7 @@ export class Plot {
     context.fillRect(0, Math.round(y - LANE / 2), right, 1);
     context.fillStyle = colour('ink3');
     context.textAlign = 'left';
-    if (left > 60) context.fillText(name, 0, y);
+    context.fillText(name, 0, y);
     let free = left;
     for (const mark of marks) {
       if ((mark.until ?? (mark.until === undefined ? mark.from : until)) < from || mark.from > until) continue;

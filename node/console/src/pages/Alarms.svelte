@@ -172,7 +172,7 @@
 {/if}
 
 <style>
-  .empty { display: grid; gap: 14px; }
+  .empty { display: grid; max-width: 900px; gap: 14px; }
   .empty a { color: var(--accent); text-decoration: underline; text-underline-offset: 3px; }
   .filter { flex-wrap: wrap; margin: 0 0 14px; }
   .filter .input { width: 260px; min-height: 28px; font-size: 12px; }

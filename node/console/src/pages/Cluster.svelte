@@ -102,7 +102,9 @@
 <style>
   .under { display: grid; grid-template-columns: minmax(0, 1fr) 400px; gap: 24px 40px; margin-top: 20px; }
   .received { margin: 6px 0 18px; }
-  .foot { margin-top: 20px; font-size: 12px; }
+  .row { flex-wrap: wrap; gap: 0 8px; }
+  h2.grow { flex-basis: auto; }
+  .foot { overflow-wrap: anywhere; margin-top: 20px; font-size: 12px; }
   .note { margin-bottom: 12px; }
   @media (max-width: 1080px) { .under { grid-template-columns: minmax(0, 1fr); } }
 </style>

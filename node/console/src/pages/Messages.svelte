@@ -67,7 +67,7 @@
   const answer = $derived.by(() => {
     if (!before.value && !fresh.length) return before.error ? 'The messages cannot be read.' : '';
     if (!range.isLive) return items.length ? `${counted(items.length, 'message')} ${from} came up to ${time(range.end)}.` : `No message ${from} came in the two minutes before ${time(range.end)}.`;
-    if (!rate) return items[0] ? `The last message ${from} came at ${time(items[0].at, 'exact')}.` : 'Nothing comes in now.';
+    if (!rate) return items[0] ? `The last message${device && ` ${from}`} came at ${time(items[0].at, 'exact')}.` : 'Nothing comes in now.';
     return `${rate < 10 ? rate.toFixed(1) : count(Math.round(rate))} messages a second come in ${from}.`;
   });
 </script>

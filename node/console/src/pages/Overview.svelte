@@ -68,7 +68,7 @@
 
 {#if isNew}
   <FirstStep device={fleet?.rows[0]?.deviceId} heard={() => view.changed()} />
-{:else}
+{:else if fleet || alarms.waiting.length}
   <div class="split">
     <section>
       {#if alarms.waiting.length}

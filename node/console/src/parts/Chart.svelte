@@ -35,7 +35,7 @@
   // The picture changes when it moves by a pixel, and not on a timer. A new reading does not wait for the next tick of the clock.
   const until = $derived(Math.max(edge(times, width), times.isLive ? (buckets.at(-1)?.start ?? 0) : 0));
   const from = $derived(until - times.span);
-  const left = $derived(summary && width > 560 ? 116 : 0);
+  const left = $derived(summary && width > 560 ? 116 : lanes.length ? 68 : 0);
   const places = $derived(digits(buckets.slice(-200).map(({ last }) => last)));
   const said = $derived(figures(buckets, from, until));
   const picture = $derived({ buckets, every, from, until, places, lanes, limits, away, zero, left });
@@ -63,7 +63,7 @@
 
 <figure class="chart" style:height="{height}px" bind:clientWidth={width} ondblclick={() => history.back()}>
   <div class="plot" bind:this={box} role="img" aria-label={sentence}></div>
-  {#if left && said}
+  {#if left > 100 && said}
     <dl>
       <dt class="name">{name}</dt><dd class="dim">{unit}</dd>
       <dt>highest</dt><dd>{number(said.greatest, places)}</dd>

@@ -22,5 +22,5 @@
   .item:hover { background: var(--sunk); }
   .kind { color: var(--ink3); font-size: 12px; }
   a:hover { text-decoration: underline; text-underline-offset: 3px; }
-  @media (max-width: 620px) { .item, .item.named { grid-template-columns: 76px minmax(0, 1fr); } .kind { display: none; } }
+  @media (max-width: 620px) { .item, .item.named { grid-template-columns: 76px minmax(0, 1fr); } .kind { display: none; } .item.named { gap: 0 12px; padding: 4px 0; } .named > :last-child { grid-column: 1 / 3; } }
 </style>

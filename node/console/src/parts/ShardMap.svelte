@@ -109,5 +109,5 @@
   .chosen .writes, .dot { fill: var(--accent); }
   text { fill: var(--ink3); }
   .chosen text { fill: var(--ink); }
-  @media (max-width: 900px) { .map { grid-template-columns: minmax(0, 1fr); } .nodes { padding-top: 48px; } .node { grid-template-columns: 62px 1fr 44px 62px 76px; } }
+  @media (max-width: 900px) { .map { grid-template-columns: minmax(0, 1fr); } .nodes { padding-top: 48px; } .node { grid-template-columns: 56px minmax(0, 1fr) 44px 56px 60px; } }
 </style>

@@ -34,7 +34,7 @@
   {/if}
   <li>
     <b>Stored in shard {trace.message?.shard}</b><span>{time(stored, 'exact')}</span>
-    <p>{verb(trace.replicas.length, 'Its replica is at node', 'Its replicas are at nodes')} {list(trace.replicas, 7)}.{trace.sealed ? ' It is sealed in a segment.' : ''}</p>
+    <p>{verb(trace.replicas.length, 'Its replica is at node', 'Its replicas are at nodes')} {list([...trace.replicas].sort(), 7)}.{trace.sealed ? ' It is sealed in a segment.' : ''}</p>
   </li>
   {#each trace.decisions as decision, i (i)}
     {#if decision.alarm}

@@ -94,4 +94,6 @@
   .short { width: auto; flex: none; font-weight: 600; color: var(--accent); }
   .figure { width: 64px; text-align: center; flex: none; font-weight: 600; color: var(--accent); }
   .wrong { color: var(--t1); font-size: 12px; line-height: 17px; margin-top: 4px; overflow-wrap: anywhere; }
+  .btn.bare { white-space: normal; text-align: left; }
+  @media (max-width: 620px) { .row { flex-wrap: wrap; } }
 </style>
