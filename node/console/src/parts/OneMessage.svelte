@@ -16,7 +16,7 @@
 
   let { shard, offset }: { shard: number; offset: bigint } = $props();
   const found = loaded((signal) => hub.past.traceMessage({ shard, offset }, { signal }));
-  const isMissing = $derived(codeOf(found.error) === Code.NotFound);
+  const isMissing = $derived([Code.NotFound, Code.OutOfRange].includes(codeOf(found.error)));
   const item = $derived(found.value?.message && entry(found.value.message));
   const pretty = $derived.by(() => {
     const text = item ? body(item.message.body) : '';
