@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use drover_core::change::Refusal;
 use drover_core::definitions::{CONFIGURATIONS_MAX, Definition, Kind};
 use drover_core::query::Query;
 use serde_json::Value;
@@ -32,11 +33,23 @@ impl From<Arc<Definition>> for ConfigurationReport {
     }
 }
 
+impl ConfigurationReport {
+    /// `None`: it targets nothing.
+    fn collection(&self) -> Option<&'static str> {
+        Some(self.definition.configuration()?.target.as_ref()?.query().collection.name())
+    }
+
+    fn add(&mut self, status: &Value, count: u64) {
+        self.targeted += if status.is_null() { 0 } else { count };
+        self.applied += if status == "Applied" { count } else { 0 };
+    }
+}
+
 impl Cluster {
     /// One configuration with all its metrics.
     pub async fn configuration(&self, name: &str) -> Result<ConfigurationReport, Error> {
         let mut report = ConfigurationReport::from(self.definition(Kind::Configuration, name)?);
-        self.count_targets(std::slice::from_mut(&mut report)).await?;
+        self.count_one(&mut report).await?;
         if let Some(configuration) = report.definition.configuration() {
             for (name, query) in &configuration.metrics {
                 let counts = self.counts(&Query::counting(query).map_err(invalid)?).await?;
@@ -50,24 +63,39 @@ impl Cluster {
     pub async fn configurations(&self) -> Result<Vec<ConfigurationReport>, Error> {
         let all = self.definitions(Kind::Configuration, None, CONFIGURATIONS_MAX as u32)?;
         let mut reports: Vec<_> = all.into_iter().map(ConfigurationReport::from).collect();
-        self.count_targets(&mut reports).await?;
+        match self.count_all(&mut reports).await {
+            Err(Error::Refused(Refusal::TooManyGroups { .. })) => {
+                for report in &mut reports {
+                    self.count_one(report).await?;
+                }
+            }
+            counted => counted?,
+        }
         Ok(reports)
     }
 
-    /// One pass over the twins serves all reports.
-    async fn count_targets(&self, reports: &mut [ConfigurationReport]) -> Result<(), Error> {
-        let collection = |report: &ConfigurationReport| {
-            Some(report.definition.configuration()?.target.as_ref()?.query().collection.name())
-        };
-        let collections: BTreeSet<_> = reports.iter().filter_map(collection).collect();
+    async fn count_one(&self, report: &mut ConfigurationReport) -> Result<(), Error> {
+        let Some(collection) = report.collection() else { return Ok(()) };
+        let status = format!("configurations.[[{}]].status", report.definition.name);
+        let query = format!("SELECT {status}, COUNT() FROM {collection} GROUP BY {status}");
+        (report.targeted, report.applied) = (0, 0);
+        for (group, count) in self.counts(&query).await? {
+            report.add(&group["status"], count);
+        }
+        Ok(())
+    }
+
+    /// One pass over the twins serves all reports. It needs a group for each combination of configurations that twins have.
+    async fn count_all(&self, reports: &mut [ConfigurationReport]) -> Result<(), Error> {
+        let collections: BTreeSet<_> =
+            reports.iter().filter_map(ConfigurationReport::collection).collect();
         for collection in collections {
             let query =
                 format!("SELECT configurations, COUNT() FROM {collection} GROUP BY configurations");
             for (group, count) in self.counts(&query).await? {
                 for report in &mut *reports {
                     let status = &group["configurations"][&report.definition.name]["status"];
-                    report.targeted += if status.is_null() { 0 } else { count };
-                    report.applied += if status == "Applied" { count } else { 0 };
+                    report.add(status, count);
                 }
             }
         }

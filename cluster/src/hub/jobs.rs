@@ -17,6 +17,8 @@ use crate::hub::queries::{PAGE_BYTES_MAX, Place, ROWS_AT_ONCE, Rows, SHARDS_AT_O
 use crate::wire::json;
 use crate::wire::request::{Answer, Request};
 
+/// How far ahead a start may be: 30 days, as in Azure IoT Hub. A job is kept until after its start, even if it is cancelled.
+const AHEAD_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// Reads of shards for one page of `devices.jobs`. The page may be empty then, although others follow.
 const READS_MAX: usize = 256;
 
@@ -46,7 +48,12 @@ impl Cluster {
         let now = self.now();
         let is_now = match document.get("start") {
             None | Some(Value::Null) => true,
-            Some(Value::Text(start)) => parse_time(start).is_some_and(|start| start < now),
+            Some(Value::Text(start)) => match parse_time(start) {
+                Some(start) if start > now.plus_ms(AHEAD_MS_MAX) => {
+                    return invalid("start", "use a time within the next 30 days");
+                }
+                start => start.is_some_and(|start| start < now),
+            },
             Some(_) => false,
         };
         if is_now {

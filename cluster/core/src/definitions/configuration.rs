@@ -12,6 +12,7 @@ use std::sync::Arc;
 use super::{All, Define, Definition, Kind, Members, Spec, of_kind, violation};
 use crate::document::{Object, Value, Violation};
 use crate::ids::stable_hash;
+use crate::message::{Source, Sources};
 use crate::meta::MetaRefusal;
 use crate::operations::Configure;
 use crate::query::fleet::{Attribute, Row};
@@ -177,6 +178,17 @@ impl Ranking {
         stable_hash(
             self.0.iter().flat_map(|one| one.target.text().bytes().chain(one.digest.to_be_bytes())),
         )
+    }
+
+    /// The events after which a twin may need a change. A device names its model when it connects.
+    pub fn sources(&self) -> Sources {
+        let always = Sources::of(Source::TwinChanges).and(Sources::of(Source::Lifecycle));
+        let by_model = |one: &Ranked| one.target.query().condition.names(&Attribute::is_model);
+        if self.0.iter().any(by_model) {
+            always.and(Sources::of(Source::Connections))
+        } else {
+            always
+        }
     }
 
     /// The change that a twin needs; `None` if it is up to date.

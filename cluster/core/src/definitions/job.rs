@@ -7,8 +7,10 @@
 //!
 //! The hub adds `cancelled` and `end`. Nothing else changes after the job is made. The work in a shard is in [`crate::job`].
 
-use super::{All, Define, Definition, Kind, Members, Spec, of_kind, violation};
-use crate::document::{Object, Value, Violation};
+use super::{
+    All, DEFINITION_BYTES_MAX, Define, Definition, Kind, Members, Spec, of_kind, violation,
+};
+use crate::document::{self, Object, Value, Violation};
 use crate::documents::{iso_time, members, parse_time, text};
 use crate::ids::LogTime;
 use crate::job::{Counts, JobKey};
@@ -21,6 +23,8 @@ use crate::twin;
 const OPEN_MAX: usize = 100;
 /// Jobs together with those that have ended.
 const KEPT_MAX: usize = 10_000;
+/// Leaves room for the members that the hub adds.
+const NEW_BYTES_MAX: usize = DEFINITION_BYTES_MAX - 1024;
 /// The longest that a job may run, as in Azure IoT Hub: two days.
 const SECONDS_MAX: u32 = 172_800;
 
@@ -185,6 +189,9 @@ impl Define for Job {
             end: members.object("end")?.map(JobEnd::read).transpose()?,
         };
         members.end()?;
+        if !job.is_cancelled && job.end.is_none() {
+            document::check_size(document, NEW_BYTES_MAX)?;
+        }
         Ok(job)
     }
 

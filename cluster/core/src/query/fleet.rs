@@ -147,6 +147,10 @@ impl Attribute {
             )
     }
 
+    pub(crate) fn is_model(&self) -> bool {
+        self.fact == Fact::ModelId
+    }
+
     pub(crate) fn is_activity(&self) -> bool {
         self.fact == Fact::LastActivityTime
     }

@@ -11,7 +11,6 @@ use drover_core::change::StreamChange;
 use drover_core::definitions::Ranking;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, GroupId, Offset};
-use drover_core::message::{Source, Sources};
 use drover_core::operations::Configure;
 use drover_core::query::fleet::Row;
 use tokio::time::{Instant, sleep};
@@ -28,14 +27,7 @@ const CURSORS: &str = "configuration/";
 const SWEEPING: &str = "configuration/sweep";
 /// Twins that are compared with the configurations in one go.
 const TWINS_AT_ONCE: usize = 256;
-/// A device names its model when it connects.
-const CHANGES: PageLimit = PageLimit {
-    messages: TWINS_AT_ONCE,
-    bytes: 1024 * 1024,
-    sources: Sources::of(Source::TwinChanges)
-        .and(Sources::of(Source::Lifecycle))
-        .and(Sources::of(Source::Connections)),
-};
+const BYTES_AT_ONCE: usize = 1024 * 1024;
 /// How often to look for new changes of twins.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// How often the position is saved. A new leader reads so much of the stream again.
@@ -114,6 +106,8 @@ impl Runner {
         let Self { worker, cursor, .. } = self;
         let mut next = worker.read(|store, _| followers::next(store, worker.shard, cursor))?;
         let (mut noted, mut noted_at) = (next, Instant::now());
+        let sources = self.ranking.sources();
+        let limit = PageLimit { messages: TWINS_AT_ONCE, bytes: BYTES_AT_ONCE, sources };
         let mut end = next;
         loop {
             if next > noted && noted_at.elapsed() >= NOTE_EVERY {
@@ -125,21 +119,27 @@ impl Runner {
                 end = *worker.group.stream_end().borrow();
                 continue;
             }
-            let page = worker.read(|store, _| stream::read(store, worker.shard, next, CHANGES))?;
-            if page.removed > 0 {
-                return Ok(());
+            let mut changed = BTreeSet::new();
+            while next < end && changed.len() < TWINS_AT_ONCE {
+                let page =
+                    worker.read(|store, _| stream::read(store, worker.shard, next, limit))?;
+                if page.removed > 0 {
+                    return Ok(());
+                }
+                changed.extend(page.messages.into_iter().map(|item| item.device));
+                next = page.next;
+                tokio::task::yield_now().await;
             }
-            let changed: BTreeSet<_> = page.messages.into_iter().map(|item| item.device).collect();
-            let devices: Vec<_> = worker.read(|store, group| {
-                changed
-                    .iter()
-                    .filter_map(|id| state::device(store, group, id).transpose())
-                    .collect()
-            })?;
-            self.commit(&self.plan(&devices)?).await?;
-            next = page.next;
-            tokio::task::yield_now().await;
+            let look = async { self.plan(&self.devices(&changed)?) };
+            self.commit(&worker.paced(look).await?).await?;
         }
+    }
+
+    /// Those of them that still exist.
+    fn devices(&self, ids: &BTreeSet<DeviceId>) -> Result<Vec<Device>, Error> {
+        self.worker.read(|store, group| {
+            ids.iter().filter_map(|id| state::device(store, group, id).transpose()).collect()
+        })
     }
 
     fn plan(&self, devices: &[Device]) -> Result<Vec<(DeviceId, Configure)>, Error> {
