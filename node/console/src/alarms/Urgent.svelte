@@ -27,7 +27,7 @@
 <li class:solid={alarm.severity === 1} style:--limit="var(--t{alarm.severity})">
   <Mark severity={alarm.severity} size={alarm.severity === 1 ? 20 : 16} />
   <div class="what">
-    <a class="cut" href={address(alarm)}>{title(alarm)}</a>
+    <a href={address(alarm)}>{short(title(alarm), 60)}</a>
     <p class="cut"><span class="mono">{short(alarm.device, 60)}{alarm.module && `/${alarm.module}`}</span>{#if others.length}{' '}and {count(others.length)} more{/if}&ensp;{rule ? short(reasonOf(rule.when), 80) : name}</p>
   </div>
   <div class="num">{#if measured.main && value}<b class="big">{short(value, 8)}</b> <span class="mid">{short(measured.main.unit, 8)}</span>{/if}</div>
@@ -40,7 +40,7 @@
   li { display: grid; grid-template-columns: 20px minmax(0, 1fr) 112px 110px 68px 124px; gap: 14px; align-items: center; min-height: 58px; padding: 0 12px; margin: 0 -12px; border-top: 1px solid var(--line); line-height: 18px; }
   li:first-child, .solid, :global(li.solid) + li { border-color: transparent; }
   .solid { min-height: 66px; margin-bottom: 2px; --heard: #fff; --limit: #ffffff99 !important; }
-  .what { min-width: 0; }
+  .what { min-width: 0; padding: 6px 0; overflow-wrap: anywhere; }
   .num { white-space: nowrap; }
   a { display: block; font-size: 14px; line-height: 20px; font-weight: 600; }
   .solid a { font-size: 17px; line-height: 24px; }

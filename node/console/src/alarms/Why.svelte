@@ -38,7 +38,7 @@
   /** Some time before it was raised until it ended. */
   const near = $derived.by((): Times => {
     const end = alarm.cleared?.at, age = (end ?? untrack(() => range.end)) - alarm.raised, span = Math.ceil(Math.max(20 * MINUTE, 1.5 * age) / MINUTE) * MINUTE;
-    if (end !== undefined || !range.isLive) return { span, end: Math.min((end ?? range.end) + span / 6, untrack(() => clock.now)), isLive: false };
+    if (end !== undefined || !range.isLive) return { span, end: Math.min((end ?? range.end) + span / 6, range.at || untrack(() => clock.now)), isLive: false };
     return { span, isLive: true, get end() { return clock.now; } };
   });
   const source = $derived(name ? { device: alarm.device, module: alarm.module, name } : undefined);

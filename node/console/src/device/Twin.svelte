@@ -97,7 +97,7 @@
       {#if edited && wanted !== undefined}<s>{short(show(wanted), 40)}</s>{/if}
       {#if canEdit && !(wanted !== undefined && show(wanted).length > SHOWN_MAX)}
         <input value={shown(path)} placeholder={wanted === undefined ? 'not set' : 'removes it'} aria-label="{path.join('.')}, desired" size={Math.min(40, Math.max(7, shown(path).length + 1))} spellcheck="false" onchange={(event) => edit(path, event.currentTarget.value)}>
-      {:else}<span class="cut">{short(show(wanted), SHOWN_MAX)}</span>{/if}
+      {:else}<span>{short(show(wanted), SHOWN_MAX)}</span>{/if}
     </span>
     <span style:padding-left="{14 + depth * 14}px">
       {#if is !== undefined}<span class="key">{short(key, 60)}:</span> <span class="value">{short(show(is), SHOWN_MAX)}</span>{/if}

@@ -1,12 +1,12 @@
 // Readings in the bodies of messages, under the names that the hub gives them: temperature, weather.wind, cells[3].voltage.
 import type { Message } from '../gen/drover/admin/v1/messages_pb';
 import type { Reading } from '../gen/drover/admin/v1/readings_pb';
-import { body } from './text';
+import { body, short } from './text';
 
 export type Value = number | boolean | string;
 
 const PLAIN = /^[\w$-]+$/;
-const DEPTH_MAX = 16;
+const DEPTH_MAX = 16, UNIT_MAX = 10;
 
 /** Every reading of a message that has just come. */
 export function readingsOf(message: Message): Map<string, Value> {
@@ -38,7 +38,7 @@ export function unitOf(name: string, all: Map<string, Value>): string {
   const numbers = [...all].filter(([other, value]) => typeof value === 'number' && other.startsWith(parent) && !other.slice(parent.length).includes('.'));
   const names = [`${name}_unit`, `${name}Unit`, ...(numbers.length === 1 ? [`${parent}unit`] : [])];
   const found = names.map((each) => all.get(each)).find((each) => typeof each === 'string');
-  return typeof found === 'string' ? (UNITS[found] ?? found) : '';
+  return typeof found === 'string' ? (Object.hasOwn(UNITS, found) && UNITS[found]) || short(found, UNIT_MAX) : '';
 }
 
 /** Readings as the hub lists them, by their names. */

@@ -85,7 +85,7 @@
           {#each away.slice(0, LISTED) as row (row.deviceId)}
             <li>
               <span class="off"></span>
-              <div class="cut"><a href={device(row.deviceId)}>{nameOf(row.tags) || row.deviceId}</a><p class="mono mid cut">{row.deviceId}</p></div>
+              <div class="cut"><a href={device(row.deviceId)}>{nameOf(row.tags) || row.deviceId}</a>{#if nameOf(row.tags)}<p class="mono mid cut">{row.deviceId}</p>{/if}</div>
               <span class="mid">offline, last heard {#if range.isLive}<Age at={Date.parse(row.lastActivityTime ?? '')} ago />{:else}at {time(Date.parse(row.lastActivityTime ?? ''))}{/if}</span>
             </li>
           {/each}

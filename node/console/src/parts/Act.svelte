@@ -41,4 +41,5 @@
 <style>
   .lacks { cursor: not-allowed; background: var(--sunk); border-color: var(--line); color: var(--ink3); }
   .lacks.bare { background: none; border-color: transparent; }
+  :global(.solid) .lacks { background: none; border: 1px dashed #fff; color: #fff; }
 </style>

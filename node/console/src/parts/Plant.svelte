@@ -86,7 +86,7 @@
       return;
     }
     if (row.connectionState !== 'Connected') {
-      context.strokeStyle = colour('edge');
+      context.strokeStyle = colour(pitch > 9 ? 'edge' : 'quiet');
       context.lineWidth = 1;
       context.strokeRect(x + 0.5, y + 0.5, size - 1, size - 1);
       return;

@@ -34,12 +34,12 @@
 </script>
 
 <section>
-  <div class="row"><h2 class="grow cut"><a {href}>{short(heading || `${title(name)}, ${label || device}`)}</a></h2>{#if !figure}<span class="dim">{short(unit, 12)}</span>{/if}</div>
+  <div class="row"><h2 class="grow cut"><a {href}>{short(heading || `${title(name)}, ${label || device}`)}</a></h2>{#if !figure}<span class="dim">{unit}</span>{/if}</div>
   <Problem error={series.error} />
   {#if figure}
     <div class="row figure">
       {#if last}
-        <p><b class:dim={isOld}>{number(last.last, digits(series.buckets.map((bucket) => bucket.last)))}</b> <span class="dim">{short(unit, 12)}{isOld ? ` at ${time(last.start)}` : ''}</span></p>
+        <p><b class:dim={isOld}>{number(last.last, digits(series.buckets.map((bucket) => bucket.last)))}</b> <span class="dim">{unit}{isOld ? ` at ${time(last.start)}` : ''}</span></p>
         <Spark buckets={series.buckets.filter(({ start }) => start >= until - range.span)} from={until - range.span} {until} />
       {:else if series.isLoaded}<p class="dim">no reading in this time</p>{/if}
     </div>
