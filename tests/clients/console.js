@@ -105,6 +105,24 @@ const scenarios = {
     assert.deepEqual(page.errors, []);
   },
 
+  /** Three silent pumps of one site are one alarm, which has escalated. */
+  async site(browser, given) {
+    const page = await person(browser, given);
+    await signIn(page, given);
+    await page.at('/alarms');
+    await page.getByRole('heading', { name: 'One cause at 3 devices' }).waitFor();
+    await page.answer('^1 alarm waits for somebody');
+    await page.getByRole('link', { name: 'pump-2' }).waitFor();
+    await page.getByRole('button', { name: 'De-escalate' }).click();
+    await page.getByText('It is medium again').waitFor();
+    await page.answer('^No alarm waits');
+    await page.screenshot({ path: `${given.shots}/common-cause.png` });
+    await page.at('/rules/silent');
+    assert.equal(await page.getByLabel('fail in').inputValue(), '1h');
+    await page.getByRole('button', { name: 'Turn off' }).waitFor();
+    assert.deepEqual(page.errors, []);
+  },
+
   /** A rule is written, tested on what is stored, and switched on. Its command comes to the device, until all commands are stopped. */
   async rules(browser, given) {
     const page = await person(browser, given);

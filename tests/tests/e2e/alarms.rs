@@ -10,6 +10,18 @@ use drover_tests::{until, until_ok};
 
 use crate::rules::{alarms, run, send_until, trucks};
 
+const SILENT: &str =
+    "rules put silent --when missing(t,'1s') --enable --group-by tags.site --group-wait";
+
+/// Pumps at one site that send nothing, and the rule [`SILENT`] with the rest of its arguments.
+pub(crate) async fn silent_site(nodes: &Nodes, pumps: usize, rest: &str) -> Result<()> {
+    for number in 0..pumps {
+        nodes.admin(0)?.create_device(&format!("pump-{number}")).await?;
+        run(nodes, 0, &format!(r#"twins patch pump-{number} --tags {{"site":"north"}}"#)).await?;
+    }
+    run(nodes, 0, &format!("{SILENT} {rest}")).await.map(drop)
+}
+
 /// Waits until the open alarms are these, each as its device, severity and text.
 async fn until_open(nodes: &Nodes, expected: &[&str]) {
     let open = async || {
@@ -50,12 +62,7 @@ async fn a_site_that_is_down_is_one_alarm_also_when_each_node_is_killed() -> Res
     let pager = Receiver::start(Ipv4Addr::LOCALHOST.into(), 0).await?;
     let route = "routes put pager --source alarms --condition opType='raiseAlarm' --to";
     run(&nodes, 0, &format!("{route} {}", pager.url(""))).await?;
-    for number in 0..8 {
-        nodes.admin(0)?.create_device(&format!("pump-{number}")).await?;
-        run(&nodes, 0, &format!(r#"twins patch pump-{number} --tags {{"site":"north"}}"#)).await?;
-    }
-    let put = "rules put silent --when missing(t,'1s') --enable --group-by tags.site --group-wait";
-    run(&nodes, 0, &format!("{put} 1h")).await?;
+    silent_site(&nodes, 8, "1h").await?;
     until_open(&nodes, &["@site=north medium 8 devices"]).await;
     assert_eq!(run(&nodes, 1, "alarms list --held").await?.len(), 9);
     run(&nodes, 2, "alarms ack @site=north silent --by ann").await?;
@@ -74,7 +81,7 @@ async fn a_site_that_is_down_is_one_alarm_also_when_each_node_is_killed() -> Res
     }
     let held = async || run(&nodes, 0, "alarms list --held").await.unwrap_or_default();
     until("only the last pump is left", held, |held| held.len() == 1).await;
-    run(&nodes, 0, &format!("{put} 1s")).await?;
+    run(&nodes, 0, &format!("{SILENT} 1s")).await?;
     until_open(&nodes, &["pump-7 medium"]).await;
 
     let then = format!("alarms list --at {}", seen["time"].as_str().unwrap_or_default());

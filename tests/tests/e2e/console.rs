@@ -156,6 +156,14 @@ async fn a_rule_made_in_the_console_commands_the_device_until_commands_are_stopp
 }
 
 #[tokio::test]
+async fn a_common_cause_is_one_row_that_names_its_devices_and_is_deescalated() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    crate::alarms::silent_site(&nodes, 3, "1h --escalate 1s=critical").await?;
+    person("site", &given(&nodes)?)?.says("done").await?;
+    Ok(())
+}
+
+#[tokio::test]
 async fn devices_are_found_by_name_by_condition_and_by_keyboard() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let devices = (1..=30).map(|number| CreateDeviceRequest {

@@ -6,9 +6,11 @@ use anyhow::Result;
 use drover_chaos::http::metric;
 use drover_proto::admin::CommandState;
 use drover_tests::clients::Device;
-use drover_tests::nodes::Nodes;
+use drover_tests::nodes::{Nodes, program};
+use drover_tests::programs::Running;
 use drover_tests::until;
 use serde_json::{Value, json};
+use tokio::process::Command;
 
 /// What has happened to the alarms of a device, in order.
 pub(crate) async fn alarms(nodes: &Nodes, device: &str) -> Result<Vec<String>> {
@@ -80,40 +82,31 @@ async fn a_reading_raises_an_alarm_and_sends_a_command_and_both_end_with_it() ->
         "--enable",
     ];
     nodes.drover(0, &put).await?;
-    let watch = nodes.drover(0, &["alarms", "watch", "--json", "--limit", "2"]);
-    let drive = async {
-        let mut truck = Device::connect(nodes.mqtt(0), "truck", &key).await?;
-        // The rule begins within moments.
-        let raised = async {
-            truck.send(r#"{"temperature": 9}"#).await?;
-            nodes.drover(0, &["alarms", "list", "--json"]).await
-        };
-        let mut raised = raised.await?;
-        while raised.is_empty() {
-            truck.send(r#"{"temperature": 9}"#).await?;
-            raised = nodes.drover(0, &["alarms", "list", "--json"]).await?;
-        }
-        // The command has waited in the mailbox. While the truck sends, it would overhear it.
-        truck.subscribe_commands(1).await?;
-        let command = truck.command().await?;
-        truck.complete(&command).await?;
-        truck.send(r#"{"temperature": 7}"#).await?;
-        nodes.drover(0, &["alarms", "ack", "truck", "warm", "--by", "ann"]).await?;
-        truck.send(r#"{"temperature": 5}"#).await?;
-        anyhow::Ok((raised, command.text()))
-    };
-    let (watched, driven) = tokio::join!(watch, drive);
-    let (raised, command) = driven?;
-    assert_eq!(command, r#"{"compressor":"on"}"#);
-    let raised: Value = serde_json::from_str(&raised)?;
-    assert_eq!((&raised["severity"], &raised["state"]), (&"high".into(), &"new".into()));
-    assert_eq!(raised["response"], "done");
-    let steps = watched?;
-    let steps: Vec<Value> = steps.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
-    assert_eq!((&steps[0]["step"], &steps[1]["step"]), (&"raised".into(), &"acknowledged".into()));
-    let told = async || alarms(&nodes, "truck").await.unwrap_or_default();
-    until("the alarm ends", told, |told| *told == ["raiseAlarm", "acknowledgeAlarm", "clearAlarm"])
-        .await;
+    let mut truck = Device::connect(nodes.mqtt(0), "truck", &key).await?;
+    // The rule begins within moments.
+    while run(&nodes, 0, "alarms list").await?.is_empty() {
+        truck.send(r#"{"temperature": 9}"#).await?;
+    }
+    let mut watch = Command::new(program()?);
+    let mut watch =
+        Running::start(watch.args(["alarms", "watch", "--json"]).args(nodes.cli_arguments(0)?))?;
+    let open = watch.says_json("").await?;
+    let shown = ["step", "severity", "state", "response"].map(|key| open[key].as_str());
+    assert_eq!(shown, ["open", "high", "new", "done"].map(Some));
+    // The command has waited in the mailbox. While the truck sends, it would overhear it.
+    truck.subscribe_commands(1).await?;
+    let command = truck.command().await?;
+    assert_eq!(command.text(), r#"{"compressor":"on"}"#);
+    truck.complete(&command).await?;
+    truck.send(r#"{"temperature": 7}"#).await?;
+    run(&nodes, 0, "alarms ack truck warm --by ann").await?;
+    truck.send(r#"{"temperature": 5}"#).await?;
+    truck.send(r#"{"temperature": 9}"#).await?;
+    for step in ["acknowledged", "cleared", "raised"] {
+        assert_eq!(watch.says_json("").await?["step"], step);
+    }
+    let told = alarms(&nodes, "truck").await?;
+    assert_eq!(told, ["raiseAlarm", "acknowledgeAlarm", "clearAlarm", "raiseAlarm"]);
     assert_eq!(alarms(&nodes, "car").await?, [""; 0]);
     Ok(())
 }

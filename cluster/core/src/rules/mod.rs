@@ -139,12 +139,22 @@ impl Engine {
     }
 
     /// From now on the engine decides. Before, it only remembers what messages have told.
-    pub fn go_live(&mut self) {
+    /// Rules that are not in `saved` are new, and decide at once about what has lasted already. `cause`: the next item.
+    pub fn go_live(&mut self, saved: &[Etag], cause: Offset) -> Vec<Decision> {
         self.is_replay = false;
-        for work in self.devices.values_mut().flatten() {
-            work.schedule(self.rules[work.place()].rule(), self.now, false);
+        let mut decisions = Vec::new();
+        for (device, works) in &mut self.devices {
+            for work in works {
+                let active = &self.rules[work.place()];
+                if saved.contains(&active.definition.etag) {
+                    work.schedule(active.rule(), self.now, false);
+                } else if let Some(what) = work.review(active.rule(), self.now) {
+                    decisions.push(active.decision(device, self.now, cause, what));
+                }
+            }
         }
         self.collect_timers();
+        decisions
     }
 
     /// The sources that it needs, also those that tell which devices a rule concerns.
@@ -198,6 +208,7 @@ impl Engine {
         let former = self.devices.remove(device);
         self.set_timer(device, former.as_deref().and_then(first_due), None);
         let Some(row) = row else { return Vec::new() };
+        let is_known = former.is_some();
         let nothing = Known::default();
         let Known { alarms, remembered } = if former.is_none() { known } else { &nothing };
         let active = |alarm: &&Alarm| alarm.is_active && alarm.common().is_none();
@@ -220,6 +231,8 @@ impl Engine {
             works.push(left.remove(&(name, origin)).flatten().unwrap_or_else(|| {
                 let known = alarms.get(name).filter(|alarm| alarm.origin == origin);
                 let mut work = Work::begin(place, active.rule(), known, at);
+                // The next leader must know since when the rule concerns the device.
+                work.is_saved = !is_known || !work.remembers();
                 let etag = active.definition.etag;
                 let saved = remembered.iter().find(|saved| saved.rule == etag);
                 if let Some(saved) = saved {
@@ -243,6 +256,30 @@ impl Engine {
         self.set_timer(device, None, first_due(&works));
         self.devices.insert(device.clone(), works.into());
         decisions
+    }
+
+    /// An item of a replay may be the one since which a rule in `saved` concerns the device. If that rule has seen no message of the
+    /// device, its silence counts from here. Counted from earlier, its alarm would fall into the replay and be lost.
+    pub fn replay_choice(
+        &mut self,
+        device: &DeviceId,
+        source: Source,
+        at: LogTime,
+        saved: &[Etag],
+    ) {
+        if !self.is_replay || !CHOOSING.has(source) {
+            return;
+        }
+        let Some(works) = self.devices.get_mut(device) else { return };
+        let due_before = first_due(works);
+        for work in works.iter_mut().filter(|work| work.through.get() == 0 && !work.is_raised()) {
+            let active = &self.rules[work.place()];
+            if active.rule().devices.is_some() && saved.contains(&active.definition.etag) {
+                work.begin_anew(active.rule(), at, true);
+            }
+        }
+        let due = first_due(works);
+        self.set_timer(device, due_before, due);
     }
 
     /// What the rules of the device want to know about its items of this source.

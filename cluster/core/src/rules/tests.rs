@@ -153,7 +153,7 @@ fn a_new_leader_continues_where_the_former_one_was() {
                 // The run that committed the alarm has noticed the time, too.
                 let last = events[..fails_after].last().and_then(|event| event.split(' ').next());
                 assert_eq!(next.at(last.unwrap_or("0")), ".");
-                next.engine.go_live();
+                assert_eq!(next.engine.go_live(&[Etag::new(1)], Offset::new(next.next)), []);
                 let rest = events[fails_after..].iter().map(|event| next.at(event));
                 let place = format!("{reads_from}, {saved_after}, {fails_after}");
                 assert_eq!(rest.collect::<Vec<_>>(), told[fails_after..], "{place}");
@@ -179,6 +179,22 @@ fn a_rule_follows_the_tags_of_a_device() {
     assert_eq!(test.at("2 {t:9}"), "+2");
     assert_eq!(test.choose("{kind:car}", NOTHING), "-0", "its alarm is cleared");
     assert_eq!(test.at("3 {t:9}"), ".");
+}
+
+#[test]
+fn a_new_leader_notices_the_silence_of_a_device_that_has_just_got_its_tag() {
+    let members = [("when", "missing(t, '60s')"), ("devices", "tags.kind = 'truck'")];
+    let (truck, saved) = (records("truck", "{}").0.id, [Etag::new(1)]);
+    let mut former = Test::new(&members, false);
+    former.choose("{}", NOTHING);
+    former.choose("{kind:truck}", NOTHING);
+    assert_eq!(former.engine.take_unsaved(9).len(), 1, "it is saved, if there is time");
+    let mut next = Test::new(&members, true);
+    next.choose("{kind:truck}", NOTHING);
+    next.engine.replay_choice(&truck, Source::TwinChanges, LogTime::new(50_000), &saved);
+    assert_eq!(next.at("60"), ".");
+    assert_eq!(next.engine.go_live(&saved, Offset::new(1)), []);
+    assert_eq!(next.at("200"), "+110");
 }
 
 #[test]
@@ -277,7 +293,7 @@ fn times(alarms: &[trial::PastAlarm]) -> String {
 }
 
 #[test]
-fn a_test_of_a_rule_notices_at_once_what_has_lasted() {
+fn a_new_rule_and_its_test_notice_at_once_what_has_lasted() {
     for (when, expected) in [
         ("missing(t, '10s')", "+60"),
         ("t > 8 for '10s'", "+60"),
@@ -285,6 +301,11 @@ fn a_test_of_a_rule_notices_at_once_what_has_lasted() {
         ("t > 8", ""),
     ] {
         assert_eq!(times(&tried(when, 60, "1 {t:9}, 61").alarms), expected, "{when}");
+        let mut live = Test::new(&[("when", when)], true);
+        live.choose("{}", NOTHING);
+        assert_eq!(live.all("1 {t:9}, 60"), ". .", "{when}: it only remembers");
+        let decided = show(&live.engine.go_live(&[], Offset::new(1)));
+        assert_eq!(decided.trim_matches('.'), expected, "{when}");
     }
 }
 

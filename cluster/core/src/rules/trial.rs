@@ -126,10 +126,8 @@ impl Trial {
         if device.is_replay && until >= self.since {
             self.run_timers(device, self.since);
             device.is_replay = false;
-            // A condition that has lasted long enough already has its consequences at once.
-            if device.work.remembers() {
-                self.look(device, None, self.since);
-            }
+            let what = device.work.review(&self.version.rule, self.since);
+            self.note(device, what, self.since);
         }
         self.run_timers(device, until);
     }
@@ -141,7 +139,12 @@ impl Trial {
     }
 
     fn look(&mut self, device: &mut Tried, message: Given<'_>, at: LogTime) {
-        match device.work.look(&self.version.rule, message, at, device.is_replay) {
+        let what = device.work.look(&self.version.rule, message, at, device.is_replay);
+        self.note(device, what, at);
+    }
+
+    fn note(&mut self, device: &mut Tried, what: Option<What>, at: LogTime) {
+        match what {
             Some(What::Raise { text, .. }) => self.raise(device, text, at),
             Some(What::Clear) => {
                 if let Some(alarm) = self.end_alarm(device, at) {

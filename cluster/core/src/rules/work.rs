@@ -161,6 +161,13 @@ impl Work {
         what
     }
 
+    /// The first decision of a new rule, from its memory alone: a condition may have lasted long enough already.
+    pub(super) fn review(&mut self, rule: &Arc<Rule>, at: LogTime) -> Option<What> {
+        let what = self.remembers().then(|| self.decide(rule, None, at)).flatten();
+        self.schedule(rule, at, false);
+        what
+    }
+
     fn decide(&mut self, rule: &Arc<Rule>, message: Given<'_>, at: LogTime) -> Option<What> {
         let (of_when, of_until) = self.states.split_at(rule.when.states());
         let when = rule.when.holds(of_when, message, at);

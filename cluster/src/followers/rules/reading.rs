@@ -42,7 +42,9 @@ pub(super) struct Reading<'s> {
     committed: Offset,
     committed_until: LogTime,
     /// Up to where everything that the rules remember is saved.
-    saved: Offset,
+    saved: Saved,
+    /// A rule that looks back has not been saved yet. Until then, it is new to each leader.
+    has_new: bool,
     /// Items since the last one that concerned a rule.
     in_vain: usize,
     passed: Passed,
@@ -85,6 +87,7 @@ impl<'s> Reading<'s> {
         let looks_back_to = noticed.minus_ms(engine.reach_ms(&[]));
         let saved = rules::saved(storage, GroupId::Shard(shard))?;
         let has_saved = engine.remembering().iter().any(|rule| saved.rules.contains(rule));
+        let has_new = engine.remembering().iter().any(|rule| !saved.rules.contains(rule));
         let known_until = if has_saved { saved.from } else { live_from };
         // A new rule that looks back a minute must not cost the week of another one.
         let next = match engine.reach_ms(&saved.rules) {
@@ -105,7 +108,8 @@ impl<'s> Reading<'s> {
             noticed,
             committed: live_from,
             committed_until: noticed,
-            saved: saved.from,
+            saved,
+            has_new,
             in_vain: 0,
             passed: Passed::from(live_from),
             decisions: Vec::new(),
@@ -196,7 +200,7 @@ impl<'s> Reading<'s> {
 
     fn go_live(&mut self) {
         self.notice(self.noticed.max(self.engine.now()));
-        self.engine.go_live();
+        self.decisions.extend(self.engine.go_live(&self.saved.rules, self.live_from));
         self.is_live = true;
     }
 
@@ -212,6 +216,7 @@ impl<'s> Reading<'s> {
         if !self.engine.knows(device) || self.engine.chooses_by(*source) {
             self.choose(device, *at, *offset)?;
         }
+        self.engine.replay_choice(device, *source, *at, &self.saved.rules);
         let needs = self.engine.needs(device, *source);
         if !needs.any {
             return Ok(());
@@ -284,10 +289,15 @@ impl<'s> Reading<'s> {
         self.engine.due()
     }
 
+    pub(super) fn has_new(&self) -> bool {
+        self.has_new
+    }
+
     /// What to save, if the rules remember more than what is saved.
     pub(super) fn unsaved(&self) -> Option<Saved> {
         let rules = self.engine.remembering();
-        let is_ahead = self.is_live && self.next > self.saved && !rules.is_empty();
+        let is_ahead =
+            self.is_live && (self.has_new || self.next > self.saved.from) && !rules.is_empty();
         is_ahead.then_some(Saved { from: self.next, rules })
     }
 
@@ -295,7 +305,9 @@ impl<'s> Reading<'s> {
     pub(super) fn take_unsaved(&mut self) -> (Vec<(DeviceId, Vec<Remembered>)>, bool) {
         let remembered = self.engine.take_unsaved(DEVICES_AT_ONCE);
         let is_last = remembered.len() < DEVICES_AT_ONCE;
-        self.saved = if is_last { self.next } else { self.saved };
+        if is_last {
+            (self.saved.from, self.has_new) = (self.next, false);
+        }
         (remembered, is_last)
     }
 

@@ -101,7 +101,7 @@ impl Runner {
                 noted_at = Instant::now();
             }
             self.report(reading.take_passed());
-            if saved_at.elapsed() >= SAVE_EVERY {
+            if reading.has_new() || saved_at.elapsed() >= SAVE_EVERY {
                 if !self.save(&mut reading).await {
                     return Ok(Ended::Overtaken);
                 }

@@ -1,6 +1,7 @@
 //! Feeds the stream of one shard to a [`Trial`]: the columns of segments where they are enough, and messages elsewhere.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use drover_core::change::Refusal;
 use drover_core::definitions::Rule;
@@ -22,7 +23,7 @@ use crate::hub::streams::ReadLimits;
 use crate::storage::{Storage, at_length, state, stream};
 use crate::wire::request::{Answer, Request};
 
-const ITEMS_AT_ONCE: u32 = 10_000;
+const ITEMS_AT_ONCE: u64 = 10_000;
 const BYTES_AT_ONCE: u32 = 4 * 1024 * 1024;
 const DEVICES_AT_ONCE: u32 = 1_000;
 
@@ -75,7 +76,9 @@ impl<'a> Replay<'a> {
             opened = found.as_ref().map_or(opened, |(end, _)| *end);
             next = match found.and_then(|(_, table)| table) {
                 Some(table) => self.take_table(&table).await.map(|()| opened)?,
-                None => self.take_page(next).await?,
+                // The columns of the next segment may be enough again.
+                None if next < opened => self.take_page(next..opened.min(self.end)).await?,
+                None => self.take_page(next..self.end).await?,
             };
             // Nothing above has to wait, and a caller that has gone must be able to end the test.
             tokio::task::yield_now().await;
@@ -112,21 +115,21 @@ impl<'a> Replay<'a> {
     }
 
     /// Answers where to go on.
-    async fn take_page(&mut self, from: Offset) -> Result<Offset, Error> {
+    async fn take_page(&mut self, Range { start, end }: Range<Offset>) -> Result<Offset, Error> {
         let limits = ReadLimits {
-            messages_max: ITEMS_AT_ONCE,
+            messages_max: ITEMS_AT_ONCE.min(end.get() - start.get()) as u32,
             bytes_max: BYTES_AT_ONCE,
             wait_ms: 0,
             sources: Sources::of(self.rule.source),
         };
-        let mut page = self.cluster.read_stream(self.shard, from, limits).await?;
-        page.messages.retain(|stored| stored.offset < self.end);
+        let mut page = self.cluster.read_stream(self.shard, start, limits).await?;
+        page.messages.retain(|stored| stored.offset < end);
         for stored in &page.messages {
             self.meet(&stored.device, stored.at).await?;
         }
         at_length(|| page.messages.iter().for_each(|stored| self.take(stored)));
         metrics::tested_messages(page.messages.len());
-        Ok(if page.next > from { page.next } else { self.end })
+        Ok(if page.next > start { page.next.min(end) } else { end })
     }
 
     fn take(&mut self, stored: &StoredMessage) {

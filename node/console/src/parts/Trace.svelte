@@ -12,7 +12,7 @@
 
   function did({ kind, state, behind }: MessageReader): string {
     switch (state) {
-      case State.WAITING: return `It had not come that far at its last saved position: ${counted(Number(behind), 'other')} to go.`;
+      case State.WAITING: return `It has not come that far: ${counted(Number(behind), 'other')} to go.`;
       case State.TAKEN: return kind === Kind.ROUTE ? 'Its receiver has accepted it.' : 'It has read it.';
       case State.UNWANTED: return 'Not sent: the condition does not hold.';
       case State.PASSED: return 'It has passed it. Whether it took it is not known any more.';
@@ -46,7 +46,7 @@
     {/if}
   {/each}
   {#each others as reader, i (i)}
-    <li class:open={reader.state === State.WAITING || reader.state === State.PAUSED}><b>{KINDS[reader.kind]} {reader.name}</b><p>{did(reader)} {capital(short(reader.problem))}</p></li>
+    <li class:open={reader.state === State.WAITING || reader.state === State.PAUSED}><b>{KINDS[reader.kind]} {reader.name}</b>{#if reader.withinMs !== undefined}<span>at most {later(stored + Number(reader.withinMs))}</span>{/if}<p>{did(reader)} {capital(short(reader.problem))}</p></li>
   {/each}
 </ol>
 
