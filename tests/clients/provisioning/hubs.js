@@ -46,8 +46,8 @@ async function moves(home, east, west) {
 async function stays(home, west) {
   for (const [name, hub, error] of [
     ['down.example', { ...west, https: 1 }, 'ServiceUnavailableError'],
-    ['locked.example', { ...west, owner: `iothubowner ${KEY}` }, 'DeviceRegistrationFailedError'],
-    ['alias.example', west, 'DeviceRegistrationFailedError'],
+    ['locked.example', { ...west, owner: `iothubowner ${KEY}` }, 'ProvisioningRegistrationFailedError'],
+    ['alias.example', west, 'ProvisioningRegistrationFailedError'],
   ]) {
     home.link(name, hub);
     enroll(home, name);

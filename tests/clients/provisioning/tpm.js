@@ -25,7 +25,7 @@ async function chip() {
   };
   const security = new TpmSecurityClient('pump', tpm);
   const key = async (get) => (await promisify(get).call(security)).toString('base64');
-  return { security, endorsement: await key(security.getEndorsementKey), storageRoot: await key(security.getStorageRootKey) };
+  return { tpm, security, endorsement: await key(security.getEndorsementKey), storageRoot: await key(security.getStorageRootKey) };
 }
 
 const attest = ({ security }, scope = SCOPE) => ProvisioningDeviceClient.create(HOST, scope, new Http(), security).register();
@@ -48,7 +48,12 @@ run(async (hub) => {
   await assert.rejects(register('pump', KEY), { name: 'UnauthorizedError' }, 'a token that no TPM has signed');
   await assert.rejects(attest(other), { name: 'FormatError' }, 'another TPM gets no challenge');
   other.security.getEndorsementKey = (then) => then(null, Buffer.from(own.endorsement, 'base64'));
-  await assert.rejects(attest(other), { name: 'SecurityDeviceError' }, 'it cannot open the challenge of the enrolled one');
+  // It gets the challenge of the enrolled one, and cannot open it. The SDK crashes on that answer, so it is taken before.
+  const refusal = await new Promise((then) => {
+    other.tpm.ActivateCredential = (...given) => Tpm.prototype.ActivateCredential.call(other.tpm, ...given.slice(0, -1), then);
+    attest(other);
+  });
+  assert.equal(refusal?.tpmCommand, 'ActivateCredential');
 
   enroll(`--storage-root-key ${other.storageRoot}`);
   await assert.rejects(attest(own), { name: 'FormatError' }, 'another owner');

@@ -59,7 +59,7 @@ run(async (home, east) => {
   ]) {
     for (const Transport of [Http, Mqtt]) {
       const { name, result } = await ask('fan', payload, Transport).catch((error) => error);
-      assert.deepEqual([name, result?.registrationState.errorCode], ['DeviceRegistrationFailedError', 400209]);
+      assert.deepEqual([name, result?.registrationState.errorCode], ['ProvisioningRegistrationFailedError', 400209]);
       assert.match(result.registrationState.errorMessage, reason);
     }
   }
