@@ -3,15 +3,16 @@
 //! A move has three steps: create the device at the new hub, commit the registration, delete the device at the former hub. After a
 //! failure between any two, the twin is at the hub that the registration names.
 
-use std::sync::Arc;
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use drover_cluster::{Cluster, Error};
 use drover_core::change::{Condition, DeviceSpec, Refusal};
 use drover_core::definitions::{ABSENT, Kind};
+use drover_core::ids::DeviceId;
 use drover_core::operations::{Again, AssignElsewhere, Registrant};
 use drover_core::provisioning::{Assignment, Registration, RegistrationId};
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
 use tracing::warn;
 
 use super::allocation::{self, Choice, Hub, Hubs};
@@ -24,14 +25,36 @@ use crate::identity::enrollment::{Admission, Proof};
 
 /// Registrations of several steps that a node carries out at a time. They go on when their device hangs up, so the limit of
 /// connections does not bound them.
-const RUNNING_MAX: usize = 10_000;
+const RUNNING_MAX: usize = 1024;
 
 /// Assigns the devices that register at a node.
 pub(crate) struct Assigner {
     cluster: Cluster,
     host_names: Vec<String>,
     outbound: Outbound,
-    running: Semaphore,
+    running: Mutex<HashSet<DeviceId>>,
+}
+
+/// The one registration of a device that runs at this node. So a device that repeats its request takes no turns from others.
+struct Running<'a> {
+    all: &'a Mutex<HashSet<DeviceId>>,
+    device: &'a DeviceId,
+}
+
+impl<'a> Running<'a> {
+    fn begin(all: &'a Mutex<HashSet<DeviceId>>, device: &'a DeviceId) -> Result<Self, Problem> {
+        let mut devices = all.lock().unwrap_or_else(PoisonError::into_inner);
+        if devices.len() < RUNNING_MAX && devices.insert(device.clone()) {
+            return Ok(Self { all, device });
+        }
+        Err(Problem::new(BUSY, "earlier registrations have not ended yet: try again"))
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner).remove(self.device);
+    }
 }
 
 /// An admitted device that wants a hub.
@@ -72,12 +95,7 @@ struct Plan {
 
 impl Assigner {
     pub(crate) fn new(cluster: Cluster, host_names: Vec<String>) -> Self {
-        Self {
-            cluster,
-            host_names,
-            outbound: Outbound::default(),
-            running: Semaphore::new(RUNNING_MAX),
-        }
+        Self { cluster, host_names, outbound: Outbound::default(), running: Mutex::default() }
     }
 
     pub(crate) async fn assign(
@@ -99,19 +117,22 @@ impl Assigner {
     }
 
     async fn in_steps(&self, application: &Application) -> Result<Assigned, Problem> {
-        let busy =
-            |_| Problem::new(BUSY, "too many registrations wait for other servers: try again");
-        let _running = self.running.try_acquire().map_err(busy)?;
+        let _running = Running::begin(&self.running, &application.admission.device)?;
         let hubs = Hubs::of(&self.cluster, &self.host_names)?;
         let known = self.cluster.registration_of(&application.admission.device).await?;
         let if_match = known.as_ref().map_or(ABSENT, |known| Condition::Match(known.etag()));
         let former = self.former(application, &hubs, known).await?;
         let former = former.as_ref();
-        application.check_former(former)?;
+        self.check_former(application, &hubs, former).await?;
         let Choice { hub, twin, payload } = self.choose(application, &hubs, former).await?;
         let plan = Plan { if_match, ..application.plan(twin) };
         let plan = self.with_former(application, plan, former, hub).await?;
         let resident = self.resident(application, former, hub).await?;
+        // An issued certificate does not bring a deleted device back.
+        let exists = resident.is_some() || former.is_some_and(|former| former.identity.is_some());
+        if !exists && matches!(application.admission.proof, Proof::Issued { .. }) {
+            return Err(Problem::not_registered());
+        }
         let registration = match self.remote(application, hub) {
             None => self.place_here(application, plan).await?,
             Some(remote) => self.place_there(application, &remote, resident, plan).await?,
@@ -137,6 +158,23 @@ impl Assigner {
         let hub = registration.hub.as_ref().map_or(Some(hubs.own()), |name| hubs.find(name));
         let Some(hub) = hub else { return Ok(None) };
         Ok(Some(Former { registration, hub, identity: self.identity(application, hub).await? }))
+    }
+
+    /// A device that is disabled here gets no other hub, even if it has no registration, as after an import.
+    async fn check_former(
+        &self,
+        application: &Application,
+        hubs: &Hubs<'_>,
+        former: Option<&Former<'_>>,
+    ) -> Result<(), Problem> {
+        if let Some(Former { identity: Some(identity), registration, .. }) = former {
+            return application.check_takeover(identity, Some(registration));
+        }
+        if self.identity(application, hubs.own()).await?.is_some_and(|here| here.is_disabled()) {
+            let device = application.admission.device.clone();
+            return Err(Refusal::DeviceDisabled { device }.into());
+        }
+        Ok(())
     }
 
     async fn choose<'a>(
@@ -272,10 +310,11 @@ impl Assigner {
 }
 
 impl Application {
-    /// A credential that is handed to the device must be stored, whatever the policy says.
+    /// A credential that is handed to the device must be stored, whatever the policy says. A repeated claim resets no twin.
     fn again(&self) -> Again {
         let again = self.admission.terms.again;
-        if again == Again::Never && self.credential.handed.is_some() { Again::Keep } else { again }
+        let must_store = again == Again::Never && self.credential.handed.is_some();
+        if must_store || self.admission.proof == Proof::Claim { Again::Keep } else { again }
     }
 
     /// The plan for a new device. `twin` replaces that of the enrollment.
@@ -291,21 +330,8 @@ impl Application {
         Registrant {
             id: self.id.clone(),
             enrollment: self.admission.enrollment.clone(),
-            certified_key: self.credential.certified_key.clone(),
+            certified_key: self.credential.certified_key(),
             if_match,
-        }
-    }
-
-    /// An issued certificate is for a device that exists: it does not bring a deleted one back.
-    fn check_former(&self, former: Option<&Former<'_>>) -> Result<(), Problem> {
-        match former {
-            Some(Former { identity: Some(identity), registration, .. }) => {
-                self.check_takeover(identity, Some(registration))
-            }
-            _ if matches!(self.admission.proof, Proof::Issued { .. }) => {
-                Err(Problem::not_registered())
-            }
-            _ => Ok(()),
         }
     }
 
@@ -321,11 +347,13 @@ impl Application {
             return Err(Refusal::DeviceDisabled { device: device.clone() }.into());
         }
         let certified = registration.and_then(|known| known.certified_key.as_ref());
-        let asks_again = certified.is_some() && certified == self.credential.certified_key.as_ref();
+        let asks_again = self.credential.handed.is_some()
+            && certified.is_some()
+            && certified == self.credential.key_in(&identity.thumbprint()).as_ref();
         let proves_id = match proof {
             Proof::Credential(_) | Proof::Tpm(_) => true,
             Proof::Claim => asks_again,
-            Proof::Issued { key, .. } => asks_again || certified == Some(key),
+            Proof::Issued { credential, .. } => asks_again || identity.has(credential),
         };
         if proves_id
             && enrollment.may_have(registration, identity.has(&self.credential.authentication))

@@ -18,6 +18,9 @@ use crate::identity::enrollment::{Admission, Proof};
 use crate::pasted;
 use crate::tls::issuer::{Signer, SigningRequest};
 
+/// The longest request. It stays in memory while it waits for a webhook.
+const REQUEST_BYTES_MAX: usize = 16 * 1024;
+
 /// The body of a request to register.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -40,6 +43,9 @@ impl Request {
     pub(crate) fn parse(id: &RegistrationId, body: &[u8]) -> Result<Self, Problem> {
         if body.is_empty() {
             return Ok(Self::default());
+        }
+        if body.len() > REQUEST_BYTES_MAX {
+            return Err(invalid(format!("send at most {REQUEST_BYTES_MAX} bytes")));
         }
         let request: Self = serde_json::from_slice(body)
             .map_err(|error| invalid(format!("the body is not a request to register: {error}")))?;
@@ -70,7 +76,7 @@ impl Request {
 pub(crate) struct Credential {
     pub(super) authentication: Authentication,
     /// The digest of the public key, if the hub has signed the certificate.
-    pub(super) certified_key: Option<String>,
+    key_digest: Option<String>,
     /// If the credential is new: the member of the answer that hands it to the device, and its value.
     pub(crate) handed: Option<(&'static str, Value)>,
 }
@@ -81,9 +87,9 @@ impl Credential {
         admission: &Admission,
         request: &Request,
     ) -> Result<Self, Problem> {
-        let proved = |credential: &Authentication, certified_key| Self {
+        let proved = |credential: &Authentication, key_digest| Self {
             authentication: credential.clone(),
-            certified_key,
+            key_digest,
             handed: None,
         };
         match (&admission.proof, &request.csr) {
@@ -98,9 +104,20 @@ impl Credential {
                 let (primary, secondary) = (random_key(), random_key());
                 let wrapped = json!({ "authenticationKey": request.wrap(&primary, enrolled)? });
                 let authentication = Authentication::Sas { primary, secondary };
-                Ok(Self { authentication, certified_key: None, handed: Some(("tpm", wrapped)) })
+                Ok(Self { authentication, key_digest: None, handed: Some(("tpm", wrapped)) })
             }
         }
+    }
+
+    /// What the registration keeps of a certificate that the hub has signed.
+    pub(super) fn certified_key(&self) -> Option<String> {
+        let Authentication::SelfSigned { primary, .. } = &self.authentication else { return None };
+        self.key_in(primary.as_deref()?)
+    }
+
+    /// The same for this key in another certificate. So the key stops counting when a back end gives the device another thumbprint.
+    pub(super) fn key_in(&self, thumbprint: &str) -> Option<String> {
+        self.key_digest.as_ref().map(|key| format!("{key}/{thumbprint}"))
     }
 
     /// The device is registered with the thumbprint. So no hub needs to trust the issuer, and a new certificate revokes the old one.
@@ -122,7 +139,7 @@ impl Credential {
         let chain = chain.iter().map(|certificate| STANDARD.encode(certificate)).collect();
         Ok(Self {
             authentication: Authentication::SelfSigned { primary, secondary: None },
-            certified_key: Some(request.key_digest),
+            key_digest: Some(request.key_digest),
             handed: Some(("issuedCertificateChain", chain)),
         })
     }

@@ -43,6 +43,12 @@ impl Identity {
         self.0["generationId"] == other.0["generationId"]
     }
 
+    /// The primary one, in lower case. Empty if it has none.
+    pub(super) fn thumbprint(&self) -> String {
+        let primary = &self.0["authentication"]["x509Thumbprint"]["primaryThumbprint"];
+        primary.as_str().unwrap_or_default().to_ascii_lowercase()
+    }
+
     pub(super) fn has(&self, credential: &Authentication) -> bool {
         let (known, given) = (&self.0["authentication"], authentication(credential));
         let thumbprints = |of: &Value| {

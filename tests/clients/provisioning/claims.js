@@ -56,7 +56,7 @@ run(async (hub) => {
 
   // The first answer is lost, so the device asks again for the same key.
   const asked = request();
-  await exchange('pump', claim, asked);
+  const lost = await exchange('pump', claim, asked);
   const own = await exchange('pump', claim, asked, byMqtt);
   const { subject, ca, validTo } = verify(own, 'fleet.pem');
   assert.deepEqual([subject, ca, Math.round((Date.parse(validTo) - Date.now()) / DAY_MS)], ['CN=pump\nOU=line', false, 7]);
@@ -64,6 +64,7 @@ run(async (hub) => {
 
   await assert.rejects(hub.connect('pump', claim), { name: 'UnauthorizedError' });
   await assert.rejects(exchange('pump', claim, request()), /409001/, 'a claim takes no device over');
+  await assert.rejects(register('pump', lost), /409001/, 'an earlier certificate for the same key');
   await assert.rejects(exchange('fan', own, request()), /401002/, 'a certificate is for one device');
   await assert.rejects(register('fan', claim), { name: 'ArgumentError' }, 'a claim without a request');
   const forged = Buffer.from(asked.csr.replace(/-----.*-----/g, ''), 'base64');
@@ -73,11 +74,15 @@ run(async (hub) => {
   // The claim is withdrawn. The device renews its certificate with the one that it has, which ends that one.
   hub.drover('enrollments put line --group --claim next-claim.pem --issuer fleet');
   await assert.rejects(exchange('fan', claim, request()), /401002/);
-  const renewed = await exchange('pump', own, request('rsa:2048'));
+  const renewal = request('rsa:2048');
+  const renewed = await exchange('pump', own, renewal);
+  hub.drover('registrations delete pump');
   assert.equal((await register('pump', renewed)).assignedHub, HOST);
   await hub.connect('pump', renewed);
   await assert.rejects(hub.connect('pump', own), { name: 'UnauthorizedError' });
   await assert.rejects(exchange('pump', own, request()), /409001/);
+  hub.drover(`devices update pump --thumbprint ${'a'.repeat(64)}`);
+  await assert.rejects(exchange('pump', renewed, renewal), /409001/, 'a back end has revoked it');
   hub.drover('devices delete pump');
   await assert.rejects(register('pump', renewed), { message: 'Not found' });
 

@@ -72,6 +72,10 @@ async function spreads(home, east) {
   assert.deepEqual(await all(), assigned);
   assert.deepEqual(home.list('registrations list --group line').map(({ deviceId }) => deviceId).sort(), ids);
 
+  home.drover('devices create imported --disabled');
+  home.drover(`enrollments put imported --primary-key ${KEY} --assign-to ${EAST}`);
+  await assert.rejects(register('imported', KEY), /403002/);
+
   // Another group gets neither these devices nor one that a back end has created.
   home.drover(`enrollments put thieves --group --primary-key ${OTHER_KEY} --assign-to ${EAST}`);
   east.drover('devices create valve');

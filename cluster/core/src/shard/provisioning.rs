@@ -81,7 +81,7 @@ pub struct Registration {
     pub latest: Assignment,
     /// The name of the linked hub that has the device; `None`: this hub.
     pub hub: Option<String>,
-    /// SHA-256 of the public key that the hub has signed a certificate for, in hex.
+    /// The digests of a public key and of the certificate that the hub has signed for it. Opaque to the core.
     pub certified_key: Option<String>,
 }
 
