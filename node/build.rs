@@ -2,6 +2,7 @@
 //!
 //! This runs only if the console or the protos have changed. Without the feature `console` the list is empty.
 
+use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -34,8 +35,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         for file in files(&built)? {
             let name = file.strip_prefix(&built)?.display().to_string();
             let (name, path) = (format!("{name:?}"), format!("{:?}", file.display().to_string()));
-            list += &format!("    File {{ name: {name}, plain: include_bytes!({path}), ");
-            list += &format!("brotli: include_bytes!(concat!({path}, \".br\")) }},\n");
+            write!(list, "    File {{ name: {name}, plain: include_bytes!({path}), ")?;
+            writeln!(list, "brotli: include_bytes!(concat!({path}, \".br\")) }},")?;
         }
     }
     fs::write(out.join("console.rs"), list + "];\n")?;

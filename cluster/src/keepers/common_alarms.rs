@@ -127,7 +127,9 @@ async fn read(cluster: &Cluster, shard: ShardId, survey: &mut Survey) -> Result<
         let Some((last, _)) = page.last() else { return Ok(()) };
         after = Some(last.clone());
         for (device, alarms) in page {
-            alarms.into_values().for_each(|alarm| survey.add(device.clone(), alarm));
+            for alarm in alarms.into_values() {
+                survey.add(device.clone(), alarm);
+            }
         }
     }
 }

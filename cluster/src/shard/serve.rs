@@ -123,6 +123,7 @@ pub(crate) async fn read_here(
     read(shared, shard, request).map_err(|error| unreadable(&replica.group, error))?
 }
 
+#[expect(clippy::too_many_lines, reason = "one short arm for each kind")]
 fn read(shared: &Shared, shard: ShardId, request: &Request) -> Result<Response, storage::Error> {
     let group = GroupId::Shard(shard);
     let store = &*shared.storage;

@@ -257,6 +257,7 @@ pub fn encode_meta_change(entry: &MetaEntry) -> Bytes {
     record::meta_entry_to_bytes(entry)
 }
 
+#[expect(clippy::too_many_lines, reason = "one short arm for each kind")]
 pub fn encode_request(request: &Request) -> Bytes {
     let text = |device: &DeviceId| device.as_str().to_owned();
     let kind = match request {
@@ -335,6 +336,7 @@ pub fn encode_request(request: &Request) -> Bytes {
     proto::Request { kind: Some(kind) }.encode_to_vec().into()
 }
 
+#[expect(clippy::too_many_lines, reason = "one short arm for each kind")]
 pub fn decode_request(encoded: Bytes) -> Result<Request, Unreadable> {
     let request = proto::Request::decode(encoded).map_err(unreadable)?;
     let device = |text: String| DeviceId::from_key(&text).map_err(unreadable);

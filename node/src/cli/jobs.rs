@@ -151,7 +151,7 @@ async fn wait(client: &Client, name: &str, out: &mut Output<'_>) -> Result<(), F
             Ok(job) if document(&job)["end"].is_object() => break job,
             Ok(_) => failures = 0,
             Err(Failure::Call(status)) if passes(status.code()) && failures < FAILURES_MAX => {
-                failures += 1
+                failures += 1;
             }
             Err(failure) => return Err(failure),
         }

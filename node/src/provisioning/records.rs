@@ -37,7 +37,7 @@ pub(crate) fn enrollment_with_keys(definition: &Definition) -> Value {
     }
     // The name is in lower case. The record keeps the spelling that it was given with.
     let id = &mut record[id_member(definition.kind)];
-    if !id.as_str().is_some_and(|id| id.to_ascii_lowercase() == definition.name) {
+    if id.as_str().is_none_or(|id| id.to_ascii_lowercase() != definition.name) {
         *id = definition.name.as_str().into();
     }
     record["etag"] = definition.etag.to_string().into();

@@ -63,7 +63,7 @@ async fn update(call: Call) -> Answer {
             Err(Error::Refused(Refusal::EtagMismatch { .. }))
                 if given.is_none() && attempt < ATTEMPTS_MAX =>
             {
-                attempt += 1
+                attempt += 1;
             }
             outcome => break outcome?,
         }

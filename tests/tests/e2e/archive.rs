@@ -33,7 +33,7 @@ async fn send(nodes: &Nodes, device: &str, key: &str, temperatures: [i64; 20]) -
 async fn duckdb_reads_an_archive_while_it_is_written_and_nothing_is_missing() -> Result<()> {
     let mut nodes = Nodes::start_with(3, &SEALED_SOON).await?;
     let key = nodes.admin(0)?.create_device("truck").await?;
-    send(&nodes, "truck", &key, std::array::from_fn(|n| n as i64)).await?;
+    send(&nodes, "truck", &key, std::array::from_fn(|n| i64::from(n as u8))).await?;
     let sealed = async || {
         let page = nodes.get(0, "/metrics").await.unwrap_or_default();
         metric(&page, "drover_storage_sealed_messages_total")
@@ -46,7 +46,7 @@ async fn duckdb_reads_an_archive_while_it_is_written_and_nothing_is_missing() ->
     nodes.drover(0, &[&put[..], &["--from-beginning"]].concat()).await?;
     for round in 1..5 {
         let first = round * 20;
-        send(&nodes, "truck", &key, std::array::from_fn(|n| first + n as i64)).await?;
+        send(&nodes, "truck", &key, std::array::from_fn(|n| first + i64::from(n as u8))).await?;
         if round == 2 {
             nodes.kill(2)?;
             nodes.restart(2)?;
@@ -72,13 +72,13 @@ async fn what_comes_while_the_archive_is_gone_is_written_when_it_is_back() -> Re
     let put = ["routes", "put", "archive", "--to", &to, "--format", "parquet", "--every", "1"];
     nodes.drover(0, &put).await?;
     let found = async || read(&folder).await.unwrap_or_default();
-    send(&nodes, "truck", &key, std::array::from_fn(|n| n as i64)).await?;
+    send(&nodes, "truck", &key, std::array::from_fn(|n| i64::from(n as u8))).await?;
     let some = json!({ "truck": [20, 9.5, 19.0] });
     until("the first readings are written", found, |found| *found == some).await;
 
     fs::rename(&folder, &aside)?;
     fs::write(&folder, "a file stands in the way")?;
-    send(&nodes, "truck", &key, std::array::from_fn(|n| 20 + n as i64)).await?;
+    send(&nodes, "truck", &key, std::array::from_fn(|n| 20 + i64::from(n as u8))).await?;
     let shown = async || nodes.drover(0, &["routes", "get", "archive"]).await.unwrap_or_default();
     until("the route says what is wrong", shown, |shown| shown.contains("Not a directory")).await;
 

@@ -150,7 +150,7 @@ async fn flip_a_stored_bit(mut nodes: Nodes, is_sealed: bool) -> Result<()> {
             let page = nodes.get(0, "/metrics").await.unwrap_or_default();
             metric(&page, "drover_storage_sealed_messages_total")
         };
-        let all = sent.len() as f64;
+        let all = f64::from(sent.len() as u32);
         until("the messages are in a segment", sealed, |sealed| *sealed >= Some(all)).await;
     }
     // A restart moves data from the log into tables. The damage is done while the node runs: if a start or a compaction found it

@@ -199,7 +199,7 @@ async fn a_route_says_what_a_database_lacks_and_goes_on_when_it_is_there() -> Re
 
     database.ask("DROP TABLE small").await?;
     let count = async || database.ask("SELECT count(*) FROM small").await.unwrap_or_default();
-    let all = (fleet.sent * IDS.len() as i64).to_string();
+    let all = (fleet.sent * i64::try_from(IDS.len())?).to_string();
     until("the table to be made and filled", count, |count| *count == [all.clone()]).await;
     until("the route to be healthy", refused, |route| route["state"] == "healthy").await;
     let site = "SELECT DISTINCT properties->>'site' FROM small ORDER BY 1";

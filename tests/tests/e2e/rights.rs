@@ -156,7 +156,7 @@ async fn a_dashboard_reads_rules_a_back_end_changes_them_and_neither_sees_routes
             match programs::run(command.args(["--connection-string", connection.trim()])).await {
                 Ok(_) => assert!(is_allowed, "{policy}: {words}"),
                 Err(error) => {
-                    assert!(!is_allowed && error.to_string().contains("lacks a"), "{error}")
+                    assert!(!is_allowed && error.to_string().contains("lacks a"), "{error}");
                 }
             }
         }

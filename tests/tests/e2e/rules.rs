@@ -153,7 +153,8 @@ async fn each_cause_has_its_alarm_and_its_command_once_when_leaders_are_killed()
     for id in ids {
         let told = async || alarms(&nodes, id).await.unwrap_or_default();
         // The rule may have begun behind the first messages of a device.
-        let is_done = |told: &Vec<String>| told.len() > 2 * (rounds - 5) && told.len() % 2 == 0;
+        let is_done =
+            |told: &Vec<String>| told.len() > 2 * (rounds - 5) && told.len().is_multiple_of(2);
         let told = until("all alarms have come and gone", told, is_done).await;
         assert!(
             expected.starts_with(&told.iter().map(String::as_str).collect::<Vec<_>>()),

@@ -146,16 +146,16 @@ mod tests {
         lit(ScalarValue::TimestampNanosecond(Some(milliseconds * 1_000_000 + 1), None))
     }
 
-    fn devices(keys: &[&str]) -> Option<BTreeSet<DeviceId>> {
-        Some(keys.iter().map(|key| DeviceId::from_key(key).expect("a legal id")).collect())
+    fn devices(keys: &[&str]) -> BTreeSet<DeviceId> {
+        keys.iter().map(|key| DeviceId::from_key(key).expect("a legal id")).collect()
     }
 
     #[test]
     fn devices_and_names_are_those_that_all_conditions_allow() {
         let either = col("device").eq(lit("a")).or(lit("b/m").eq(col("device")));
         let listed = col("device").in_list(vec![lit("b/m"), lit("c"), lit("no id!/")], false);
-        assert_eq!(Bounds::of(std::slice::from_ref(&either)).devices, devices(&["a", "b/m"]));
-        assert_eq!(Bounds::of(&[either.clone().and(listed)]).devices, devices(&["b/m"]));
+        assert_eq!(Bounds::of(std::slice::from_ref(&either)).devices, Some(devices(&["a", "b/m"])));
+        assert_eq!(Bounds::of(&[either.clone().and(listed)]).devices, Some(devices(&["b/m"])));
         let other = col("device").eq(lit("a")).or(col("name").eq(lit("x")));
         assert_eq!(Bounds::of(&[other]), Bounds::of(&[]));
         let without = col("device").in_list(vec![lit("a")], true);

@@ -102,7 +102,7 @@ impl Readings {
                 match found.get_mut(name) {
                     Some(series) => series.add(row, value),
                     None if has_room => {
-                        drop(found.insert(name.to_owned(), Series::new(row, value)))
+                        drop(found.insert(name.to_owned(), Series::new(row, value)));
                     }
                     None => {}
                 }

@@ -281,6 +281,7 @@ fn device_change_to_record(change: &DeviceChange) -> Kind {
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "one short arm for each kind")]
 fn device_change_from_record(kind: Kind) -> Result<DeviceChange, Invalid> {
     Ok(match kind {
         Kind::Create(create) => DeviceChange::Create(create_from_record(create)?),

@@ -1,7 +1,7 @@
 //! Tests of certificate checks (S-14). Each refusal must have the expected reason.
 
 use bytes::Bytes;
-use drover_core::definitions::Possession;
+use drover_core::definitions::{Possession, Trust};
 use drover_core::device::{Device, Key, Presence, Status};
 use drover_core::ids::{Etag, GenerationId, LogTime};
 use drover_core::mailbox::Head;
