@@ -84,8 +84,8 @@ sim-mutants: build ## plant sixteen mistakes, one after the other: the simulatio
 	$(CHAOS) sim --mutant rules-apart
 
 fuzz: setup ## fuzz the query language for a minute: make fuzz ARGS=-max_total_time=3600
-	@mkdir -p $(CORPUS) && split -l 1 cluster/core/fuzz/seeds.txt $(CORPUS)/seed-
-	RUSTFLAGS='$(COVERAGE)' $(CARGO) run --manifest-path cluster/core/fuzz/Cargo.toml --target host-tuple -- \
+	@mkdir -p $(CORPUS) && split -l 1 tests/fuzz/seeds.txt $(CORPUS)/seed-
+	RUSTFLAGS='$(COVERAGE)' $(CARGO) run --manifest-path tests/fuzz/Cargo.toml --target host-tuple -- \
 		$(CORPUS) -artifact_prefix=$(CORPUS)/ -timeout=5 -max_total_time=60 $(ARGS)
 
 chaos: build ## kill nodes of a real cluster and check the promises: make chaos ARGS="--minutes 10"
