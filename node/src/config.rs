@@ -166,6 +166,8 @@ pub struct Uploads {
 pub struct Transfers {
     /// Empty: jobs need URLs with a signature.
     pub url: String,
+    /// A host for such URLs besides Azure's public cloud; may be empty.
+    pub blob_host: String,
 }
 
 /// The budget of queries.

@@ -140,7 +140,7 @@ async function transfers(folder) {
   same(await ended(registry.exportDevicesToBlob(container('out'), false)), ['completed', null]);
   await registry.delete('pump');
   // The hub reads a mebibyte at a time, so the first line comes in two pieces.
-  blobs['in/devices.txt'] = Buffer.from(`\ufeff{"id":"long"${' '.repeat(1 << 20)}}\r\n{"id":\n{"id":"a b"}\n${blobs['out/devices.txt']}{"id":"c","importMode":"delete"}`);
+  blobs['in/devices.txt'] = Buffer.from(`\ufeff${' '.repeat((1 << 20) - 8)}{"id":"long"}\r\n{"id":\n{"id":"a b"}\n${blobs['out/devices.txt']}{"id":"c","importMode":"delete"}`);
   same(await ended(registry.importDevicesFromBlob(container('in'), container('out'))), ['completed', 'refused lines: 2, see importErrors.log']);
   same(lines(blobs['out/importErrors.log']).map(({ line, errorCode }) => [line, errorCode]), [[2, 'IotHubFormatError'], [3, 'ArgumentInvalid']]);
   same(ids(await body(registry.list())), ['b', 'long', 'pump']);
@@ -159,7 +159,7 @@ async function transfers(folder) {
   same(lines(fs.readFileSync(new URL(`${folder}/today/devices.txt`))).map(keyOf), [null, null, null, null]);
   same(await ended(registry.importDevicesFromBlobByIdentity(`${folder}/today`, folder)), ['completed', null]);
   same(keyOf(await body(registry.get('pump'))), key);
-  for (const elsewhere of ['file:///etc', 'file:///etc?sig=1', `${folder}x`, `${folder}/..`, `${folder}/a%2F..%2F..`, 's3://other', 'http://example.com/c?sig=1']) {
+  for (const elsewhere of ['file:///etc', 'file:///etc?sig=1', `${folder}x`, `${folder}/..`, `${folder}/a%2F..%2F..`, 's3://other', 'https://localhost/c?sig=1']) {
     await assert.rejects(registry.exportDevicesToBlobByIdentity(elsewhere, false), { name: 'ArgumentError' }, elsewhere);
   }
   same((await body(registry.listJobs())).map(({ status }) => status), ['completed', 'completed', 'cancelled', 'failed', 'failed', 'completed', 'completed']);

@@ -65,7 +65,7 @@ async function ofRegistry() {
   await refused(409, 'DeviceAlreadyExists', 'DeviceAlreadyExistsError', create('pump'));
   await refused(409, 'ModuleAlreadyExistsOnDevice', 'DeviceAlreadyExistsError', registry.addModule({ deviceId: 'pump', moduleId: 'n0' }));
   await refused(412, 'PreconditionFailed', 'InvalidEtagError', registry.updateTwin('pump', { tags: {} }, 'AAAAAAAAAAE='));
-  await refused(413, 'MessageTooLarge', 'Error', registry.updateTwin('pump', { tags: { a: 'x'.repeat(8 << 20) } }, '*'));
+  await refused(413, 'MessageTooLarge', 'Error', registry.updateTwin('pump', { tags: { a: 'x'.repeat(1 << 20) } }, '*'));
   await refused(413, 'TooManyDevices', 'Error', send('POST', `/devices${VERSION}`, many(101, (id) => ({ id }))));
   await refused(413, 'TooManyModulesOnDevice', 'Error', registry.addModule({ deviceId: 'pump', moduleId: 'more' }));
   assert.equal((await registry.list()).responseBody.length, 1, 'nothing that was refused is stored');

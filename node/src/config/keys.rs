@@ -200,6 +200,10 @@ pub const KEYS: &[(&str, &str)] = &[
         "A folder or bucket, written like uploads.url, in which import and export jobs may read and write with the credentials of the node. If empty, jobs need containers of Azure Blob Storage with a signature",
     ),
     (
+        "transfers.blob_host",
+        "A host whose containers jobs may use with a signature, besides those of blob.core.windows.net: an account in another cloud, or an emulator. Jobs can send requests to each of its ports",
+    ),
+    (
         "sql.connections",
         "Clients of listen.sql that can be connected at once. One address can have half of them",
     ),

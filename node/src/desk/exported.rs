@@ -12,6 +12,9 @@ use drover_proto::admin::{self, authentication::Kind};
 
 use super::credentials::key_text;
 
+/// Room for a full twin with its metadata. Parsed JSON takes many times the memory of its text.
+pub(crate) const ENTRY_BYTES_MAX: usize = 1024 * 1024;
+
 /// What is to be done with an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
@@ -44,6 +47,9 @@ pub(crate) struct Entry {
 impl Entry {
     /// Reads one JSON object.
     pub(crate) fn parse(line: &[u8]) -> Result<Self, String> {
+        if line.len() > ENTRY_BYTES_MAX {
+            return Err(format!("it is longer than {ENTRY_BYTES_MAX} bytes"));
+        }
         Self::read(&json::parse_object(line).map_err(|invalid| invalid.problem)?)
     }
 

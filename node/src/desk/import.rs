@@ -1,7 +1,8 @@
 //! Brings devices and modules in line with [entries](super::exported) of Azure's JSON.
 //!
 //! An entry takes up to three changes: identity, twin, supplement. Each is made only if it changes something. So an entry that broke
-//! off is completed by its repeat, and a repeat raises no version and ends no connection.
+//! off is completed by its repeat, and a repeat raises no version and ends no connection. That holds for the usual mode, `createOrUpdate`, and
+//! for `update`. The other modes are carried out, or refused, each time.
 
 use std::collections::BTreeMap;
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use drover_core::access::Permission::RegistryWrite;
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
@@ -35,11 +36,12 @@ async fn change(call: Call) -> Answer {
 }
 
 fn entries(call: &Call) -> Result<Vec<Entry>, Problem> {
-    let items: Vec<Box<RawValue>> = call.json()?;
+    let items: Vec<IgnoredAny> = call.json()?;
     if items.len() > BULK_MAX {
         let text = format!("send at most {BULK_MAX} devices at once, not {}", items.len());
         return Err(Problem::new(TOO_MANY_DEVICES, text));
     }
+    let items: Vec<Box<RawValue>> = call.json()?;
     let (mut entries, mut seen) = (Vec::new(), BTreeSet::new());
     for (number, item) in (1..).zip(items) {
         let entry = Entry::parse(item.get().as_bytes());

@@ -11,6 +11,7 @@ use super::call::{Call, invalid, parse};
 use super::router::{Operation, operation};
 use crate::azure_http::problem::Problem;
 use crate::desk::pages;
+use crate::desk::rights::denied;
 
 /// As at Azure, a reader of the registry may query: it is the only way to list more than 1,000 devices.
 const READ: &[Permission] = &[ServiceRead, RegistryRead];
@@ -36,11 +37,15 @@ struct Counted {
 
 async fn query(call: Call) -> Answer {
     let Statement { query } = call.json()?;
+    let is_of_jobs = JobQuery::parse(&query).is_some();
+    if is_of_jobs && !call.caller.may(ServiceRead) {
+        return Err(denied("the results of jobs need a policy with ServiceRead").into());
+    }
     let shards = call.cluster().meta().ok_or(Error::NotInitialized)?.shard_count;
     let from = pages::place(&call.continuation().unwrap_or_default(), shards)
         .map_err(|_| invalid("x-ms-continuation: send that of the previous page, unchanged"))?;
     let found = call.cluster().query(&query, from, call.page_size()?).await?;
-    let item_type = if JobQuery::parse(&query).is_some() {
+    let item_type = if is_of_jobs {
         "DeviceJob"
     } else if found.columns.is_empty() {
         "Twin"

@@ -23,11 +23,12 @@ use super::answer::Answer;
 use super::call::Call;
 use crate::azure_http::problem::{Code, NOT_FOUND, Problem, THROTTLED, UNAUTHORIZED};
 use crate::azure_http::request::{check_version, query_item, read_ahead, read_body};
+use crate::desk::exported::ENTRY_BYTES_MAX;
 use crate::desk::rights::{Caller, Presented};
 use crate::peer::Peer;
 
 /// Enough for a bulk call of 100 devices, each with the largest tags and desired properties.
-const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
+const BULK_BYTES_MAX: usize = 8 * 1024 * 1024;
 const METHOD_NOT_ALLOWED: Code = Code(405_000, "GenericMethodNotAllowed");
 
 /// One kind of request, who may send it, and the function that answers it.
@@ -69,7 +70,12 @@ async fn answer(State(api): State<Arc<Api>>, request: Request) -> Answer {
     let (operation, names) = api.find(&parts)?;
     let caller = api.authorize(&parts, operation.permissions)?;
     check_version(query_item(parts.uri.query(), "api-version").unwrap_or_default())?;
-    let body = read_body(body, BODY_BYTES_MAX).await?;
+    let bytes_max = if (operation.method, operation.path) == ("POST", "/devices") {
+        BULK_BYTES_MAX
+    } else {
+        ENTRY_BYTES_MAX
+    };
+    let body = read_body(body, bytes_max).await?;
     (operation.answer)(Call { server: api.server.clone(), caller, parts, names, body }).await
 }
 

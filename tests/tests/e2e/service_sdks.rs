@@ -37,7 +37,9 @@ async fn the_service_sdk_for_python_does_its_whole_job() -> Result<()> {
 #[tokio::test]
 async fn the_service_sdk_for_node_does_its_whole_job() -> Result<()> {
     let (_folder, url) = folder()?;
-    let nodes = Nodes::start_with(1, &[("transfers.url", &url)]).await?;
+    let nodes =
+        Nodes::start_with(1, &[("transfers.url", &url), ("transfers.blob_host", "127.0.0.1")])
+            .await?;
     programs::run(script(&nodes, 0, "service.js")?.arg(url)).await.map(drop)
 }
 
@@ -120,6 +122,9 @@ async fn each_policy_may_do_over_rest_what_its_permissions_say_and_no_more() -> 
     let mut hub = connect(&nodes, 0).await?;
     for (name, token) in tokens.into_iter().filter(|(name, _)| name != "iothubowner") {
         hub.token = token;
+        let jobs = br#"{"query":"SELECT * FROM devices.jobs"}"#;
+        let answer = hub.ask(&format!("POST /devices/query{VERSION}"), &[], jobs).await?;
+        assert_eq!(answer.status != 401, name.starts_with("service"), "{name}");
         for (policies, requests) in allowed {
             for request in requests {
                 let answer = hub.ask(&format!("{request}{VERSION}"), &[], b"").await?;

@@ -1,7 +1,7 @@
 //! The places that import and export jobs may read and write.
 //!
 //! A caller names a container by its URL. Either the URL has a signature for Azure Blob Storage, or it lies below `transfers.url`.
-//! The right to change the registry must not open the node's other files, nor the other buckets of its credentials.
+//! The right to change the registry must not open the node's other files, other buckets, or the hosts of its network.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt as _, Ret
 use tokio::io::AsyncWriteExt as _;
 use url::Url;
 
-use crate::{bucket, tls};
+use crate::{bucket, config, tls};
 
 /// Files are read in pieces, so that no request stays open while devices are written.
 const PIECE_BYTES: u64 = 1024 * 1024;
@@ -29,6 +29,7 @@ const RETRY_TIME: Duration = Duration::from_secs(30);
 pub(super) struct Containers {
     /// `transfers.url` with a slash at its end, and the place that it names.
     own: Option<Arc<(String, Container)>>,
+    blob_host: Arc<str>,
 }
 
 /// A folder in a store.
@@ -38,14 +39,15 @@ pub(super) struct Container {
 }
 
 impl Containers {
-    /// `own` may be empty.
-    pub(super) fn new(own: &str) -> Result<Self, String> {
+    pub(super) fn new(config: &config::Transfers) -> Result<Self, String> {
+        let (own, blob_host) = (config.url.as_str(), Arc::from(config.blob_host.as_str()));
         if own.is_empty() {
-            return Ok(Self { own: None });
+            return Ok(Self { own: None, blob_host });
         }
         let url = Url::parse(own).map_err(|error| error.to_string())?;
         let (store, folder) = bucket::open(&url, bucket::environment())?;
         Ok(Self {
+            blob_host,
             own: Some(Arc::new((as_folder(&url), Container { store: store.into(), folder }))),
         })
     }
@@ -54,6 +56,13 @@ impl Containers {
     pub(super) fn open(&self, url: &str) -> Result<Container, String> {
         let url = Url::parse(url).map_err(|error| format!("a container needs a URL: {error}"))?;
         if let Some(signature) = url.query() {
+            let is_allowed = |host: &str| {
+                host.ends_with(".blob.core.windows.net")
+                    || host.eq_ignore_ascii_case(&self.blob_host)
+            };
+            if !url.host_str().is_some_and(is_allowed) {
+                return Err("a container with a signature must be at blob.core.windows.net, or at the hub's transfers.blob_host".to_owned());
+            }
             return signed(&url, signature);
         }
         let below = self.own.as_deref().and_then(|(prefix, own)| {

@@ -29,6 +29,8 @@ use crate::desk::parameters::PAGE_SIZE_MAX;
 
 /// A new job deletes those that are older than so many others.
 const JOBS_KEPT: usize = 100;
+/// Leaves room in the definition for a failure that repeats a name.
+const REQUEST_BYTES_MAX: usize = 8 * 1024;
 pub(super) const JOB_NOT_FOUND: Code = Code(404_002, "JobNotFound");
 
 pub(super) fn operations() -> Vec<Operation> {
@@ -83,6 +85,11 @@ impl Request {
 
 async fn create(call: Call) -> Answer {
     let (cluster, runner) = (call.cluster(), &call.server.transfers);
+    if call.body.len() > REQUEST_BYTES_MAX {
+        return Err(invalid(format!(
+            "a job may have {REQUEST_BYTES_MAX} bytes: use shorter names"
+        )));
+    }
     let transfer = call.json::<Request>()?.transfer()?;
     for url in transfer.input.iter().chain([&transfer.output]) {
         runner.containers.open(url).map_err(invalid)?;

@@ -38,7 +38,7 @@ impl Runner {
         cluster: Cluster,
         config: &config::Transfers,
     ) -> Result<Self, String> {
-        let containers = Containers::new(&config.url)
+        let containers = Containers::new(config)
             .map_err(|problem| format!("transfers.url is not a folder or a bucket: {problem}"))?;
         Ok(Self { cluster, containers, created: Arc::default() })
     }
@@ -70,6 +70,13 @@ impl Runner {
 
     async fn attempt(&self, job: &Definition, transfer: &Transfer) -> Result<(), Error> {
         let (cluster, name, attempt) = (&self.cluster, job.name.as_str(), transfer.attempt + 1);
+        if attempt > ATTEMPTS_MAX {
+            let problem =
+                Some(format!("it broke off {ATTEMPTS_MAX} times: see the logs of the nodes"));
+            let failed =
+                Transfer { status: TransferStatus::Failed, problem, ..transfer.unsigned() };
+            return self.write(name, failed).await.map(drop);
+        }
         let claimed = Transfer { status: TransferStatus::Running, attempt, ..transfer.clone() };
         cluster
             .define(Kind::Transfer, name, Condition::Match(job.etag), claimed.document())
