@@ -1,7 +1,7 @@
 //! Raises one alarm for a common cause. The devices of a site are in all shards, so the leader of the meta group does it.
 //!
 //! It reads the alarms of all shards and carries out what [`common::plan`] decides. It keeps no state, so any leader continues.
-//! Without a rule that has groups, it reads them once in each term, in case that such a rule was deleted just before.
+//! Until it has seen a rule with groups, it reads them once in each term, in case that such a rule was deleted just before.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,19 +36,21 @@ pub(crate) async fn run(cluster: Cluster) {
     // The term in which this node has found nothing left to do.
     let mut settled = None;
     let mut live = None;
+    // A shard may still hold an alarm by a version that had groups, so this stays true.
+    let mut had_groups = false;
     loop {
-        let has_groups = has_groups(&rules(&cluster));
+        had_groups = had_groups || has_groups(&rules(&cluster));
         let term = term(&cluster);
-        if term.is_none() || !has_groups && settled == term {
+        if term.is_none() || !had_groups && settled == term {
             live = None;
             sleep(PAUSE).await;
             continue;
         }
-        if has_groups && live.is_none() {
+        if had_groups && live.is_none() {
             live = Some(cluster.live(Sources::of(Source::Alarms)).await);
         }
         let is_settled = round(&cluster).await;
-        settled = term.filter(|_| is_settled && !has_groups);
+        settled = term.filter(|_| is_settled && !had_groups);
         if let Some(live) = live.as_mut().filter(|_| is_settled) {
             timeout(REST, until_held(live)).await.ok();
         }

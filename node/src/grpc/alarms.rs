@@ -14,6 +14,7 @@ use drover_proto::admin::{
 };
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::auth::caller;
@@ -21,6 +22,9 @@ use super::convert::{self, alarms, devices, documents};
 use super::status::{self, Invalid};
 use crate::desk::guard::{Guard, Readers};
 use crate::desk::moments::Moments;
+
+/// Tests of rules that run at once. Each takes a core and the memory of a segment; others wait until their deadlines.
+static TESTS: Semaphore = Semaphore::const_new(2);
 
 #[derive(Debug, Clone)]
 pub(super) struct AlarmsService {
@@ -113,6 +117,7 @@ impl Alarms for AlarmsService {
             let rule = self.cluster.definition(Kind::Rule, &name).map_err(status::of)?;
             rule.content.document().clone()
         };
+        let _turn = TESTS.acquire().await;
         let test = self.cluster.backtest(&document, since).await.map_err(status::of)?;
         Ok(Response::new(alarms::backtest(test)))
     }
@@ -125,6 +130,7 @@ impl Alarms for AlarmsService {
         let since = since.map(|since| convert::log_time("since", &since));
         let since = since.transpose().map_err(status::of)?;
         let draft = documents::object("document", &document).map_err(status::of)?;
+        let _turn = TESTS.acquire().await;
         let compared = self.cluster.compare_rule(&name, draft.as_ref(), since).await;
         Ok(Response::new(alarms::comparison(compared.map_err(status::of)?)))
     }

@@ -93,7 +93,7 @@ pub fn plan(survey: &Survey, rules: &[Arc<Definition>], now: LogTime) -> Vec<(De
     decisions
 }
 
-/// The version of a rule that forms a group.
+/// The version of a rule that forms a group: the stable one, if both do.
 #[derive(Clone, Copy)]
 struct Terms<'a> {
     origin: Etag,
@@ -102,10 +102,14 @@ struct Terms<'a> {
 }
 
 fn terms<'a>(definition: &'a Definition, group: &DeviceId) -> Option<Terms<'a>> {
-    definition.rule()?.versions().find_map(|(rule, _)| {
-        let by = rule.group.as_deref().filter(|by| by.names(group))?;
-        Some(Terms { origin: definition.origin, rule, by })
-    })
+    definition
+        .rule()?
+        .versions()
+        .filter_map(|(rule, _)| {
+            let by = rule.group.as_deref().filter(|by| by.names(group))?;
+            Some(Terms { origin: definition.origin, rule, by })
+        })
+        .last()
 }
 
 impl Group {

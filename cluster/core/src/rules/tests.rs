@@ -237,6 +237,15 @@ fn an_alarm_is_deescalated_while_it_gets_better_also_by_a_new_leader() {
 }
 
 #[test]
+fn time_alone_escalates_a_second_time() {
+    let escalation = ("escalation", "{after:1m,to:critical}");
+    let mut test =
+        Test::new(&[("when", "missing(t, '10s')"), ("until", "t < 6"), escalation], false);
+    test.choose("{}", NOTHING);
+    assert_eq!(test.all("80 {t:9}, 200"), "+10!70~80 !140");
+}
+
+#[test]
 fn a_device_gets_either_the_canary_or_the_stable_version() {
     let percentile = records("truck", "{}").0.id.percentile();
     for (canary, expected) in [(percentile, ". +2"), (percentile + 1, "+1 .")] {

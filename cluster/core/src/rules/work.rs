@@ -197,10 +197,14 @@ impl Work {
     pub(super) fn schedule(&mut self, rule: &Rule, at: LogTime, is_replay: bool) {
         let (of_when, of_until) = self.states.split_at(rule.when.states());
         let until = rule.until.as_ref().and_then(|until| until.due(of_until, at));
-        let escalation = rule.escalation.filter(|_| self.phase == Phase::Raised && !is_replay);
-        // It may be overdue after a failover.
-        let escalation =
-            escalation.map(|(after_ms, _)| self.since.plus_ms(after_ms).max(at.next()));
+        let escalation = rule.escalation.filter(|_| !is_replay);
+        let escalation = escalation.map(|(after_ms, _)| self.since.plus_ms(after_ms));
+        let escalation = match self.phase {
+            // It may be overdue after a failover.
+            Phase::Raised => escalation.map(|due| due.max(at.next())),
+            Phase::Deescalated => escalation.filter(|due| *due > at),
+            Phase::Normal | Phase::Escalated => None,
+        };
         let due = earlier(earlier(rule.when.due(of_when, at), until), escalation);
         self.due_ms = due.and_then(|due| NonZeroU64::new(due.get()));
     }

@@ -64,7 +64,8 @@ impl<'a> Replay<'a> {
     pub(super) async fn run(mut self, until: LogTime) -> Result<(), Error> {
         let looks_back_to = self.trial.looks_back_to();
         if self.rule.conditions().any(Condition::notices_silence) {
-            self.meet_all(looks_back_to).await?;
+            let kept_from = self.kept_from(until).await?;
+            self.meet_all(looks_back_to.max(kept_from)).await?;
         }
         let wanted = Wanted::of(self.rule);
         let mut next = self.cluster.offset_at(self.shard, looks_back_to).await?;
@@ -87,6 +88,15 @@ impl<'a> Replay<'a> {
             self.trial.leave(device, until);
         }
         Ok(())
+    }
+
+    /// From when on the stream is kept. Messages that retention has deleted are no silence.
+    async fn kept_from(&self, until: LogTime) -> Result<LogTime, Error> {
+        let limits =
+            ReadLimits { messages_max: 1, bytes_max: 1, wait_ms: 0, sources: Sources::ALL };
+        let page = self.cluster.read_stream(self.shard, Offset::default(), limits).await?;
+        let oldest = page.messages.first().map_or(until, |oldest| oldest.at);
+        Ok(if page.first == Offset::default() { LogTime::default() } else { oldest })
     }
 
     /// The end of the segment with this offset, and its rows from there on if columns are enough.
@@ -180,7 +190,10 @@ impl<'a> Replay<'a> {
                 let at = at.max(device.status_updated);
                 self.meet(&device.id, at).await?;
                 for module in &device.modules {
-                    self.meet(&device.id.module(module), at).await?;
+                    let id = device.id.module(module);
+                    let since =
+                        self.records(&id).await?.map_or(at, |(module, _)| module.status_updated);
+                    self.meet(&id, at.max(since)).await?;
                 }
             }
             after = devices.last().map(|device| device.id.clone());
