@@ -11,12 +11,14 @@ use serde_json::{Value, json};
 use crate::rules::{run, send_until, trucks};
 
 /// Conditions, their alarms on each truck, and whether columns are enough for them.
-const CONDITIONS: [(&str, u64, bool); 9] = [
+const CONDITIONS: [(&str, u64, bool); 10] = [
     ("t > 8", 3, true),
     ("max(t, '1h') > 8 AND door.open", 2, true),
     ("t > $twin.tags.limit", 3, true),
     ("count(t, '1h') > 11", 1, true),
-    ("sparse > 5 OR never > 1", 1, true),
+    ("sparse > 5", 1, true),
+    // The segment has texts, so a name without a column may be one.
+    ("sparse > 5 OR never > 1", 1, false),
     ("door.open = 1", 0, true),
     ("IS_NULL(sparse)", 6, false),
     ("mixed > 5", 1, false),
