@@ -53,6 +53,6 @@
 
 <style>
   .row { margin-top: 16px; }
-  .input { width: 240px; }
+  .input { width: 240px; min-width: 0; }
   .note { margin-top: 12px; }
 </style>
