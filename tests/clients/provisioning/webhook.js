@@ -9,6 +9,7 @@ const { json } = require('node:stream/consumers');
 const { promisify } = require('node:util');
 const { Http } = require('azure-iot-provisioning-device-http');
 const { Mqtt, MqttWs } = require('azure-iot-provisioning-device-mqtt');
+const { SymmetricKeySecurityClient } = require('azure-iot-security-symmetric-key');
 const { HOST, KEY, SCOPE, certificate, derived, register, run } = require('./scenario');
 
 const EAST = 'east.example';
@@ -17,6 +18,15 @@ const EAST = 'east.example';
 async function python({ ca, mqtts }, payload) {
   const given = { ca, port: mqtts, websocket: false, host: HOST, idScope: SCOPE, registrationId: 'snake', key: derived(KEY, 'snake'), payload };
   return (await promisify(execFile)(`${__dirname}/../../../.env/bin/python`, [`${__dirname}/../register.py`, JSON.stringify(given)])).stdout;
+}
+
+/** The exception and the code that the SDK's transport gets when it asks about an operation that never was. */
+async function unknownOperation(id, key) {
+  const transport = new Http();
+  if (key) transport.setSharedAccessSignature(await new SymmetricKeySecurityClient(id, key).createSharedAccessSignature(SCOPE));
+  const request = { provisioningHost: HOST, idScope: SCOPE, registrationId: id };
+  const error = await new Promise((resolve) => transport.queryOperationStatus(request, 'none', resolve));
+  return [error.name, JSON.parse(error.responseBody).errorCode];
 }
 
 run(async (home, east) => {
@@ -44,6 +54,8 @@ run(async (home, east) => {
   assert.ok(!JSON.stringify(asked).includes(KEY), 'the webhook gets no keys');
   assert.equal((await ask('pump', { iotHubHostName: HOST })).substatus, 'deviceDataMigrated');
   assert.equal(asked.deviceRuntimeContext.currentIotHubHostName, EAST);
+  assert.deepEqual(await unknownOperation('pump', derived(KEY, 'pump')), ['Error', 404002]);
+  assert.deepEqual(await unknownOperation('stranger'), ['UnauthorizedError', 401000]);
 
   home.link('busy.example', { ...east, https: port, ca: 'hooks.pem' });
   await assert.rejects(ask('fan', { iotHubHostName: 'busy.example' }), { name: 'ThrottlingError' });
