@@ -140,7 +140,7 @@ impl Shard {
                 self.created += 1;
                 command.provision(GenerationId::new(self.created))
             }
-            "assign" => command.assign_elsewhere(),
+            "assign-elsewhere" => command.assign_elsewhere(),
             "forget" => ForgetRegistration { if_match: command.condition() }.into(),
             _ => command.alarm_change().unwrap_or_else(|| command.device_change()),
         }

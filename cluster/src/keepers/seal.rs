@@ -57,7 +57,10 @@ async fn look(
     let storage = &*shared.storage;
     at_length(|| seal::clean(storage, shard))?;
     if let Some(segment) = next(shared, shard).await? {
-        return Ok(put(group, shard, segment).await);
+        let is_put = put(group, shard, segment).await;
+        // At once, because retention may remove the list of the segment's devices.
+        at_length(|| seal::clean(storage, shard))?;
+        return Ok(is_put);
     }
     let cuts = state::stream(storage, GroupId::Shard(shard))?.cuts;
     let mut from = (cuts != *known).then_some(Offset::default());

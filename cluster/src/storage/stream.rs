@@ -465,9 +465,10 @@ pub fn newest_at(
     let ever = keys::history_between(group, device, Shelf::Telemetry, ever.start, ever.end);
     let one = ScanLimit { records: 1, bytes: BYTES_AT_ONCE };
     let newest = storage.scan(Table::History, ever, Order::Descending, one)?;
-    match newest.first() {
-        Some((key, _)) => Ok(Some(history_place(device, key)?.0)),
-        None => segments::history::newest_at(storage, group, device),
+    match newest.first().map(|(key, _)| history_place(device, key)).transpose()? {
+        // A run of sealed messages may be left over.
+        Some((at, offset)) if offset >= segments::sealed_until(storage, group)? => Ok(Some(at)),
+        Some(_) | None => segments::history::newest_at(storage, group, device),
     }
 }
 

@@ -48,6 +48,8 @@ pub(super) async fn connect(cluster: &Cluster, device: &DeviceId) -> Option<(Ses
     Some((cluster.open_session(request).await.ok()?, queue))
 }
 
+const MESSAGES_MIN: usize = 50;
+
 /// Devices that publish until they are told to stop, with their acknowledged messages.
 pub(super) struct Publishing {
     stop: tokio::sync::watch::Sender<bool>,
@@ -79,7 +81,9 @@ impl Publishing {
                         Err(_) => drop(sessions.remove(device)),
                     },
                 }
-                if *stopped.borrow_and_update() {
+                // On a busy machine, a quick change ends before there are enough.
+                let has_enough = acknowledged.values().map(Vec::len).sum::<usize>() > MESSAGES_MIN;
+                if *stopped.borrow_and_update() && (has_enough || number > 4 * MESSAGES_MIN) {
                     break;
                 }
             }
@@ -93,7 +97,7 @@ impl Publishing {
         self.stop.send_replace(true);
         let acknowledged = self.task.await.expect("publishing does not panic");
         assert!(
-            acknowledged.values().map(Vec::len).sum::<usize>() > 50,
+            acknowledged.values().map(Vec::len).sum::<usize>() > MESSAGES_MIN,
             "too few to mean anything"
         );
         for (shard, messages) in acknowledged {

@@ -366,8 +366,11 @@ pub fn clean(storage: &dyn Storage, shard: ShardId) -> Result<(), Error> {
             let chunk = stream::chunk_before(storage, group, start.next())?;
             // Earlier runs are deleted already, and the store would step over each deletion.
             let since = stream::earliest_stamp(storage, group, &view.stream, start)?;
-            let segment = chunk.and_then(|chunk| Segment::of(storage, shard, &chunk));
-            segment.map(|segment| Ok((since, segment.end(), segment.runs()?))).transpose()
+            let Some(chunk) = chunk else { return Ok(None) };
+            // A range without messages has become an empty chunk.
+            let runs =
+                Segment::of(storage, shard, &chunk).map(|segment| segment.runs()).transpose()?;
+            Ok(Some((since, wire::record::chunk_end(&chunk).min(until), runs.unwrap_or_default())))
         });
         let Some((since, end, runs)) = found?.filter(|(_, end, _)| *end > cleaned) else { break };
         for run in runs {
