@@ -247,7 +247,7 @@ async fn a_route_back_into_the_hub_sends_nothing_and_says_why() -> Result<()> {
     let mqtts = format!("mqtts://localhost:{}/devices/{{device}}", nodes.mqtts(0).port());
     let sql = format!("postgres://iot:x@localhost:{}/hub", nodes.sql(0).port());
     let routes = [
-        ("https", https, "it takes no events by HTTP"),
+        ("https", https, "this address is the hub itself"),
         ("mqtts", mqtts, "a route cannot lead to one"),
         ("sql", sql, "check the user in the URL"),
     ];
