@@ -9,6 +9,7 @@ const device = require('azure-iot-device');
 const { NoRetry } = require('azure-iot-common');
 const { Http } = require('azure-iot-device-http');
 const { Client, Registry } = require('azure-iothub');
+const { ProvisioningServiceClient } = require('azure-iot-provisioning-service');
 const mqtt = require('mqtt');
 const { useHub } = require('./script');
 
@@ -28,9 +29,9 @@ async function refused(status, code, exception, call) {
 }
 
 // For requests that the public functions would not send: the SDK's layer below them.
-function send(method, path, body = null) {
+function send(method, path, body = null, headers = {}) {
   const rest = registry._restApiClient;
-  return promisify(rest.executeApiCall.bind(rest))(method, path, { 'Content-Type': 'application/json' }, body);
+  return promisify(rest.executeApiCall.bind(rest))(method, path, { 'Content-Type': 'application/json', ...headers }, body);
 }
 
 const create = (deviceId, more) => registry.create({ deviceId, authentication: { symmetricKey: { primaryKey: KEY, secondaryKey: KEY } }, ...more });
@@ -94,6 +95,11 @@ async function ofMethods() {
   await refused(429, 'ThrottlingException', 'ThrottlingError', Promise.all(many(20, wait)));
 }
 
+async function enrollWithoutEnd() {
+  const service = ProvisioningServiceClient.fromConnectionString(hub);
+  for (const group of many(1_001, (enrollmentGroupId) => ({ enrollmentGroupId, attestation: { type: 'symmetricKey' } }))) await service.createOrUpdateEnrollmentGroup(group);
+}
+
 function connect(id, key = KEY) {
   const sender = device.Client.fromConnectionString(`HostName=localhost;DeviceId=${id};SharedAccessKey=${key}`, Http);
   sender.setRetryPolicy(new NoRetry());
@@ -102,8 +108,11 @@ function connect(id, key = KEY) {
 
 const parts = {
   async backEnd() {
+    const stalled = refused(400, 'RequestTimedOut', 'ArgumentError', send('PUT', `/devices/late${VERSION}`, null, { 'Content-Length': 2 }));
     await ofRegistry();
     await ofMethods();
+    await refused(403, 'IotHubQuotaExceeded', 'TooManyDevicesError', enrollWithoutEnd());
+    await stalled;
     // This hub has no place for files.
     await refused(400, 'InvalidOperation', 'BlobSasError', connect('pump').uploadToBlob('a', process.stdin, 1));
   },

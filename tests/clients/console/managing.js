@@ -102,6 +102,24 @@ module.exports = {
     assert.deepEqual(page.errors, []);
   },
 
+  /** A search is saved for everybody. Then a node is drained, and used again. */
+  async drains(browser, given) {
+    const page = await signedIn(browser, given);
+    await page.at('/devices?q=pump');
+    await page.button('Save this search').click();
+    await page.getByLabel('Name of this search').fill('pumps');
+    await page.button('Save').click();
+    await page.getByRole('button', { name: /^pumps ?1$/ }).waitFor();
+    assert.deepEqual(drover(given, 'definitions', 'list', 'query').map(({ name }) => name), ['pumps']);
+
+    await page.link('Cluster').click();
+    await page.button('Drain').nth(2).click();
+    await page.button('Drain: 0 devices connect again elsewhere').click();
+    await page.button('Use it again').click();
+    await page.button('Drain').nth(2).waitFor();
+    assert.deepEqual(page.errors, []);
+  },
+
   /** With a client certificate of a policy there is nothing to type. */
   async certificate(browser, given) {
     const [certPath, keyPath] = given.files;

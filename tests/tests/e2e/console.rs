@@ -185,6 +185,13 @@ async fn a_person_runs_jobs_and_configurations() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_person_saves_a_search_and_drains_a_node() -> Result<()> {
+    let nodes = Nodes::start(3).await?;
+    let _pump = pump(&nodes).await?;
+    person("drains", &given(&nodes)?)?.says("done").await.map(drop)
+}
+
+#[tokio::test]
 async fn two_people_who_edit_one_twin_lose_nothing() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let _pump = pump(&nodes).await?;
