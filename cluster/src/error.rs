@@ -145,9 +145,7 @@ pub(crate) fn failure_of(error: crate::raft::Error) -> Failure {
 
 /// A replica with corrupt data must not serve: it is stopped, and another one is elected.
 pub(crate) fn unreadable(group: &Group, error: storage::Error) -> Failure {
-    if matches!(error, storage::Error::Corrupt { .. }) {
-        group.condemn(error.to_string());
-    }
+    group.note_unreadable(&error);
     failure_of(error.into())
 }
 

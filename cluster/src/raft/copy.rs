@@ -13,7 +13,7 @@ use drover_core::meta::Meta;
 use drover_proto::cluster::snapshot_part::Part;
 use drover_proto::cluster::{GroupRead, SnapshotHeader, SnapshotInstalled, SnapshotPart};
 use drover_proto::record;
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use openraft::ReadPolicy;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
@@ -154,7 +154,10 @@ pub(super) async fn read(
     let replica = replica.ok_or_else(|| Status::unavailable("the group does not run here"))?;
     let passed = replica.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
     passed.map_err(|error| Status::unavailable(error.to_string()))?;
-    let internal = |error: storage::Error| Status::internal(error.to_string());
+    let internal = |error: storage::Error| {
+        replica.group.note_unreadable(&error);
+        Status::internal(error.to_string())
+    };
     let export = replica.storage.export(group, CHUNK_BYTES).map_err(internal)?;
     let last = Position::find(group, &export.group).map_err(internal)?.last;
     let header = SnapshotHeader {
@@ -163,6 +166,8 @@ pub(super) async fn read(
         ..SnapshotHeader::default()
     };
     let chunks = Outgoing { chunks: export.chunks }.into_stream();
+    // A backup may be the only reader of old records.
+    let chunks = chunks.inspect_err(move |error| replica.group.note_unreadable(error));
     let rate_limit = Arc::clone(&shared.snapshot_rate_limit);
     Ok(transport::parts(header, chunks, Failure::default(), rate_limit).map(Ok).boxed())
 }

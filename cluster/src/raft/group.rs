@@ -338,6 +338,13 @@ impl Group {
         }
     }
 
+    /// Condemns this replica if a read has found its data corrupt.
+    pub fn note_unreadable(&self, error: &crate::storage::Error) {
+        if matches!(error, crate::storage::Error::Corrupt { .. }) {
+            self.condemn(error.to_string());
+        }
+    }
+
     pub(super) fn meter(&self) -> &Meter {
         &self.inner.meter
     }

@@ -452,10 +452,10 @@ impl Groups {
                 return Ok(());
             }
         };
-        peers.register(id, Replica { id: replica, raft: raft.clone(), storage: used });
         let groups = self.clone();
         let stopped = move |problem| groups.on_stopped(id, replica, problem);
-        let group = Group::new(id, replica, raft, view, stopped);
+        let group = Group::new(id, replica, raft.clone(), view, stopped);
+        peers.register(id, Replica { id: replica, raft, group: group.clone(), storage: used });
         self.inner.running.send_modify(|running| {
             Arc::make_mut(running).insert(id, group);
         });

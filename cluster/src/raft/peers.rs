@@ -23,7 +23,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::group::Raft;
+use super::group::{Group, Raft};
 use super::interest::Interests;
 use super::last_contact::LastContact;
 pub use super::link::Introduction;
@@ -442,6 +442,7 @@ pub(super) fn unexpected(node: NodeId, body: Body) -> CallError {
 pub(super) struct Replica {
     pub(super) id: ReplicaId,
     pub(super) raft: Raft,
+    pub(super) group: Group,
     pub(super) storage: Arc<dyn Storage>,
 }
 
