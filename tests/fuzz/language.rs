@@ -5,6 +5,7 @@
 use drover_core::document::Value;
 use drover_core::ids::LogTime;
 use drover_core::query::routing::{self, Message};
+use drover_core::query::signal::Cached;
 use drover_core::query::{Datum, Path, Query, Wrong, watching};
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
@@ -24,7 +25,7 @@ fn accepted<T>(text: &str, parsed: Result<T, Wrong>) -> Option<T> {
 }
 
 fn watch(rule: &watching::Condition) {
-    let mut memory = rule.begin(LogTime::default());
+    let mut memory: Vec<_> = rule.begin(LogTime::default()).collect();
     for (at, value) in [
         (0, Value::Integer(0)),
         (0, Value::Integer(i64::MAX)),
@@ -33,6 +34,7 @@ fn watch(rule: &watching::Condition) {
         (1, Value::Null),
     ] {
         let (at, message) = (LogTime::new(at), message(value));
+        let message = Cached::new(&message);
         rule.update(&mut memory, Some(&message), at);
         rule.holds(&memory, Some(&message), at);
         rule.due(&memory, at);

@@ -236,7 +236,6 @@ mod tests {
 
     use bytes::Bytes;
     use drover_core::ids::ShardCount;
-    use futures::TryStreamExt;
 
     use super::super::types::{PeerNode, log_id};
     use super::*;
