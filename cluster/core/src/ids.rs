@@ -2,6 +2,7 @@
 //!
 //! Fields are private: a value exists only if it is valid.
 
+use std::borrow::Borrow;
 use std::fmt;
 use std::num::NonZeroU32;
 use std::str::FromStr;
@@ -35,6 +36,12 @@ const SMALLEST_CHARACTER: char = '!';
 /// module by accident. A module's id is made by [`DeviceId::module`] and read back by [`DeviceId::from_key`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceId(Arc<str>);
+
+impl Borrow<str> for DeviceId {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
 
 impl DeviceId {
     /// Reads what [`DeviceId::as_str`] has written: for records and messages between nodes.

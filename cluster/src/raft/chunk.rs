@@ -77,10 +77,10 @@ impl ChunkBuilder {
         event_bytes
     }
 
-    /// Adds the writes that store the chunk, unless it is empty.
-    pub(super) fn finish(self, group: GroupId, writes: &mut Vec<Write>) {
+    /// Adds the writes that store the chunk, and returns it. `None`: it is empty.
+    pub(super) fn finish(self, group: GroupId, writes: &mut Vec<Write>) -> Option<record::Chunk> {
         if self.chunk.runs.is_empty() {
-            return;
+            return None;
         }
         for (first, run) in runs(&self.chunk) {
             let in_history = record::HistoryRun {
@@ -94,6 +94,7 @@ impl ChunkBuilder {
             writes.push(Write::Put { table: Table::History, key, value: encoded(&in_history) });
         }
         writes.push(put(group, &self.chunk));
+        Some(self.chunk)
     }
 }
 

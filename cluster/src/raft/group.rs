@@ -18,6 +18,7 @@ use tokio::sync::{RwLock, oneshot, watch};
 
 use super::load::Meter;
 use super::state_machine::{StateMachine, View};
+use super::stream_tail::StreamTail;
 use super::types::{LogId, PeerNode, Proposal, TypeConfig};
 use super::{Error, Leadership, Response};
 use crate::metrics;
@@ -203,6 +204,11 @@ impl Group {
 
     pub fn stream_end(&self) -> watch::Receiver<Offset> {
         self.inner.view.stream_end.clone()
+    }
+
+    /// The chunks that are appended from now on.
+    pub(crate) fn stream_tail(&self) -> StreamTail {
+        self.inner.view.tail.subscribe()
     }
 
     pub fn progress(&self) -> Progress {

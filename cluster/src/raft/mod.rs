@@ -44,6 +44,7 @@ mod serve;
 pub mod snapshot;
 mod snapshot_rate_limit;
 pub mod state_machine;
+pub(crate) mod stream_tail;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

@@ -30,6 +30,7 @@ use super::mailbox;
 use super::mutant;
 use super::position::Position;
 use super::snapshot::{CHUNK_BYTES, Outgoing, SnapshotData};
+use super::stream_tail::{Publisher, Readers};
 use super::thinning;
 use super::types::{LogId, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use super::working_set::WorkingSet;
@@ -52,6 +53,7 @@ pub struct View {
     pub definitions: Definitions,
     /// The offset of the stream's next message (of a shard).
     pub stream_end: watch::Receiver<Offset>,
+    pub(super) tail: Readers,
 }
 
 /// A group's applied state, and how an entry changes it.
@@ -67,6 +69,7 @@ pub struct StateMachine {
     answers: Vec<(ApplyResponder<TypeConfig>, Response)>,
     meta_view: watch::Sender<Option<Arc<Meta>>>,
     stream_end_view: watch::Sender<Offset>,
+    tail: Publisher,
 }
 
 impl fmt::Debug for StateMachine {
@@ -83,6 +86,7 @@ impl StateMachine {
     pub fn open(storage: Arc<dyn Storage>, group: GroupId) -> Result<(Self, View), Error> {
         let (meta_view, meta) = watch::channel(None);
         let (stream_end_view, stream_end) = watch::channel(Offset::default());
+        let (tail, readers) = Publisher::new();
         let mut machine = Self {
             group,
             records: WorkingSet::new(Arc::clone(&storage), group),
@@ -95,10 +99,11 @@ impl StateMachine {
             answers: Vec::new(),
             meta_view,
             stream_end_view,
+            tail,
         };
         machine.load()?;
         let definitions = machine.definitions.clone();
-        Ok((machine, View { meta, definitions, stream_end }))
+        Ok((machine, View { meta, definitions, stream_end, tail: readers }))
     }
 
     /// Loads the stored state: at the start, and after a snapshot has replaced it.
@@ -117,7 +122,8 @@ impl StateMachine {
     }
 
     /// Publishes the applied state.
-    fn publish(&self) {
+    fn publish(&mut self) {
+        self.tail.publish();
         let next = self.stream.next;
         self.stream_end_view.send_if_modified(|seen| std::mem::replace(seen, next) != next);
         let version = self.meta.as_ref().map(|meta| meta.version);
@@ -134,8 +140,9 @@ impl StateMachine {
         match self.group {
             GroupId::Meta => self.apply_meta(proposal),
             GroupId::Shard(_) => {
+                let bytes = proposal.len();
                 let batch = record::batch_from_bytes(proposal);
-                self.apply_batch(state::decoded("a log entry", batch)?)
+                self.apply_batch(state::decoded("a log entry", batch)?, bytes)
             }
         }
     }
@@ -172,7 +179,7 @@ impl StateMachine {
         self.definitions.apply(change, etag, at, &mut self.writes)
     }
 
-    fn apply_batch(&mut self, batch: Batch) -> Result<Response, Error> {
+    fn apply_batch(&mut self, batch: Batch, bytes: usize) -> Result<Response, Error> {
         if batch.changes.iter().any(is_cut) {
             // A cut reads the chunks of earlier entries, which may not be stored yet.
             self.flush()?;
@@ -193,7 +200,9 @@ impl StateMachine {
             outcomes.push(outcome);
             effects.extend(effect);
         }
-        chunk.finish(self.group, &mut self.writes);
+        if let Some(chunk) = chunk.finish(self.group, &mut self.writes) {
+            self.tail.add(chunk, bytes);
+        }
         Ok(Response::Shard { outcomes, effects })
     }
 

@@ -31,13 +31,26 @@ impl<'a> From<&'a Value> for Datum<'a> {
         match value {
             Value::Null => Self::Null,
             Value::Bool(flag) => Self::Bool(*flag),
-            #[expect(clippy::cast_precision_loss, reason = "twins hold no integer beyond 2^52")]
-            Value::Integer(number) => Self::Number(*number as f64),
-            Value::Decimal(number) => Self::number(number.as_str().parse().unwrap_or(f64::NAN)),
+            Value::Integer(_) | Value::Decimal(_) => {
+                number_of(value).map_or(Self::Undefined, Self::Number)
+            }
             Value::Text(text) => Self::Text(text.into()),
             Value::Array(items) => Self::Array(items.iter().map(Self::from).collect()),
             Value::Object(_) => Self::Object,
         }
+    }
+}
+
+/// `None`: it is no number, or too large for a double.
+#[inline]
+pub(super) fn number_of(value: &Value) -> Option<f64> {
+    match value {
+        #[expect(clippy::cast_precision_loss, reason = "twins hold no integer beyond 2^52")]
+        Value::Integer(number) => Some(*number as f64),
+        Value::Decimal(number) => {
+            number.as_str().parse().ok().filter(|number: &f64| number.is_finite())
+        }
+        Value::Null | Value::Bool(_) | Value::Text(_) | Value::Array(_) | Value::Object(_) => None,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use super::datum::number_of;
 use super::functions::Function;
 use super::parser::{self, Path};
 use super::{Datum, Name, Wrong};
@@ -61,6 +62,11 @@ pub enum Operator {
 pub trait Scope<N> {
     fn get<'a>(&'a self, name: &'a N) -> Datum<'a>;
 
+    /// The same value, if it is a number. A scope may know a quicker way.
+    fn number(&self, name: &N) -> Option<f64> {
+        self.get(name).as_number()
+    }
+
     /// The value of a function over time.
     fn window(&self, _place: usize) -> Datum<'_> {
         Datum::Undefined
@@ -80,7 +86,21 @@ impl<N: Name> Expression<N> {
 impl<N> Expression<N> {
     /// Whether the value is true. False and undefined do not hold.
     pub fn holds(&self, scope: &dyn Scope<N>) -> bool {
-        self.evaluate(scope) == Datum::Bool(true)
+        self.truth(scope) == Some(true)
+    }
+
+    /// The value, if it is a boolean.
+    #[inline]
+    pub fn truth(&self, scope: &dyn Scope<N>) -> Option<bool> {
+        let Self::Compare(sides) = self else { return self.evaluate(scope).as_bool() };
+        let (left, comparison, right) = &**sides;
+        // Most conditions are thresholds, and they need no `Datum`.
+        if let (Self::Name(name), Self::Literal(limit)) = (left, right)
+            && let Some(limit) = number_of(limit)
+        {
+            return scope.number(name)?.partial_cmp(&limit).map(|order| comparison.accepts(order));
+        }
+        comparison.holds(&left.evaluate(scope), &right.evaluate(scope))
     }
 
     pub fn evaluate<'a>(&'a self, scope: &'a dyn Scope<N>) -> Datum<'a> {
@@ -96,18 +116,14 @@ impl<N> Expression<N> {
                 let given: Vec<_> = given.collect();
                 (function.call)(&given)
             }
-            Self::Not(inner) => Datum::truth(inner.evaluate(scope).as_bool().map(|is| !is)),
+            Self::Not(inner) => Datum::truth(inner.truth(scope).map(|is| !is)),
             Self::Negative(inner) => {
                 let number = inner.evaluate(scope).as_number();
                 number.map_or(Datum::Undefined, |number| Datum::Number(-number))
             }
             Self::All(parts) => Datum::truth(joined(parts, scope, false)),
             Self::Any(parts) => Datum::truth(joined(parts, scope, true)),
-            Self::Compare(sides) => {
-                let (left, comparison, right) = &**sides;
-                let (left, right) = (left.evaluate(scope), right.evaluate(scope));
-                Datum::truth(comparison.holds(&left, &right))
-            }
+            Self::Compare(_) => Datum::truth(self.truth(scope)),
             Self::In { value, among, is_negated } => {
                 let value = value.evaluate(scope);
                 if value == Datum::Undefined {
@@ -185,7 +201,7 @@ impl<N> Expression<N> {
 fn joined<N>(parts: &[Expression<N>], scope: &dyn Scope<N>, decisive: bool) -> Option<bool> {
     let mut result = Some(!decisive);
     for part in parts {
-        match part.evaluate(scope).as_bool() {
+        match part.truth(scope) {
             Some(is) if is == decisive => return Some(decisive),
             Some(_) => {}
             None => result = None,
@@ -196,14 +212,24 @@ fn joined<N>(parts: &[Expression<N>], scope: &dyn Scope<N>, decisive: bool) -> O
 
 impl Comparison {
     fn holds(self, left: &Datum<'_>, right: &Datum<'_>) -> Option<bool> {
-        let order = || left.order(right);
         match self {
             Self::Equal => left.equals(right),
             Self::NotEqual => left.equals(right).map(|is| !is),
-            Self::Less => order().map(Ordering::is_lt),
-            Self::LessOrEqual => order().map(Ordering::is_le),
-            Self::Greater => order().map(Ordering::is_gt),
-            Self::GreaterOrEqual => order().map(Ordering::is_ge),
+            Self::Less | Self::LessOrEqual | Self::Greater | Self::GreaterOrEqual => {
+                left.order(right).map(|order| self.accepts(order))
+            }
+        }
+    }
+
+    #[inline]
+    fn accepts(self, order: Ordering) -> bool {
+        match self {
+            Self::Equal => order.is_eq(),
+            Self::NotEqual => order.is_ne(),
+            Self::Less => order.is_lt(),
+            Self::LessOrEqual => order.is_le(),
+            Self::Greater => order.is_gt(),
+            Self::GreaterOrEqual => order.is_ge(),
         }
     }
 }

@@ -56,10 +56,13 @@ pub(super) fn reading(part: &Part) -> Option<String> {
     (1..=readings::NAME_BYTES_MAX).contains(&name.len()).then_some(name)
 }
 
+/// A reading, and its value if that is a number.
+type LookedUp = (Key, Option<f64>);
+
 /// A message whose numbers are looked up and parsed once, however many rules read them.
 pub struct Cached<'a, 'm> {
     message: &'a Message<'m>,
-    numbers: [Cell<Option<(Key, f64)>>; CACHED],
+    numbers: [Cell<Option<LookedUp>>; CACHED],
 }
 
 impl<'a, 'm> Cached<'a, 'm> {
@@ -70,14 +73,19 @@ impl<'a, 'm> Cached<'a, 'm> {
 
 impl Scope<Signal> for Cached<'_, '_> {
     fn get<'a>(&'a self, signal: &'a Signal) -> Datum<'a> {
-        let Some(key) = signal.key else { return self.message.get(&signal.part) };
+        let number = signal.key.and_then(|_| self.number(signal));
+        number.map_or_else(|| self.message.get(&signal.part), Datum::Number)
+    }
+
+    fn number(&self, signal: &Signal) -> Option<f64> {
+        let Some(key) = signal.key else { return self.message.number(&signal.part) };
         let cached = &self.numbers[key.0 as usize % CACHED];
         match cached.get() {
-            Some((known, number)) if known == key => Datum::Number(number),
+            Some((known, number)) if known == key => number,
             Some(_) | None => {
-                let datum = self.message.get(&signal.part);
-                cached.set(datum.as_number().map(|number| (key, number)));
-                datum
+                let number = self.message.number(&signal.part);
+                cached.set(Some((key, number)));
+                number
             }
         }
     }

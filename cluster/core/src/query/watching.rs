@@ -46,6 +46,10 @@ impl Scope<Signal> for View<'_> {
         self.message.map_or(Datum::Undefined, |message| message.get(signal))
     }
 
+    fn number(&self, signal: &Signal) -> Option<f64> {
+        self.message?.number(signal)
+    }
+
     fn window(&self, place: usize) -> Datum<'_> {
         let window = self.windows.get(place).zip(self.memory.get(place));
         window.map_or(Datum::Undefined, |(window, state)| window.value(state, self.at))
@@ -158,9 +162,10 @@ impl Condition {
     }
 
     /// `None`: it is undefined, so nothing follows from it.
+    #[inline]
     pub fn holds(&self, memory: &[State], message: Given<'_>, at: LogTime) -> Option<bool> {
         let Parsed { expression, windows, .. } = &*self.0;
-        expression.evaluate(&View { message, windows, memory, at }).as_bool()
+        expression.truth(&View { message, windows, memory, at })
     }
 
     /// When to look again, even if no message comes.

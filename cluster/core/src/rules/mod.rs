@@ -32,6 +32,7 @@ const CHOOSING: Sources = Sources::of(Source::TwinChanges)
 #[derive(Debug)]
 pub struct Engine {
     rules: Vec<Active>,
+    sources: Sources,
     devices: BTreeMap<DeviceId, Box<[Work]>>,
     /// When to look at a device again, even if no message comes.
     timers: BTreeSet<(LogTime, DeviceId)>,
@@ -123,8 +124,11 @@ impl Active {
 impl Engine {
     /// Of the given definitions, those of rules that are on take part. `is_replay`: see [`Engine::go_live`].
     pub fn new(definitions: impl IntoIterator<Item = Arc<Definition>>, is_replay: bool) -> Self {
+        let rules: Vec<_> = definitions.into_iter().flat_map(Active::all).collect();
+        let sources = rules.iter().map(|active| Sources::of(active.rule().source));
         Self {
-            rules: definitions.into_iter().flat_map(Active::all).collect(),
+            sources: sources.fold(CHOOSING, Sources::and),
+            rules,
             devices: BTreeMap::new(),
             timers: BTreeSet::new(),
             now: LogTime::default(),
@@ -159,8 +163,17 @@ impl Engine {
 
     /// The sources that it needs, also those that tell which devices a rule concerns.
     pub fn sources(&self) -> Sources {
-        let sources = self.rules.iter().map(|active| Sources::of(active.rule().source));
-        sources.fold(CHOOSING, Sources::and)
+        self.sources
+    }
+
+    /// Whether an item can matter. It does not if the engine knows the device, and none of its rules reads this source.
+    pub fn wants(&self, device: &str, source: Source) -> bool {
+        let is_read = || {
+            self.devices
+                .get(device)
+                .is_none_or(|works| works.iter().any(|work| work.source == source))
+        };
+        CHOOSING.has(source) || self.sources.has(source) && is_read()
     }
 
     /// How long before a moment to begin a replay, to know all that matters then. What the rules in `saved` remember is known.
@@ -358,9 +371,10 @@ impl Engine {
         let mut decisions = Vec::new();
         for work in works.iter_mut().filter(|work| is_wanted(work)) {
             let active = &self.rules[work.place()];
-            let what = work.look(active.rule(), message, at, self.is_replay);
             work.through = if message.is_some() { cause.next() } else { work.through };
-            if let Some(what) = what {
+            if !work.stays_quiet(active.rule(), message, at)
+                && let Some(what) = work.look(active.rule(), message, at, self.is_replay)
+            {
                 decisions.push(active.decision(device, at, cause, what));
             }
         }

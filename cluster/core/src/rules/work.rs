@@ -146,6 +146,12 @@ impl Work {
         }
     }
 
+    /// Whether the message changes nothing: the rule has no memory, no alarm, and no reason for one. This is the usual case.
+    #[inline]
+    pub(super) fn stays_quiet(&self, rule: &Rule, message: Given<'_>, at: LogTime) -> bool {
+        !self.remembers() && !self.is_raised() && rule.when.holds(&[], message, at) != Some(true)
+    }
+
     pub(super) fn look(
         &mut self,
         rule: &Arc<Rule>,

@@ -10,11 +10,14 @@ use drover_core::query::fleet::Row;
 use drover_core::rules::{Decision, Engine, Item, Known, What};
 use drover_core::run::{Progress, Remembered, Saved};
 use drover_core::twin::Twin;
+use drover_proto::record;
 
 use super::Rules;
 use crate::followers::filter::with_message;
+use crate::raft::stream_tail::StreamTail;
 use crate::storage::stream::{self, PageLimit};
 use crate::storage::{Error, Storage, rules, state};
+use crate::wire::record::{places, run_messages, source_from_record};
 
 /// Items that are read at once.
 const ITEMS_AT_ONCE: usize = 1_000;
@@ -27,6 +30,7 @@ const DECISIONS_AT_ONCE: usize = 32;
 #[derive(Debug)]
 pub(super) struct Reading<'s> {
     storage: &'s dyn Storage,
+    tail: StreamTail,
     shard: ShardId,
     engine: Engine,
     /// The number of runs that are committed.
@@ -78,6 +82,7 @@ impl<'s> Reading<'s> {
     /// Begins where the last run ended, `progress`. What the rules look back at is read again before.
     pub(super) fn begin(
         storage: &'s dyn Storage,
+        tail: StreamTail,
         shard: ShardId,
         rules: &Rules,
         progress: Progress,
@@ -99,6 +104,7 @@ impl<'s> Reading<'s> {
         };
         let mut reading = Self {
             storage,
+            tail,
             shard,
             engine,
             runs: progress.runs,
@@ -162,28 +168,30 @@ impl<'s> Reading<'s> {
         }
     }
 
+    /// Passes the next chunks, as long as they are in memory and nothing follows from them. This takes one look for each run.
+    pub(super) fn skip(&mut self) {
+        while let Some(chunk) = self.tail.at(self.next)
+            && self.is_live
+            && self.decisions.is_empty()
+            && self.due().is_none_or(|due| due.get() > chunk.at_ms)
+            && !chunk.runs.iter().any(|run| self.wants(run))
+        {
+            self.notice(LogTime::new(chunk.at_ms));
+            self.pass(chunk.runs.iter().map(places).sum());
+        }
+    }
+
     /// Reads on. Answers whether there may be more to read.
     pub(super) fn step(&mut self) -> Result<bool, Error> {
         let now = state::stream(self.storage, GroupId::Shard(self.shard))?;
-        let limit = PageLimit {
-            messages: ITEMS_AT_ONCE,
-            bytes: BYTES_AT_ONCE,
-            sources: self.engine.sources(),
-        };
-        let page = stream::read(self.storage, self.shard, self.next, limit)?;
-        self.in_vain += page.next.get().saturating_sub(self.next.get()) as usize;
-        for stored in &page.messages {
-            if !self.is_live && stored.offset >= self.live_from {
-                self.go_live();
-            }
-            self.take(stored)?;
-            if self.decisions.len() >= DECISIONS_AT_ONCE {
-                self.next = stored.offset.next();
-                return Ok(true);
-            }
+        let before = self.next;
+        self.read_tail(now.next.min(before.plus(ITEMS_AT_ONCE as u64)))?;
+        if self.next == before && self.next != now.next {
+            self.read_store()?;
         }
-        let has_more = page.next != self.next;
-        self.next = page.next;
+        if self.has_enough() {
+            return Ok(true);
+        }
         if !self.is_live && self.next >= self.live_from {
             self.go_live();
         }
@@ -191,11 +199,73 @@ impl<'s> Reading<'s> {
         if self.is_live && self.next == now.next {
             self.notice(now.at);
         }
+        let has_more = self.next != before;
         if !has_more && !self.is_live {
             let what = format!("the rules of shard {} are ahead of its stream", self.shard);
             return Err(Error::Corrupt { what });
         }
         Ok(has_more && (self.next < now.next || !self.is_live))
+    }
+
+    /// Takes the chunks in memory that begin before `end`.
+    fn read_tail(&mut self, end: Offset) -> Result<(), Error> {
+        while self.is_live
+            && self.next < end
+            && let Some(chunk) = self.tail.at(self.next)
+        {
+            let at = LogTime::new(chunk.at_ms);
+            self.notice(at);
+            for run in &chunk.runs {
+                if !self.wants(run) {
+                    self.pass(places(run));
+                    continue;
+                }
+                for stored in run_messages(self.shard, at, self.next, run.clone()) {
+                    self.pass(1);
+                    self.take(&state::decoded("a message", stored)?)?;
+                    if self.has_enough() {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn read_store(&mut self) -> Result<(), Error> {
+        let limit = PageLimit {
+            messages: ITEMS_AT_ONCE,
+            bytes: BYTES_AT_ONCE,
+            sources: self.engine.sources(),
+        };
+        let page = stream::read(self.storage, self.shard, self.next, limit)?;
+        self.in_vain += self.left(page.next) as usize;
+        for stored in &page.messages {
+            if !self.is_live && stored.offset >= self.live_from {
+                self.go_live();
+            }
+            self.take(stored)?;
+            if self.has_enough() {
+                self.next = stored.offset.next();
+                return Ok(());
+            }
+        }
+        self.next = page.next;
+        Ok(())
+    }
+
+    fn wants(&self, run: &record::Run) -> bool {
+        self.engine.wants(&run.device, source_from_record(run.source()))
+    }
+
+    fn pass(&mut self, items: u64) {
+        self.next = self.next.plus(items);
+        self.in_vain += items as usize;
+    }
+
+    /// Whether the decisions fill a commit.
+    fn has_enough(&self) -> bool {
+        self.decisions.len() >= DECISIONS_AT_ONCE
     }
 
     fn go_live(&mut self) {

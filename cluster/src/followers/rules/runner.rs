@@ -84,21 +84,24 @@ impl Runner {
             self.propose(Run { next: Some(next), until, ..run(progress.runs) }).await;
             return Ok(Ended::Overtaken);
         }
-        let mut end = self.group.stream_end();
-        let mut reading = at_length(|| Reading::begin(store, self.shard, &self.rules, progress))?;
-        let (mut noted_at, mut saved_at) = (Instant::now(), Instant::now());
+        let (mut end, tail) = (self.group.stream_end(), self.group.stream_tail());
+        let mut reading =
+            at_length(|| Reading::begin(store, tail, self.shard, &self.rules, progress))?;
+        // The first position is noted at once. Otherwise, each of many changes of rules would read the same items again.
+        let (mut note_at, mut saved_at) = (Instant::now(), Instant::now());
         loop {
+            reading.skip();
             let is_busy = reading.left(*end.borrow_and_update()) >= BUSY_ITEMS;
             let is_due = reading.due().is_some_and(|due| due <= self.shared.clock.now());
             // Handing this thread's other tasks over takes longer than a few items do.
             let has_more =
                 if is_busy || is_due { at_length(|| reading.step()) } else { reading.step() }?;
-            let is_old = reading.is_ahead() && noted_at.elapsed() >= NOTE_EVERY;
+            let is_old = reading.is_ahead() && note_at <= Instant::now();
             while reading.has_decided() || is_old && reading.is_ahead() {
                 if !self.commit(&mut reading).await? {
                     return Ok(Ended::Overtaken);
                 }
-                noted_at = Instant::now();
+                note_at = Instant::now() + NOTE_EVERY;
             }
             self.report(reading.take_passed());
             if reading.has_new() || saved_at.elapsed() >= SAVE_EVERY {

@@ -38,7 +38,8 @@ pub use meta::{meta_entry_from_bytes, meta_entry_to_bytes, meta_from_bytes, meta
 pub use provisioning::{registration_from_bytes, registration_to_bytes};
 pub use run::{remembered_from_bytes, remembered_to_bytes, saved_from_bytes, saved_to_bytes};
 pub use stream::{
-    authentication, chunk_end, messages, places, removed, stream_from_bytes, stream_to_bytes,
+    authentication, chunk_end, messages, places, removed, run_messages, stream_from_bytes,
+    stream_to_bytes,
 };
 pub use twin::{twin_from_bytes, twin_to_bytes};
 pub use value::{object_from_bytes, object_to_bytes};

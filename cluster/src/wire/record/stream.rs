@@ -136,7 +136,8 @@ pub fn messages(
     })
 }
 
-fn run_messages(
+/// The items of one run of a chunk. `first`: the offset of the run.
+pub fn run_messages(
     shard: ShardId,
     at: LogTime,
     first: Offset,
