@@ -103,6 +103,10 @@ pub(super) fn earliest_stamp(
     if from <= stream.first || !stream.setbacks.is_empty() {
         return Ok(LogTime::default());
     }
+    if from >= stream.next {
+        // The search would step back over each chunk that the last segment has replaced.
+        return Ok(stream.at);
+    }
     Ok(LogTime::new(chunk_before(storage, group, from.next())?.map_or(0, |chunk| chunk.at_ms)))
 }
 

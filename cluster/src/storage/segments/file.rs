@@ -174,23 +174,22 @@ fn write_reading(
 pub(super) struct Reader {
     pub(super) pieces: Arc<Pieces>,
     /// What the end of the file says about its columns and pages.
-    pub(super) columns: ParquetMetaData,
+    pub(super) columns: Arc<ParquetMetaData>,
+}
+
+/// Parses the index of a file, which `pieces` must contain.
+pub(super) fn footer(pieces: &Pieces) -> Result<ParquetMetaData, ParquetError> {
+    let without_statistics = ParquetMetaDataOptions::new()
+        .with_column_stats_policy(ParquetStatisticsPolicy::SkipAll)
+        .with_encoding_stats_policy(ParquetStatisticsPolicy::SkipAll)
+        .with_size_stats_policy(ParquetStatisticsPolicy::SkipAll);
+    ParquetMetaDataReader::new()
+        .with_offset_index_policy(PageIndexPolicy::Required)
+        .with_metadata_options(Some(without_statistics))
+        .parse_and_finish(pieces)
 }
 
 impl Reader {
-    /// `pieces` must contain the index of the file.
-    pub(super) fn new(pieces: Pieces) -> Result<Self, ParquetError> {
-        let without_statistics = ParquetMetaDataOptions::new()
-            .with_column_stats_policy(ParquetStatisticsPolicy::SkipAll)
-            .with_encoding_stats_policy(ParquetStatisticsPolicy::SkipAll)
-            .with_size_stats_policy(ParquetStatisticsPolicy::SkipAll);
-        let columns = ParquetMetaDataReader::new()
-            .with_offset_index_policy(PageIndexPolicy::Required)
-            .with_metadata_options(Some(without_statistics))
-            .parse_and_finish(&pieces)?;
-        Ok(Self { pieces: Arc::new(pieces), columns })
-    }
-
     fn pages(&self, leaf: usize) -> Option<&Vec<PageLocation>> {
         Some(self.columns.offset_index()?.first()?.get(leaf)?.page_locations())
     }

@@ -6,6 +6,7 @@
 
 pub mod cut;
 pub mod file;
+mod footers;
 pub mod history;
 pub mod numbers;
 pub mod parts;
@@ -28,6 +29,7 @@ use parquet::errors::ParquetError;
 use prost::Message as _;
 
 use self::file::Reader;
+use self::footers::FileId;
 use self::pieces::{Pieces, UNSTATED_PIECE_BYTES};
 pub use self::read_ahead::ReadAhead;
 pub use self::readings::ReadingColumns;
@@ -196,8 +198,17 @@ impl<'a> Segment<'a> {
         let piece_bytes =
             self.record.piece_bytes.filter(|bytes| *bytes > 0).unwrap_or(UNSTATED_PIECE_BYTES);
         let mut pieces = Pieces::new(length, piece_bytes as usize);
-        self.load(&mut pieces, self.record.index_at as usize..length)?;
-        Reader::new(pieces).map_err(|error| self.damaged(&error))
+        let id = FileId {
+            group: self.group(),
+            offsets: (self.first, self.end()),
+            version: self.record.version,
+            index: (self.record.index_at, self.record.file_bytes),
+        };
+        let columns = self.storage.read_ahead().footers.get(id, || {
+            self.load(&mut pieces, self.record.index_at as usize..length)?;
+            file::footer(&pieces).map_err(|error| self.damaged(&error))
+        })?;
+        Ok(Reader { pieces: Arc::new(pieces), columns })
     }
 
     /// Loads what is needed to read these rows of a column.

@@ -10,7 +10,7 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::ParquetMetaData;
 
 use super::Segment;
-use super::file::Reader;
+use super::file::{Reader, footer};
 use super::history::Sealed;
 use super::pieces::Pieces;
 use crate::storage::stream::{self, between_cuts};
@@ -43,16 +43,11 @@ impl SealedPart {
     ) -> Result<Self, ParquetError> {
         let mut pieces = Pieces::new(file.len(), file.len());
         pieces.add(0, file);
-        Ok(Self::new(Reader::new(pieces)?, offsets, rows))
+        Ok(Self { offsets, rows, columns: Arc::new(footer(&pieces)?), file: pieces })
     }
 
     fn new(file: Reader, offsets: Range<Offset>, rows: Range<usize>) -> Self {
-        Self {
-            offsets,
-            rows,
-            file: Arc::unwrap_or_clone(file.pieces),
-            columns: Arc::new(file.columns),
-        }
+        Self { offsets, rows, file: Arc::unwrap_or_clone(file.pieces), columns: file.columns }
     }
 }
 

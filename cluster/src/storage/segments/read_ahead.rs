@@ -11,6 +11,7 @@ use drover_core::ids::{GroupId, Offset};
 use drover_core::message::StoredMessage;
 
 use super::super::Error;
+use super::footers::Footers;
 
 /// The memory of all segments that are kept, in bytes.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -24,6 +25,7 @@ type Messages = Arc<Vec<StoredMessage>>;
 #[derive(Default)]
 pub struct ReadAhead {
     segments: Mutex<VecDeque<(Place, Messages)>>,
+    pub(super) footers: Footers,
 }
 
 impl fmt::Debug for ReadAhead {
