@@ -175,6 +175,7 @@ pub struct Transfers {
 pub struct Sql {
     pub connections: u32,
     pub queries: u32,
+    pub cpu_percent: u32,
     pub memory: ByteSize,
     pub time: Span,
     pub rows: u64,
@@ -329,6 +330,7 @@ impl Default for Sql {
         Self {
             connections: 64,
             queries: 2,
+            cpu_percent: 25,
             memory: ByteSize::kib(128 * 1024),
             time: Span::seconds(60),
             rows: 10_000_000,
@@ -468,10 +470,11 @@ impl Config {
     }
 
     fn sql_problems(&self) -> Vec<String> {
-        let Sql { connections, queries, memory, rows, .. } = self.sql;
+        let Sql { connections, queries, cpu_percent, memory, rows, .. } = self.sql;
         let least = [
             ("connections", u64::from(connections), 1),
             ("queries", u64::from(queries), 1),
+            ("cpu_percent", u64::from(cpu_percent), 1),
             // Less is not enough for the system tables that clients ask for.
             ("memory", memory.bytes(), 8 * 1024 * 1024),
             ("rows", rows, 1),

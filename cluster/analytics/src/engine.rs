@@ -49,7 +49,7 @@ const BATCHES_MAX: usize = 2;
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// What queries of a node may take.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Budget {
     /// Memory of one query, in bytes.
     pub memory: usize,
@@ -59,6 +59,8 @@ pub struct Budget {
     pub rows: u64,
     /// Queries that run side by side. Others wait.
     pub queries: usize,
+    /// The cores that all scans together may keep busy while devices send. Above zero.
+    pub cores: f64,
 }
 
 impl Budget {
@@ -85,7 +87,7 @@ impl Engine {
     /// `threads` are [`Budget::threads`] for nothing else. They need large stacks, because planning recurses: 64 MB are enough for every text that is let through.
     pub fn new(cluster: &Cluster, threads: Handle, budget: Budget) -> Result<Self, Problem> {
         Ok(Self(Opaque::new(Arc::new(Shared {
-            state: initial(cluster)?,
+            state: initial(cluster, &tables::Share::new(budget.cores))?,
             parser: Parser::new(),
             threads,
             places: Arc::new(Semaphore::new(budget.queries)),
@@ -117,7 +119,7 @@ impl Engine {
 }
 
 /// The tables and functions that all sessions have.
-fn initial(cluster: &Cluster) -> Result<SessionState, Problem> {
+fn initial(cluster: &Cluster, share: &tables::Share) -> Result<SessionState, Problem> {
     let mut config = SessionConfig::new()
         .with_default_catalog_and_schema(DATABASE, SCHEMA)
         .with_create_default_catalog_and_schema(true)
@@ -128,7 +130,7 @@ fn initial(cluster: &Cluster) -> Result<SessionState, Problem> {
     setup_pg_catalog(&context, DATABASE, EmptyContextProvider)
         .map_err(|error| Problem::from(*error))?;
     functions::register(&mut context)?;
-    let tables = tables::all(cluster);
+    let tables = tables::all(cluster, share);
     let catalogs = Arc::clone(context.state().catalog_list());
     let information = tables::InformationSchema::new(catalogs, &tables)?;
     if let Some(catalog) = context.catalog(DATABASE) {

@@ -91,6 +91,12 @@ impl Cluster {
         self.shard_of(device).ok().and_then(read).unwrap_or_default()
     }
 
+    /// The number of items that were ever appended to the shards of this node's replicas.
+    pub fn appended_here(&self) -> u64 {
+        let replicas = self.shared.router.replicas();
+        replicas.values().map(|replica| replica.group.stream_end().borrow().get()).sum()
+    }
+
     /// This node's store, if it has a replica of the shard.
     pub(crate) fn local_store(&self, shard: ShardId) -> Option<&dyn Storage> {
         let has_replica = self.shared.router.replica(shard).is_some() && !self.shared.is_removed();

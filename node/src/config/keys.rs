@@ -212,6 +212,10 @@ pub const KEYS: &[(&str, &str)] = &[
         "Queries that run at this node side by side. Further ones wait. Their threads give way to devices",
     ),
     (
+        "sql.cpu_percent",
+        "Part of the cores that all scans together may use while devices send, in percent. Higher values make long queries quicker, and some acknowledgements slower",
+    ),
+    (
         "sql.memory",
         "Memory of one query. What does not fit is refused, because nothing is written to the disk. At least 8MiB",
     ),

@@ -29,11 +29,13 @@ pub(super) struct Sql {
 impl Sql {
     #[cfg(feature = "sql")]
     pub(super) fn start(cluster: &Cluster, config: &Config) -> Result<Self, Error> {
+        let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32);
         let budget = drover_analytics::Budget {
             memory: config.sql.memory.bytes() as usize,
             time: config.sql.time.as_duration(),
             rows: config.sql.rows,
             queries: config.sql.queries as usize,
+            cores: f64::from(cores) * f64::from(config.sql.cpu_percent) / 100.0,
         };
         let clients = Threads::start(Purpose::SqlClients)?;
         let queries = Threads::start(Purpose::Queries(budget.threads()))?;

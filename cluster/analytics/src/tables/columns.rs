@@ -27,7 +27,9 @@ use drover_core::readings;
 use super::by_device::{DEVICE, dictionary, with_devices_as};
 use super::items::{self, Fact, Items};
 
+/// A batch should take a fraction of a millisecond, because a scan pauses only between batches.
 const ROWS_AT_ONCE: usize = 8 * 1024;
+const BODIES_AT_ONCE: usize = 1024;
 
 /// What a query reads, if columns can have it.
 #[derive(Debug, Clone)]
@@ -105,6 +107,7 @@ impl Wanted {
         let wanted = leaves.filter(|(_, leaf)| self.reads(leaf.path().parts(), is_cut));
         let mask = ProjectionMask::leaves(schema, wanted.map(|(leaf, _)| leaf));
         let end = part.rows.end;
+        let at_once = if self.facts.contains(&Fact::Body) { BODIES_AT_ONCE } else { ROWS_AT_ONCE };
         let mut options = ArrowReaderOptions::new();
         if self.schema.fields().iter().any(|field| *field.data_type() == dictionary()) {
             options = options.with_schema(with_devices_as(
@@ -115,7 +118,7 @@ impl Wanted {
         let columns = ArrowReaderMetadata::try_new(part.columns, options)?;
         let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(part.file, columns)
             .with_projection(mask)
-            .with_batch_size(ROWS_AT_ONCE.min(part.rows.len()))
+            .with_batch_size(at_once.min(part.rows.len()))
             .with_row_selection(RowSelection::from_consecutive_ranges([part.rows].into_iter(), end))
             // The pages of other rows are not loaded.
             .with_row_selection_policy(RowSelectionPolicy::Selectors)

@@ -15,6 +15,7 @@ use drover_core::message::{Sources, StoredMessage};
 use tokio::time::sleep;
 
 use super::columns;
+use super::pace::{Pace, Share};
 use crate::problem::Problem;
 
 /// Items of one page.
@@ -48,6 +49,7 @@ pub(crate) struct Feed {
     columns: Option<columns::Wanted>,
     /// The end of a sealed part whose columns are not enough.
     insufficient: Offset,
+    pace: Pace,
 }
 
 /// What comes next.
@@ -59,8 +61,14 @@ pub(crate) enum Page {
 }
 
 impl Feed {
-    pub(crate) fn new(cluster: Cluster, part: Part, columns: Option<columns::Wanted>) -> Self {
+    pub(crate) fn new(
+        cluster: Cluster,
+        share: &Share,
+        part: Part,
+        columns: Option<columns::Wanted>,
+    ) -> Self {
         Self {
+            pace: share.pace(cluster.appended_here()),
             cluster,
             part,
             after: None,
@@ -69,6 +77,11 @@ impl Feed {
             columns,
             insufficient: Offset::default(),
         }
+    }
+
+    /// Call it between batches.
+    pub(crate) async fn give_way(&mut self) {
+        self.pace.give_way(|| self.cluster.appended_here()).await;
     }
 
     /// `None` after the last page.

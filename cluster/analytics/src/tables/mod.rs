@@ -8,6 +8,7 @@ mod feed;
 mod fleet;
 mod information;
 mod items;
+mod pace;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use futures::{StreamExt as _, stream};
 
 pub(crate) use self::by_device::group_by_numbers;
 pub(crate) use self::information::InformationSchema;
+pub(crate) use self::pace::Share;
 
 use self::batch::{Batch, schema};
 use self::bounds::{Bounds, pushdown};
@@ -40,8 +42,10 @@ use self::items::{Items, Rows};
 use crate::problem::Problem;
 
 /// All tables with their names.
-pub(crate) fn all(cluster: &Cluster) -> [(&'static str, Arc<dyn TableProvider>); 6] {
-    let table = |content| Arc::new(Table::new(cluster.clone(), content)) as Arc<dyn TableProvider>;
+pub(crate) fn all(cluster: &Cluster, share: &Share) -> [(&'static str, Arc<dyn TableProvider>); 6] {
+    let table = |content| {
+        Arc::new(Table::new(cluster.clone(), share.clone(), content)) as Arc<dyn TableProvider>
+    };
     [
         ("devices", table(Content::Fleet(Fleet::Devices))),
         ("modules", table(Content::Fleet(Fleet::Modules))),
@@ -61,6 +65,7 @@ enum Content {
 #[derive(Debug, Clone)]
 struct Table {
     cluster: Cluster,
+    share: Share,
     content: Content,
     schema: SchemaRef,
     /// If `device` has numbers instead of ids.
@@ -68,7 +73,7 @@ struct Table {
 }
 
 impl Table {
-    fn new(cluster: Cluster, content: Content) -> Self {
+    fn new(cluster: Cluster, share: Share, content: Content) -> Self {
         let schema = match content {
             Content::Fleet(fleet) => {
                 schema(fleet.columns().into_iter().map(|(name, kind, _)| (name, kind)))
@@ -77,7 +82,7 @@ impl Table {
                 schema(items.columns().iter().map(|(name, kind, _)| (*name, *kind)))
             }
         };
-        Self { cluster, content, schema, numbers: None }
+        Self { cluster, share, content, schema, numbers: None }
     }
 
     /// The parts that can have matching rows.
@@ -131,6 +136,7 @@ impl Table {
                 };
                 Arc::new(ItemsPart {
                     cluster,
+                    share: self.share.clone(),
                     items,
                     part,
                     names: bounds.names.clone(),
@@ -215,6 +221,7 @@ impl PartitionStream for FleetPart {
 #[derive(Debug)]
 struct ItemsPart {
     cluster: Cluster,
+    share: Share,
     items: Items,
     part: feed::Part,
     names: Option<std::collections::BTreeSet<String>>,
@@ -254,7 +261,7 @@ impl ItemsPart {
         let batch = Batch::new(SchemaRef::clone(&self.schema), &columns);
         let rows = Rows::new(self.items, batch, self.names.as_ref(), reservation);
         let wanted = columns::Wanted::of(self.items, &self.columns, sealed, self.names.as_ref());
-        let feed = Feed::new(self.cluster.clone(), self.part.clone(), wanted);
+        let feed = Feed::new(self.cluster.clone(), &self.share, self.part.clone(), wanted);
         let state = Some(Reading { feed, rows, sealed: None });
         let batches = stream::try_unfold(state, |state| async move {
             let Some(mut reading) = state else { return Ok(None) };
@@ -277,6 +284,7 @@ impl Reading {
     /// The next rows, and whether there may be more.
     async fn next(&mut self) -> Result<(RecordBatch, bool)> {
         loop {
+            self.feed.give_way().await;
             if let Some(batch) = self.sealed.as_mut().and_then(Iterator::next) {
                 return Ok((batch?, true));
             }
