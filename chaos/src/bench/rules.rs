@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at, sleep, timeout};
 
-use super::figures::System;
+use super::figures::{System, median};
 use super::hub::{self, SHARDS, SHARDS_PER_NODE, start};
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
@@ -20,9 +20,9 @@ use crate::mqtt::codec::{self, Packet};
 use crate::mqtt::link::Link;
 use crate::nodes::{Nodes, Place};
 
-pub(super) const NONE: &str = "messages a second, no rules";
-pub(super) const OTHERS: &str = "messages a second, 100 rules for other devices";
-pub(super) const ALL: &str = "messages a second, 100 rules that read each";
+const NONE: &str = "messages a second, no rules";
+pub(super) const OTHERS: &str = "telemetry with 100 rules for other devices, to none";
+pub(super) const ALL: &str = "telemetry with 100 rules that read each message, to none";
 pub(super) const ANSWERED: [&str; 2] = ["acknowledgement, p50 ms", "acknowledgement, p99 ms"];
 pub(super) const COMMANDED: [&str; 2] =
     ["reading to command at the device, p50 ms", "reading to command at the device, p99 ms"];
@@ -33,6 +33,9 @@ pub(super) const CAUGHT_UP: &str = "s from SIGKILL of a leader until its rules a
 const RULES: usize = 100;
 const DEVICES: usize = 100;
 const WINDOW: u16 = 16;
+/// The speed of a machine drifts by a fifth within a minute. So rates are compared within rounds of short turns.
+const TURN: Duration = Duration::from_millis(200);
+const ROUNDS: usize = 24;
 /// Of each device, for the test of a rule.
 const STORED: usize = 20_000;
 /// Enough for their memory to stand out from the noise of a node.
@@ -52,10 +55,10 @@ pub(super) async fn all(sitting: &mut Sitting) {
     if !sitting.options.wants(Row::Rules) {
         return;
     }
-    let result = telemetry(sitting).await;
-    sitting.note("telemetry with rules", result);
     let result = commands(sitting).await;
     sitting.note("commands of rules", result);
+    let result = telemetry(sitting).await;
+    sitting.note("telemetry with rules", result);
     let result = killed(sitting).await;
     sitting.note("rules after a kill", result);
     let result = tested(sitting).await;
@@ -73,33 +76,54 @@ async fn define(nodes: &Nodes, count: usize, rule: &Value) -> anyhow::Result<()>
 }
 
 async fn telemetry(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let (mut nodes, fleet) = start(3, SHARDS).await?;
-    nodes.admin().create_devices(&fleet, 0..DEVICES).await?;
-    let rule = |devices: &str, is_enabled: bool| json!({ "devices": devices, "when": "temperature > 30", "alarm": "low", "enabled": is_enabled });
-    let states = [
-        (NONE, rule("true", false)),
-        (OTHERS, rule("tags.kind = 'truck'", true)),
-        (ALL, rule("true", true)),
-    ];
-    let mut rates: [Vec<f64>; 3] = Default::default();
-    // In turns, so that the machine's moods concern all three.
-    for _ in 0..sitting.options.repeats() {
-        for ((_, rule), rates) in states.iter().zip(&mut rates) {
-            define(&nodes, RULES, rule).await?;
-            let duration = sitting.options.duration();
-            let plan = closed::Plan::new(Kind::Readings, DEVICES, WINDOW, duration);
-            let report = closed::run(&fleet, &plan).await?;
-            ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
-            // Rules that fall behind would look cheap, so the time that they need afterwards counts.
-            let ended = Instant::now();
-            let late = until_read(&nodes, 0).await?.saturating_duration_since(ended + SLACK);
-            rates.push(report.per_second * duration.div_duration_f64(duration + late));
+    let mut figures: [Vec<f64>; 3] = Default::default();
+    // Two clusters with the same rules differ by a few percent, so several are compared.
+    for _ in 0..3 * sitting.options.repeats() {
+        let [none, others, all] = turns().await?;
+        let ratios = |rates: Vec<f64>| {
+            rates.iter().zip(&none).map(|(with, without)| with / without).collect()
+        };
+        for (figure, values) in figures.iter_mut().zip([ratios(others), ratios(all), none]) {
+            figure.extend(median(&values));
         }
     }
-    for ((metric, _), rates) in states.into_iter().zip(rates) {
-        sitting.add(Row::Rules, System::Drover3, metric, rates);
+    for (metric, values) in [OTHERS, ALL, NONE].into_iter().zip(figures) {
+        sitting.add(Row::Rules, System::Drover3, metric, values);
     }
-    nodes.check_alive()
+    Ok(())
+}
+
+/// The rates of three new clusters in each round: without rules, with rules for other devices, and with rules for all.
+async fn turns() -> anyhow::Result<[Vec<f64>; 3]> {
+    let plan = closed::Plan {
+        warm_up: TURN / 4,
+        ..closed::Plan::new(Kind::Readings, DEVICES, WINDOW, TURN)
+    };
+    let mut clusters = Vec::new();
+    for devices in [None, Some("tags.kind = 'truck'"), Some("true")] {
+        let (nodes, fleet) = start(3, SHARDS).await?;
+        nodes.admin().create_devices(&fleet, 0..DEVICES).await?;
+        if let Some(devices) = devices {
+            let rule = json!({ "devices": devices, "when": "temperature > 30", "alarm": "low" });
+            define(&nodes, RULES, &rule).await?;
+        }
+        clusters.push((nodes, closed::Connections::open(&fleet, &plan).await?));
+    }
+    let mut rates: [Vec<f64>; 3] = Default::default();
+    // A cluster compacts into the next one's turn. In this order each follows each other one equally often.
+    for turn in [0, 1, 2, 0, 2, 1].repeat(ROUNDS / 2) {
+        let (nodes, devices) = &mut clusters[turn];
+        let report = devices.run(&plan).await?;
+        ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
+        // Rules that fall behind would look cheap, so the time that they need afterwards counts. Those for other devices rest
+        // between their looks.
+        let in_time = Instant::now() + if turn == 1 { SLACK } else { PAUSE };
+        let read = if turn == 0 { in_time } else { until_read(nodes, 0).await? };
+        let late = read.saturating_duration_since(in_time);
+        rates[turn].push(report.per_second * TURN.div_duration_f64(TURN + late));
+        nodes.check_alive()?;
+    }
+    Ok(rates)
 }
 
 /// Answers when the rules of each shard had at most so many items left.
@@ -176,7 +200,7 @@ async fn commands(sitting: &mut Sitting) -> anyhow::Result<()> {
     nodes.admin().create_devices(&fleet, 0..DEVICES).await?;
     let rule = json!({ "when": "temperature > 30", "command": { "compressor": "on" }, "atMost": "1000/m" });
     nodes.admin().define("rule", "too-warm", &rule.to_string()).await?;
-    let duration = sitting.options.duration();
+    let duration = sitting.options.duration() * sitting.options.repeats() as u32;
     let (links, _) = idle::connect(&fleet, 0..DEVICES).await?;
     let begin = Instant::now() + PAUSE;
     let mut tasks = JoinSet::new();
@@ -217,7 +241,8 @@ impl Truck {
         let mut tallies = [report::Tally::new(), report::Tally::new()];
         let mut ticks = interval_at(self.begin, MESSAGE_EVERY);
         let topic = self.fleet.topic(self.number);
-        let mut is_warm = false;
+        // Half of the trucks begin warm, so that the causes come at an even rate.
+        let mut is_warm = self.number.is_multiple_of(2);
         while ticks.tick().await < self.end {
             is_warm = !is_warm;
             let body = json!({ "temperature": if is_warm { 35 } else { 5 } }).to_string();

@@ -265,14 +265,13 @@ fn rules_claims(figures: &Figures) -> [Claim; 7] {
     let get = |metric| figures.get(Row::Rules, System::Drover3, metric);
     let ratio = |over, under| Some(get(over)? / get(under)?);
     let claim = |what, bar, unit, value| Claim { what, bar, value, unit };
-    let at_least =
-        |what, bound, over| claim(what, Bar::AtLeast(bound), " ×", ratio(over, rules::NONE));
+    let at_least = |what, bound| claim(what, Bar::AtLeast(bound), " ×", get(what));
     let [command_p50, command_p99] = rules::COMMANDED;
     let [answer_p50, answer_p99] = rules::ANSWERED;
     let soon = |what, bound, over, under| claim(what, Bar::AtMost(bound), " ×", ratio(over, under));
     [
-        at_least("telemetry with 100 rules that read each message, to none", 0.7, rules::ALL),
-        at_least("telemetry with 100 rules for other devices, to none", 0.98, rules::OTHERS),
+        at_least(rules::ALL, 0.7),
+        at_least(rules::OTHERS, 0.98),
         soon("reading to command to an acknowledgement, p50", 2.0, command_p50, answer_p50),
         soon("reading to command to an acknowledgement, p99", 4.0, command_p99, answer_p99),
         claim("test of a rule, readings a second", Bar::AtLeast(5e6), "", alone(rules::TESTED)),

@@ -41,31 +41,48 @@ impl Plan {
 
 /// Runs the devices 0 to `plan.connections` of `fleet` to the end of the plan.
 pub async fn run(fleet: &Fleet, plan: &Plan) -> anyhow::Result<Report> {
-    ensure!((1..u16::MAX).contains(&plan.window), "the window must be 1 to 65,534");
-    let (links, _) = idle::connect(fleet, 0..plan.connections).await?;
-    let mut loops = Vec::new();
-    for (number, mut link) in links {
-        let requests =
-            Requests::prepare(plan.kind, fleet, number, plan.payload_bytes, &mut link).await?;
-        loops.push(Loop::new(link, requests, plan.window));
+    Connections::open(fleet, plan).await?.run(plan).await
+}
+
+/// Devices that stay connected between runs.
+pub struct Connections(Vec<Loop>);
+
+impl Connections {
+    pub async fn open(fleet: &Fleet, plan: &Plan) -> anyhow::Result<Self> {
+        ensure!((1..u16::MAX).contains(&plan.window), "the window must be 1 to 65,534");
+        let (links, _) = idle::connect(fleet, 0..plan.connections).await?;
+        let mut loops = Vec::new();
+        for (number, mut link) in links {
+            let requests =
+                Requests::prepare(plan.kind, fleet, number, plan.payload_bytes, &mut link).await?;
+            loops.push(Loop::new(link, requests, plan.window));
+        }
+        Ok(Self(loops))
     }
-    let times = Times::from_now(plan);
-    let mut tasks = JoinSet::new();
-    for connection in loops {
-        tasks.spawn(connection.run(times));
+
+    /// Runs to the end of the plan. A connection that fails or misses an answer is closed.
+    pub async fn run(&mut self, plan: &Plan) -> anyhow::Result<Report> {
+        let times = Times::from_now(plan);
+        let mut tasks = JoinSet::new();
+        for connection in self.0.drain(..) {
+            tasks.spawn(connection.run(times));
+        }
+        let mut total = Tally::new();
+        let mut failed = Vec::new();
+        let mut last = times.measure_from;
+        while let Some(joined) = tasks.join_next().await {
+            let (connection, ended, error) = joined.context("a connection's task panicked")?;
+            total.merge(&connection.tally);
+            if error.is_none() && connection.in_flight == 0 {
+                self.0.push(connection);
+            }
+            last = last.max(ended);
+            failed.extend(error.map(|error| format!("{error:#}")));
+        }
+        let elapsed = last.min(times.end).saturating_duration_since(times.measure_from);
+        ensure!(!elapsed.is_zero(), "nothing was measured: {failed:?}");
+        Ok(total.report(elapsed, failed))
     }
-    let mut total = Tally::new();
-    let mut failed = Vec::new();
-    let mut last = times.measure_from;
-    while let Some(joined) = tasks.join_next().await {
-        let (tally, ended, error) = joined.context("a connection's task panicked")?;
-        total.merge(&tally);
-        last = last.max(ended);
-        failed.extend(error.map(|error| format!("{error:#}")));
-    }
-    let elapsed = last.min(times.end).saturating_duration_since(times.measure_from);
-    ensure!(!elapsed.is_zero(), "nothing was measured: {failed:?}");
-    Ok(total.report(elapsed, failed))
 }
 
 #[derive(Clone, Copy)]
@@ -99,10 +116,11 @@ impl Loop {
         Self { link, requests, sent_at, in_flight: 0, sent: 0, tally: Tally::new() }
     }
 
-    async fn run(mut self, times: Times) -> (Tally, Instant, Option<anyhow::Error>) {
+    async fn run(mut self, times: Times) -> (Self, Instant, Option<anyhow::Error>) {
+        (self.tally, self.sent) = (Tally::new(), 0);
         let ended = self.drive(times).await;
         self.tally.unanswered = self.in_flight;
-        (self.tally, Instant::now(), ended.err())
+        (self, Instant::now(), ended.err())
     }
 
     async fn drive(&mut self, times: Times) -> anyhow::Result<()> {

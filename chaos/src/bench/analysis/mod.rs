@@ -33,6 +33,8 @@ const DEVICES: usize = 1_000;
 const READING: &str = "temperature";
 const QUESTIONS: usize = 100;
 const RATE: u32 = 1_000;
+/// How often each repeat asks for the means.
+const MEANS_ASKED: usize = 3;
 
 pub(super) async fn all(sitting: &mut Sitting) {
     for (row, devices) in [(Row::Analysis, DEVICES), (Row::History, 10 * DEVICES)] {
@@ -53,7 +55,7 @@ async fn measure(sitting: &mut Sitting, row: Row, devices: usize) -> anyhow::Res
     let statement =
         format!("SELECT device, avg(value) FROM readings WHERE name = '{READING}' GROUP BY device");
     let mut took = Vec::new();
-    for _ in 0..=sitting.options.repeats() {
+    for _ in 0..=MEANS_ASKED * sitting.options.repeats() {
         took.push(ask(&backend, &statement, devices..=devices).await?.as_secs_f64());
     }
     // The first question finds cold caches, as those of the others do.
@@ -148,7 +150,10 @@ async fn others(sitting: &mut Sitting, archive: &Path, messages: usize) -> anyho
     let postgres = postgres::start().await?;
     let mut script = Command::new(".env/bin/python");
     script.arg("tests/clients/other_engines.py").arg(archive);
-    script.args([postgres.addresses[0].port().to_string(), sitting.options.repeats().to_string()]);
+    script.args([
+        postgres.addresses[0].port().to_string(),
+        (MEANS_ASKED * sitting.options.repeats()).to_string(),
+    ]);
     let output =
         script.output().await.context("DuckDB is missing: run make bench in the checkout")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -169,7 +174,8 @@ async fn latency(
     backend: &Backend,
 ) -> anyhow::Result<()> {
     let duration = sitting.options.duration();
-    for (metric, is_scanned) in [(QUIET, false), (SCANNED, true)] {
+    let mut p99s = [Vec::new(), Vec::new()];
+    for is_scanned in [false, true].repeat(sitting.options.repeats()) {
         let scanning = async {
             if is_scanned {
                 loop {
@@ -185,7 +191,10 @@ async fn latency(
             report = open::run(fleet, &plan) => report?,
             failed = scanning => return failed,
         };
-        sitting.add(Row::Analysis, System::Drover1, metric, vec![report.p99_ms]);
+        p99s[usize::from(is_scanned)].push(report.p99_ms);
+    }
+    for (metric, p99s) in [QUIET, SCANNED].into_iter().zip(p99s) {
+        sitting.add(Row::Analysis, System::Drover1, metric, p99s);
     }
     Ok(())
 }
