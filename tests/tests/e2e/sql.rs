@@ -183,7 +183,15 @@ async fn drivers_bind_parameters_in_both_forms_and_pandas_reads_a_frame() -> Res
     Ok(())
 }
 
-/// Statements with the functions that Grafana's data source for PostgreSQL uses: for its lists of tables and columns, and in place
+/// Grafana's condition that a table is on the search path. The parser recognises it token by token.
+const ON_SEARCH_PATH: &str = r#"quote_ident(table_schema) IN (
+    SELECT CASE WHEN trim(s[i]) = '"$user"' THEN user ELSE trim(s[i]) END
+    FROM generate_series(
+        array_lower(string_to_array(current_setting('search_path'),','),1),
+        array_upper(string_to_array(current_setting('search_path'),','),1)
+    ) as i, string_to_array(current_setting('search_path'),',') s)"#;
+
+/// The statements that Grafana's data source for PostgreSQL sends: for its lists of tables and columns, for a variable, and in place
 /// of its macros.
 #[tokio::test]
 async fn a_dashboard_finds_tables_and_columns_and_groups_by_time() -> Result<()> {
@@ -200,12 +208,35 @@ async fn a_dashboard_finds_tables_and_columns_and_groups_by_time() -> Result<()>
             .await?
             .is_empty()
     );
-    let tables = "SELECT quote_ident(table_name) AS \"table\" FROM information_schema.tables \
-                  WHERE quote_ident(table_schema) = 'public' ORDER BY 1";
-    assert_eq!(reader.ask(0, tables).await?.len(), 6);
-    let columns = "SELECT quote_ident(column_name) AS \"column\", data_type AS \"type\" \
-                   FROM information_schema.columns WHERE quote_ident(table_name) = (parse_ident('public.readings'))[2]";
-    assert_eq!(reader.ask(0, columns).await?.len(), 7);
+    let tables = format!(
+        "SELECT CASE WHEN {ON_SEARCH_PATH} THEN quote_ident(table_name) \
+         ELSE quote_ident(table_schema) || '.' || quote_ident(table_name) END AS \"table\" \
+         FROM information_schema.tables \
+         WHERE quote_ident(table_schema) NOT IN ('information_schema', 'pg_catalog', '_timescaledb_cache', 'timescaledb_information') \
+         ORDER BY CASE WHEN {ON_SEARCH_PATH} THEN 0 ELSE 1 END, 1"
+    );
+    let names = ["commands", "devices", "events", "messages", "modules", "readings"];
+    assert_eq!(reader.ask(0, &tables).await?, names, "no name needs its schema");
+    for table in ["readings", "public.readings"] {
+        let parts = format!("parse_ident('{table}')");
+        let columns = format!(
+            "SELECT quote_ident(column_name) AS \"column\", data_type AS \"type\" FROM information_schema.columns \
+             WHERE CASE WHEN array_length({parts},1) = 2 \
+             THEN quote_ident(table_schema) = ({parts})[1] AND quote_ident(table_name) = ({parts})[2] \
+             ELSE quote_ident(table_name) = '{table}' AND {ON_SEARCH_PATH} END"
+        );
+        let columns = reader.ask(0, &columns).await?;
+        assert_eq!(columns.len(), 7, "{table}");
+        assert_eq!(columns[0], "time|timestamp with time zone");
+    }
+
+    let variable = "SELECT device AS __text, device AS __value FROM devices";
+    assert_eq!(reader.ask(0, variable).await?, ["pump|pump"]);
+    let of = |devices: &str| {
+        format!("SELECT value FROM readings WHERE device IN ({devices}) AND name = 't' ORDER BY 1")
+    };
+    assert_eq!(reader.ask(0, &of("'pump','fan'")).await?, ["20.5", "21.5"]);
+    assert!(reader.ask(0, &of("'valve','fan'")).await?.is_empty());
 
     let times = "time BETWEEN '2020-01-01T00:00:00Z' AND '2100-01-01T00:00:00.123Z'";
     let series = format!(
