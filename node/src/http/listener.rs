@@ -27,6 +27,7 @@ use tower::Service as _;
 use tracing::debug;
 
 use crate::door::requests::Known;
+use crate::https::paths::respelled;
 use crate::peer::{Peer, shake_hands};
 use crate::routes::FROM_ROUTE;
 use crate::tls::ServerTls;
@@ -112,6 +113,9 @@ where
             return Either::Left(ready(Ok(
                 (StatusCode::LOOP_DETECTED, NO_RECEIVER).into_response()
             )));
+        }
+        if let Some(uri) = respelled(request.uri()) {
+            *request.uri_mut() = uri;
         }
         Either::Right(shared.routes.clone().call(request))
     });

@@ -5,6 +5,7 @@
 //!
 //! | file | does |
 //! |---|---|
+//! | [`paths`] | corrects the spelling of paths before routing |
 //! | [`call`] | reads what all requests have in common, and lets devices in |
 //! | [`telemetry`] | single messages, and batches |
 //! | [`commands`] | fetching and settling commands |
@@ -16,6 +17,7 @@ mod blobs;
 mod call;
 mod commands;
 pub(crate) mod files;
+pub(crate) mod paths;
 mod telemetry;
 mod uploads;
 
@@ -39,27 +41,23 @@ pub(crate) struct Server {
     pub(crate) files: Option<Arc<Files>>,
 }
 
-/// Ids arrive decoded. The SDK for C# writes `deviceBound`.
+/// Ids arrive decoded. A new path also needs a pattern in [`paths`].
 pub(crate) fn routes(server: Server) -> Router {
     let mut routes = Router::new();
     for identity in ["/devices/{device}", "/devices/{device}/modules/{module}"] {
         let at = |path: &str| format!("{identity}/messages/{path}");
-        routes = routes.route(&at("events"), post(telemetry::send));
-        for mailbox in ["devicebound", "deviceBound"] {
-            routes = routes
-                .route(&at(mailbox), get(commands::fetch))
-                .route(&at(&format!("{mailbox}/{{lock}}")), delete(commands::end))
-                .route(&at(&format!("{mailbox}/{{lock}}/abandon")), post(commands::abandon));
-        }
-    }
-    // The SDK for C writes a slash at the end.
-    for end in ["", "/"] {
-        let at = |path: &str| format!("/devices/{{device}}/files{path}{end}");
         routes = routes
-            .route(&at(""), post(uploads::begin))
-            .route(&at("/notifications"), post(uploads::end))
-            .route(&at("/notifications/{upload}"), post(uploads::end));
+            .route(&at("events"), post(telemetry::send))
+            .route(&at("devicebound"), get(commands::fetch))
+            .route(&at("devicebound/{lock}"), delete(commands::end))
+            .route(&at("devicebound/{lock}/abandon"), post(commands::abandon));
     }
     let blob = format!("/{}/{{device}}/{{*name}}", files::CONTAINER);
-    routes.route(&blob, put(blobs::put)).layer(from_fn(read_ahead)).with_state(server)
+    routes
+        .route("/devices/{device}/files", post(uploads::begin))
+        .route("/devices/{device}/files/notifications", post(uploads::end))
+        .route("/devices/{device}/files/notifications/{upload}", post(uploads::end))
+        .route(&blob, put(blobs::put))
+        .layer(from_fn(read_ahead))
+        .with_state(server)
 }

@@ -160,6 +160,35 @@ async fn azures_sdk_for_python_uploads_a_file() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn a_path_may_have_any_case_and_a_slash_at_its_end() -> Result<()> {
+    let (nodes, _folder) = with_files(1).await?;
+    let admin = nodes.admin(0)?;
+    let key = admin.create_device("Meter").await?;
+    let mut meter = Https::log_in(nodes.https(0), &nodes.tls()?, "Meter", &key).await?;
+    let body = br#"{"blobName":"log"}"#;
+    for (path, status) in [
+        ("/Devices/Meter/MESSAGES/Events", 204),
+        ("/devices/Meter/messages/events/", 204),
+        ("/devices/Meter/Files/", 200),
+        // An id in another case is another device.
+        ("/Devices/meter/messages/events", 401),
+    ] {
+        let answer = meter.ask(&format!("POST {path}?{VERSION}"), &[], body).await?;
+        assert_eq!(answer.status, status, "{path}");
+    }
+    assert_eq!(admin.messages_of("Meter").await?.len(), 2);
+
+    admin.send_command("Meter", "open").await?;
+    let mut meter = Https::log_in(nodes.https(0), &nodes.tls()?, "Meter", &key).await?;
+    let mailbox = "/devices/Meter/Messages/DeviceBound/";
+    let command = meter.ask(&format!("GET {mailbox}"), &[], b"").await?;
+    let lock = command.header("etag").context("a command has a lock")?.trim_matches('"');
+    assert_eq!(meter.ask(&format!("DELETE {mailbox}{lock}/"), &[], b"").await?.status, 204);
+    is(&admin, "Meter", "open", CommandState::Completed).await;
+    Ok(())
+}
+
 /// Each node serves the device, whichever leads its shard.
 #[tokio::test]
 async fn a_kept_connection_stores_each_message_once_and_in_order() -> Result<()> {
