@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use drover_core::device::Device;
+use drover_core::document::Value;
 use drover_core::ids::{DeviceId, GroupId};
 use drover_core::message::StoredMessage;
 use drover_core::query::Datum;
@@ -10,6 +11,7 @@ use drover_core::query::fleet::Row;
 use drover_core::query::routing::{Condition, Message, System};
 use drover_core::twin::Twin;
 
+use super::encoding::decode_wide;
 use crate::storage::{Error, Storage, state};
 use crate::wire::json::parse_value;
 use crate::wire::message::{Content, Property};
@@ -27,7 +29,7 @@ pub(super) fn retain(
     } else {
         Twins::default()
     };
-    messages.retain(|stored| is_wanted(condition, stored, &twins));
+    messages.retain(|stored| is_wanted(condition, stored, twins.row(&stored.device)));
     Ok(())
 }
 
@@ -59,21 +61,50 @@ impl Twins {
     }
 }
 
-fn is_wanted(condition: &Condition, stored: &StoredMessage, twins: &Twins) -> bool {
+/// Whether an item passes a condition. Its body may be in UTF-8, UTF-16 or UTF-32.
+pub(crate) fn is_wanted(
+    condition: &Condition,
+    stored: &StoredMessage,
+    twin: Option<Row<'_>>,
+) -> bool {
     let holds = |message: &Message<'_>| condition.holds(message);
     // A message that this build cannot read is not held back.
-    with_message(stored, condition.needs_body, twins.row(&stored.device), holds).unwrap_or(true)
+    show(stored, condition.needs_body, any_body, twin, holds).unwrap_or(true)
 }
 
-/// Shows an item as conditions see it. `None`: this build cannot read it.
+fn utf8_body(content: &Content) -> Option<Value> {
+    parse_value(&content.body).ok()
+}
+
+/// JSON in a wide encoding has zero bytes, so it never parses as UTF-8.
+fn any_body(content: &Content) -> Option<Value> {
+    utf8_body(content).or_else(|| {
+        let text = decode_wide(content.system_property("content-encoding")?, &content.body)?;
+        parse_value(text.as_bytes()).ok()
+    })
+}
+
+/// Shows an item as rules see it. `None`: this build cannot read it.
+///
+/// Rules read only UTF-8, so that they agree with back-tests, whose columns are made from such bodies.
 pub(crate) fn with_message<T>(
     stored: &StoredMessage,
     needs_body: bool,
     twin: Option<Row<'_>>,
     look: impl FnOnce(&Message<'_>) -> T,
 ) -> Option<T> {
+    show(stored, needs_body, utf8_body, twin, look)
+}
+
+fn show<T>(
+    stored: &StoredMessage,
+    needs_body: bool,
+    read_body: impl Fn(&Content) -> Option<Value>,
+    twin: Option<Row<'_>>,
+    look: impl FnOnce(&Message<'_>) -> T,
+) -> Option<T> {
     let content = notifications::content(stored).ok()?;
-    let body = || parse_value(&content.body).ok();
+    let body = || read_body(&content);
     let property =
         |(name, value): &Property| (name.to_lowercase(), value.clone().unwrap_or_default());
     Some(look(&Message {

@@ -5,6 +5,7 @@
 //! runs and nothing is read.
 
 mod catch_up;
+mod encoding;
 pub(crate) mod filter;
 mod follower;
 pub(crate) mod metrics;

@@ -12,11 +12,10 @@ use drover_core::event::Event;
 use drover_core::ids::{DeviceId, GroupId, LogTime, NodeId, Offset, SessionEpoch, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::fleet::Row;
-use drover_core::query::routing::Message;
 use drover_core::rules::Engine;
 
 use crate::error::Error;
-use crate::followers::filter::with_message;
+use crate::followers::filter::is_wanted;
 use crate::hub::cluster::Cluster;
 use crate::hub::streams::{ReadLimits, StreamState};
 use crate::storage::segments;
@@ -253,13 +252,8 @@ fn done_by(route: &Route, message: &StoredMessage) -> Passage {
     match &route.condition {
         None => Passage::Taken,
         Some(condition) if condition.needs_twin => Passage::Passed,
-        Some(condition) => {
-            let holds = |message: &Message<'_>| condition.holds(message);
-            // What a follower cannot read, it sends.
-            let is_wanted =
-                with_message(message, condition.needs_body, None, holds).unwrap_or(true);
-            if is_wanted { Passage::Taken } else { Passage::Unwanted }
-        }
+        Some(condition) if is_wanted(condition, message, None) => Passage::Taken,
+        Some(_) => Passage::Unwanted,
     }
 }
 
@@ -296,8 +290,10 @@ mod tests {
     use drover_core::document::Object;
     use drover_core::documents::{members, text};
     use drover_core::ids::{Etag, GenerationId, ShardCount};
+    use drover_core::query::routing::Condition;
 
     use super::*;
+    use crate::followers::filter::with_message;
     use crate::wire::message::Content as Body;
 
     fn route(condition: &str) -> Definition {
@@ -331,6 +327,17 @@ mod tests {
             source: Source::Telemetry,
             message: body.encode(),
         }
+    }
+
+    #[test]
+    fn a_route_reads_a_body_in_utf_16_and_a_rule_does_not() {
+        let body: Vec<u8> = r#"{"t":9}"#.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let system = vec![("content-encoding".to_owned(), Some("utf-16".to_owned()))];
+        let body = Body { body: body.into(), system, application: Vec::new() };
+        let wide = StoredMessage { message: body.encode(), ..message() };
+        let condition = Condition::parse("$body.t = 9").expect("a legal condition");
+        assert!(is_wanted(&condition, &wide, None));
+        assert_eq!(with_message(&wide, true, None, |seen| seen.body.is_some()), Some(false));
     }
 
     #[test]
