@@ -8,7 +8,7 @@
 const assert = require('node:assert/strict');
 const fs = require('node:fs');
 const { chromium } = require('playwright-core');
-const { person, say, signIn } = require('./console/person');
+const { drover, person, say, signIn } = require('./console/person');
 
 const CHROMIUM = ['/usr/bin/chromium', '/usr/bin/chromium-browser', '/usr/bin/google-chrome'].find(fs.existsSync);
 
@@ -282,8 +282,12 @@ const scenarios = {
     const page = await person(browser, given);
     await signIn(page, given);
     await page.answer('No device has sent anything yet');
-    await page.getByRole('button', { name: 'Add the first device' }).click();
-    const line = await page.locator('pre').innerText();
+    let line = await page.locator('pre').innerText();
+    assert.deepEqual(drover(given, 'devices', 'list'), [], 'looking creates no device');
+    if (given.byButton) {
+      await page.button('Add the first device').click();
+      line = await page.locator('pre').filter({ hasText: 'SharedAccessSignature' }).innerText();
+    }
     say(`paste ${JSON.stringify(line)}`);
     await page.answer('1 device is (connected|offline)');
     await page.getByRole('img', { name: /^Temperature: 21.5/ }).waitFor();

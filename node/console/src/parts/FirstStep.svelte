@@ -9,21 +9,23 @@
   import Paste from './Paste.svelte';
 
   let { device, heard }: { device: string | undefined; heard: () => void } = $props();
+  const FIRST = 'device-1';
   let made = $state('');
   let failure = $state('');
   const id = $derived(device ?? made);
 
   const line = loaded(async (signal) => {
-    if (!id || !session.may('registry-read')) return '';
-    const [names, registered] = await Promise.all([hub.cluster.getHub({}, { signal }), hub.devices.getDevice({ id }, { signal })]);
-    const kind = registered.authentication?.kind, host = names.hostNames[0] ?? location.hostname;
-    if (kind?.case !== 'sas') return '';
-    const token = await sign(`${host}/devices/${id}`, kind.value.primaryKey);
-    return [
-      `mosquitto_pub -h ${location.hostname} -p ${names.mqttsPort || 8883} --cafile ca.pem -i '${id}' -q 1 \\`,
-      `  -u '${host}/${id}/?api-version=2021-04-12' -P '${token}' \\`,
-      `  -t 'devices/${id}/messages/events/' -m '{"temperature": 21.5}'`,
+    if (!session.may('registry-read')) return '';
+    const name = id || FIRST;
+    const [names, registered] = await Promise.all([hub.cluster.getHub({}, { signal }), id ? hub.devices.getDevice({ id }, { signal }) : undefined]);
+    const kind = registered?.authentication?.kind, host = names.hostNames[0] ?? location.hostname;
+    const publish = (password: string) => [
+      `mosquitto_pub -h ${location.hostname} -p ${names.mqttsPort || 8883} --cafile ca.pem -i '${name}' -q 1 \\`,
+      `  -u '${host}/${name}/?api-version=2021-04-12' -P ${password} \\`,
+      `  -t 'devices/${name}/messages/events/' -m '{"temperature": 21.5}'`,
     ].join('\n');
+    if (!registered) return `drover devices create ${name} &&\n${publish(`"$(drover devices sas-token ${name})"`)}`;
+    return kind?.case === 'sas' ? publish(`'${await sign(`${host}/devices/${name}`, kind.value.primaryKey)}'`) : '';
   });
 
   // The first message changes the whole page, so it must not be missed.
@@ -40,7 +42,7 @@
 
   async function make() {
     try {
-      made = (await hub.devices.createDevice({ id: 'device-1' })).id;
+      made = (await hub.devices.createDevice({ id: FIRST })).id;
     } catch (error) {
       failure = reason(error);
     }
@@ -59,6 +61,11 @@
     <p class="row wait" role="status"><span class="on"></span> Waiting for the first message</p>
   {:else}
     <h2>There is no device yet.</h2>
+    {#if line.value}
+      <p>Paste this into a terminal: it adds {FIRST} and sends a reading.</p>
+      <Paste text={line.value} />
+      <p class="mid"><code>ca.pem</code> is the authority that signed this hub's certificate. If <code>drover</code> is not set up for this hub, add the device here.</p>
+    {/if}
     <p><Act needs="registry-write" press={make} go>Add the first device</Act></p>
     {#if failure}<p role="alert">{failure}</p>{/if}
   {/if}
