@@ -120,6 +120,16 @@ module.exports = {
     assert.deepEqual(page.errors, []);
   },
 
+  /** The stopped replica of `given.shard` is rebuilt. */
+  async rebuilds(browser, given) {
+    const page = await signedIn(browser, given);
+    await page.at(`/cluster?shard=${given.shard}`);
+    await page.getByRole('row', { name: /^Node 1 stopped/ }).waitFor();
+    await page.button('Make it anew from the others').click();
+    await page.getByRole('row', { name: /^Node 1 (follows|leads)/ }).waitFor();
+    assert.deepEqual(page.errors, []);
+  },
+
   /** With a client certificate of a policy there is nothing to type. */
   async certificate(browser, given) {
     const [certPath, keyPath] = given.files;

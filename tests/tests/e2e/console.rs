@@ -41,6 +41,13 @@ fn person(scenario: &str, given: &Value) -> Result<Running> {
     Running::start(programs::node("console.js").arg(scenario).arg(given.to_string()))
 }
 
+/// Rebuilds node 1's stopped replica of this shard in the console.
+pub(crate) async fn rebuild(nodes: &Nodes, shard: u32) -> Result<()> {
+    let mut given = given(nodes)?;
+    given["shard"] = json!(shard);
+    person("rebuilds", &given)?.says("done").await.map(drop)
+}
+
 /// Waits while a person looks at one page after the other.
 async fn looks_at_all(person: &mut Running) -> Result<()> {
     while person.says("seen").await? != "all" {}

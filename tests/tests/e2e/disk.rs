@@ -134,7 +134,37 @@ async fn so_does_a_flipped_bit_in_a_segment() -> Result<()> {
     flip_a_stored_bit(Nodes::start_with(3, &soon).await?, true).await
 }
 
-async fn flip_a_stored_bit(mut nodes: Nodes, is_sealed: bool) -> Result<()> {
+#[tokio::test]
+async fn a_backup_that_finds_a_flipped_bit_stops_that_replica() -> Result<()> {
+    let mut nodes = Nodes::start(3).await?;
+    let Damaged { shard, sent, .. } = damage_a_message(&mut nodes, false).await?;
+    let admin = nodes.admin(1)?;
+    let back_up = async || {
+        let folder = tempfile::tempdir()?;
+        let target = folder.path().join("backup").display().to_string();
+        nodes.drover(1, &["cluster", "backup", "create", &target]).await
+    };
+    // A backup reads at the leader. The placement prefers node 1 for this shard, so it leads again soon after its restart.
+    let (_, stopped) = until(
+        "a backup to stop that replica of node 1",
+        async || (back_up().await, stopped_replicas(&admin).await.unwrap_or_default()),
+        |(_, stopped)| stopped.contains(&(Some(shard), 1)),
+    )
+    .await;
+    assert!(stopped.iter().all(|(_, node)| *node == 1), "{stopped:?}");
+    until_ok("a backup from the other replicas", back_up).await;
+    assert_eq!(bodies(&admin.messages_of("logger").await?), sent);
+    Ok(())
+}
+
+/// The device `logger` and its messages. One of them has a flipped bit on node 1, which has not read it yet.
+struct Damaged {
+    device: Device,
+    shard: u32,
+    sent: Vec<Vec<u8>>,
+}
+
+async fn damage_a_message(nodes: &mut Nodes, is_sealed: bool) -> Result<Damaged> {
     let admin = nodes.admin(1)?;
     let key = admin.create_device("logger").await?;
     let mut device = Device::connect(nodes.mqtt(1), "logger", &key).await?;
@@ -160,6 +190,12 @@ async fn flip_a_stored_bit(mut nodes: Nodes, is_sealed: bool) -> Result<()> {
     nodes.until_ready().await;
     let damaged = flip_a_bit_of(&sent[100], &nodes.data(0), "sst")?;
     assert!(damaged > 0, "the message is in a table");
+    Ok(Damaged { device, shard, sent })
+}
+
+async fn flip_a_stored_bit(mut nodes: Nodes, is_sealed: bool) -> Result<()> {
+    let Damaged { mut device, shard, sent } = damage_a_message(&mut nodes, is_sealed).await?;
+    let admin = nodes.admin(1)?;
 
     // Reading the stream through this node finds the damage, and the other nodes answer.
     let reader = nodes.admin(0)?;
@@ -190,6 +226,16 @@ async fn flip_a_stored_bit(mut nodes: Nodes, is_sealed: bool) -> Result<()> {
         Device::connect(nodes.mqtt(0), &id, &key).await?.send("the other shards go on").await?;
     }
     device.send("so does this one, on two of three replicas").await?;
+
+    if !is_sealed {
+        crate::console::rebuild(&nodes, shard).await?;
+        until(
+            "no replica to be stopped",
+            async || stopped_replicas(&admin).await,
+            |stopped| stopped.as_ref().is_ok_and(Vec::is_empty),
+        )
+        .await?;
+    }
     Ok(())
 }
 
