@@ -169,6 +169,26 @@ const scenarios = {
     assert.equal(await when.textContent(), 'temperature > 20');
     await page.getByRole('button', { name: 'Turn off' }).click();
     await page.getByText('It is saved, and off.').waitFor();
+
+    // Each button saves the draft, and decides for which devices it is on.
+    for (const [limit, button, said] of [
+      [91, 'Try on a tenth', 'It is on for 10 % of its devices.'],
+      [92, 'Turn on for all', 'It is on.'],
+      [93, 'Replace the version that is on', 'It is on.'],
+      [94, 'Turn off', 'It is saved, and off.'],
+      [95, 'Save, off', 'It is saved, and off.'],
+    ]) {
+      const draft = page.getByText('Your changes are a draft');
+      await when.fill(`temperature > ${limit}`);
+      await draft.waitFor();
+      await page.button(button).click();
+      await draft.waitFor({ state: 'detached' });
+      await page.getByRole('status').filter({ hasText: said }).waitFor();
+      assert.equal(drover(given, 'definitions', 'list', 'rule')[0].document.when, `temperature > ${limit}`, button);
+    }
+    await page.button('Delete this rule').click();
+    await page.button('Delete too-warm').click();
+    await page.answer('^There is no rule yet');
     assert.deepEqual(page.errors, []);
   },
 
@@ -227,6 +247,20 @@ const scenarios = {
     await other.getByRole('button', { name: 'Send 1 change' }).click();
     await other.getByText('1 change sent.').waitFor();
     await one.waitForFunction(() => document.querySelector('[aria-label="rate, desired"]')?.value === '20');
+
+    // A whole document replaces its section: a value that is left out is removed.
+    for (const [button, name, text] of [['JSON', 'Desired properties', '{"mode": "eco"}'], ['Edit tags', 'Tags', '{"area": "Dock"}']]) {
+      const editor = one.getByRole('textbox', { name });
+      await one.button(button).click();
+      await editor.fill('[]');
+      await one.getByRole('status').filter({ hasText: 'It must be an object' }).waitFor();
+      await editor.fill(text);
+      await one.button('Send').click();
+      await one.getByLabel('mode, desired').waitFor();
+    }
+    const [{ tags, properties: { desired } }] = drover(given, 'twins', 'get', 'pump-1');
+    assert.deepEqual([tags, desired.mode, desired.rate], [{ area: 'Dock' }, 'eco', undefined]);
+    assert.deepEqual([...one.errors, ...other.errors], []);
   },
 
   /** Whoever may only read sees everything, and each button says what it needs. */

@@ -31,6 +31,14 @@ module.exports = {
     await page.answer('No job is running');
     await page.picture('two-jobs');
 
+    const tomorrow = new Date(Date.now() + 86_400_000).toISOString().slice(0, 16);
+    await page.at('/jobs?new=1');
+    await fill({ Name: 'later', 'For the devices': 'pump', Patch: '{"rate": 9}', Start: tomorrow });
+    await page.button('Schedule').click();
+    await page.answer(`^later starts at .*${tomorrow.slice(-5)}`);
+    await page.link('Jobs').click();
+    await page.answer('^No job is running, 1 is scheduled');
+
     await page.at('/configurations?new=1');
     await page.button('Add a metric').click();
     await fill({ Name: 'slow', 'For the devices': 'site =', Desired: '{"rate": 5}', Metric: 'all', 'Its query': 'SELECT * FROM devices' });

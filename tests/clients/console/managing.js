@@ -50,7 +50,7 @@ module.exports = {
     assert.deepEqual([...page.errors, ...other.errors], []);
   },
 
-  /** Devices are added and get one command; one gets a new key and a module, and is disabled; a policy comes and goes. */
+  /** Devices are added and get one command; one gets a new key and a module, and is disabled for a while; a policy comes and goes. */
   async manages(browser, given) {
     const page = await signedIn(browser, given);
     await page.link('Add more devices').click();
@@ -67,6 +67,9 @@ module.exports = {
     await page.link('pump-2').click();
     await page.button('Cancel').click();
     await page.getByText('It is cancelled, and was never sent.').waitFor();
+    for (const body of ['open', 'close']) drover(given, 'commands', 'send', 'pump-2', body);
+    await page.button('Cancel all 2').click();
+    await page.getByText('2 commands cancelled.').waitFor();
 
     await page.at('/devices/pump-1/keys');
     await page.button('Show the keys').click();
@@ -82,7 +85,16 @@ module.exports = {
     await page.link('filter').waitFor();
     await page.button('Disable').click();
     await page.answer('It is disabled');
+    await page.at('/devices/pump-1/keys');
+    await page.button('Show the keys').waitFor();
+    await page.button('End its connection').waitFor({ state: 'detached' });
     say('disabled');
+    await page.button('Enable').click();
+    await page.button('Disable').waitFor();
+    say('enabled');
+    await page.button('End its connection').click();
+    await page.getByText('The connection was ended.').waitFor();
+    say('ended');
 
     const isThere = () => drover(given, 'policies', 'list').some(({ name }) => name === 'wall');
     await page.link('Access').click();
@@ -97,6 +109,8 @@ module.exports = {
     await page.link('Cluster').click();
     await page.button('Pause moves').click();
     await page.getByText('Moves are paused.').waitFor();
+    await page.button('Resume moves').click();
+    await page.button('Pause moves').waitFor();
     await page.button('Add a node').click();
     await page.getByText('drover node --join').waitFor();
     assert.deepEqual(page.errors, []);

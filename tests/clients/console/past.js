@@ -27,6 +27,8 @@ module.exports = {
       ['Query', '^2 rows', '"Dock"'],
       ['Messages', 'came up to', '21.5'],
       ['Cluster', '^Every shard', 'This page shows the present.'],
+      ['Rules', '^1 rule is on', 'This page shows the present.'],
+      ['Access', 'policies open this hub', 'This page shows the present.'],
       ['Boards', '^1 board', 'pump-1'],
       ['shift', '^shift', '21.5'],
       ['Devices', '^2 devices at', '21.5'],

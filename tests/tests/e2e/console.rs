@@ -384,6 +384,10 @@ async fn devices_keys_and_policies_are_managed_in_the_console() -> Result<()> {
     let mut pump = Device::connect(nodes.mqtt(0), "pump-1", &key).await?;
     person.says("disabled").await?;
     pump.until_closed().await?;
+    person.says("enabled").await?;
+    let mut pump = Device::connect(nodes.mqtt(0), "pump-1", &key).await?;
+    person.says("ended").await?;
+    pump.until_closed().await?;
     person.says("done").await.map(drop)
 }
 
