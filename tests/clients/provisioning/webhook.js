@@ -7,6 +7,7 @@ const { once } = require('node:events');
 const https = require('node:https');
 const { json } = require('node:stream/consumers');
 const { promisify } = require('node:util');
+const { ProvisioningDeviceClient } = require('azure-iot-provisioning-device');
 const { Http } = require('azure-iot-provisioning-device-http');
 const { Mqtt, MqttWs } = require('azure-iot-provisioning-device-mqtt');
 const { SymmetricKeySecurityClient } = require('azure-iot-security-symmetric-key');
@@ -36,7 +37,8 @@ run(async (home, east) => {
     // It also plays a linked hub that throttles.
     if (request.url.startsWith('/devices')) return response.writeHead(429).end();
     asked = await json(request);
-    const { status = 200, hangUp, ...answer } = asked.deviceRuntimeContext.payload;
+    const { status = 200, hangUp, hold, ...answer } = asked.deviceRuntimeContext.payload;
+    if (hold) return server.emit('held', response);
     return hangUp ? request.socket.destroy() : response.writeHead(status).end(JSON.stringify(answer));
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
@@ -56,6 +58,16 @@ run(async (home, east) => {
   assert.equal(asked.deviceRuntimeContext.currentIotHubHostName, EAST);
   assert.deepEqual(await unknownOperation('pump', derived(KEY, 'pump')), ['Error', 404002]);
   assert.deepEqual(await unknownOperation('stranger'), ['UnauthorizedError', 401000]);
+  assert.deepEqual(await unknownOperation('pump', derived(KEY, 'fan')), ['UnauthorizedError', 401001]);
+
+  // A device cancels while the webhook has not answered.
+  const impatient = ProvisioningDeviceClient.create(HOST, SCOPE, new Mqtt(), new SymmetricKeySecurityClient('valve', derived(KEY, 'valve')));
+  impatient.setProvisioningPayload({ hold: true });
+  const cancelled = assert.rejects(impatient.register(), { name: 'OperationCancelledError' });
+  const [held] = await once(server, 'held');
+  await impatient.cancel();
+  await cancelled;
+  held.destroy();
 
   home.link('busy.example', { ...east, https: port, ca: 'hooks.pem' });
   await assert.rejects(ask('fan', { iotHubHostName: 'busy.example' }), { name: 'ThrottlingError' });

@@ -4,6 +4,7 @@
 //! `docs/compatibility.md` lists the functions that work and names these tests.
 
 use anyhow::{Context, Result, ensure};
+use drover_chaos::sas;
 use drover_proto::admin::authentication::Kind;
 use drover_proto::admin::{self, CommandState, Property, SendCommandRequest, Thumbprints};
 use drover_tests::balancer::Balancer;
@@ -186,6 +187,42 @@ async fn answers_a_method(admin: &Admin, device: &mut Running, id: &str) -> Resu
     let answer = answer?;
     let payload: Value = serde_json::from_str(&answer.payload)?;
     assert_eq!((answer.status, payload), (200, json!({ "echo": { "times": 3 } })));
+    Ok(())
+}
+
+/// Registers a device. Returns the argument for a script that has only tokens: a forged one and two valid ones.
+async fn with_tokens(nodes: &Nodes, id: &str, port: u16) -> Result<String> {
+    let admin = nodes.admin(0)?;
+    admin.create_device(id).await?;
+    let other_key = admin.create_device("other").await?;
+    let mut tokens = vec![sas::token(&format!("{HOST}/devices/{id}"), &other_key, None)?];
+    for time in ["1h", "2h"] {
+        let token = nodes.drover(0, &["devices", "sas-token", id, "--ttl", time]).await?;
+        tokens.push(token.trim().to_owned());
+    }
+    Ok(json!({ "ca": nodes.ca(), "port": port, "tokens": tokens }).to_string())
+}
+
+#[tokio::test]
+async fn the_client_for_python_takes_tokens_and_receives_without_handlers() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let admin = nodes.admin(0)?;
+    let given = with_tokens(&nodes, "pump", nodes.mqtts(0).port()).await?;
+    let mut device = Running::start(programs::python("device_tokens.py").arg(given))?;
+    device.says("listening").await?;
+    gets_a_command_with_properties(&admin, &mut device, "pump").await?;
+    answers_a_method(&admin, &mut device, "pump").await?;
+    device.says("refused").await.map(drop)
+}
+
+#[tokio::test]
+async fn the_client_for_node_takes_tokens_over_https() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let given = with_tokens(&nodes, "pump", nodes.https(0).port()).await?;
+    programs::run(programs::node("device_tokens.js").arg(given)).await?;
+    let messages = nodes.admin(0)?.messages_of("pump").await?;
+    let bodies: Vec<_> = messages.iter().map(|message| &message.body[..]).collect();
+    assert_eq!(bodies, [&b"first"[..], b"second"]);
     Ok(())
 }
 
