@@ -5,5 +5,6 @@
 //! | [`problem`] | errors with Azure's codes |
 //! | [`request`] | reads queries and bodies |
 
+pub(crate) mod paths;
 pub(crate) mod problem;
 pub(crate) mod request;

@@ -26,8 +26,8 @@ use tokio_util::task::TaskTracker;
 use tower::Service as _;
 use tracing::debug;
 
+use crate::azure_http::paths::respelled;
 use crate::door::requests::Known;
-use crate::https::paths::respelled;
 use crate::peer::{Peer, shake_hands};
 use crate::routes::FROM_ROUTE;
 use crate::tls::ServerTls;

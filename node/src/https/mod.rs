@@ -5,7 +5,6 @@
 //!
 //! | file | does |
 //! |---|---|
-//! | [`paths`] | corrects the spelling of paths before routing |
 //! | [`call`] | reads what all requests have in common, and lets devices in |
 //! | [`telemetry`] | single messages, and batches |
 //! | [`commands`] | fetching and settling commands |
@@ -17,7 +16,6 @@ mod blobs;
 mod call;
 mod commands;
 pub(crate) mod files;
-pub(crate) mod paths;
 mod telemetry;
 mod uploads;
 
@@ -41,7 +39,7 @@ pub(crate) struct Server {
     pub(crate) files: Option<Arc<Files>>,
 }
 
-/// Ids arrive decoded. A new path also needs a pattern in [`paths`].
+/// Ids arrive decoded. A new path also needs a pattern in [`crate::azure_http::paths`].
 pub(crate) fn routes(server: Server) -> Router {
     let mut routes = Router::new();
     for identity in ["/devices/{device}", "/devices/{device}/modules/{module}"] {

@@ -5,7 +5,7 @@
 
 use axum::http::Uri;
 
-/// The paths of [`super::routes`] below `/devices`. `*` stands for an id, which keeps its case.
+/// The paths that devices use. `*` stands for an id, which keeps its case.
 const PATTERNS: [&str; 11] = [
     "/devices/*/messages/events",
     "/devices/*/messages/devicebound",
