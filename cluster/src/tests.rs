@@ -161,7 +161,8 @@ async fn run(
     let snapshot_rate = None;
     let peers = PeersConfig { node, store, members, cluster_id, network, snapshot_rate, seed };
     let (peers, incoming) = Peers::start(peers);
-    let cluster = Cluster::start(config, storage, peers, incoming).await.expect("a node starts");
+    let cluster =
+        Box::pin(Cluster::start(config, storage, peers, incoming)).await.expect("a node starts");
     Node { cluster, disk, gate }
 }
 

@@ -33,11 +33,15 @@ pub(super) async fn all(sitting: &mut Sitting) {
 
 /// Clusters with and without sealing take turns, so that a slow minute of the machine hits both.
 async fn compare(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let duration = sitting.options.duration();
+    // Sealing pauses between segments, so a short run would see only its work or only its pause.
+    let duration = LOOK + sitting.options.duration() * 5;
+    // Segments have their usual size.
+    let soon = ("DROVER_STORAGE__SEAL_AFTER".to_owned(), "1s".to_owned());
+    let sealing = Place { environment: vec![soon], ..Place::default() };
     let [mut without, mut with, mut kept_up, mut bytes] = [const { Vec::new() }; 4];
     for _ in 0..sitting.options.repeats() {
         without.push(load(Place::default(), duration).await?.1);
-        let (nodes, rate) = load(Place::default().sealing_soon(), duration).await?;
+        let (nodes, rate) = load(sealing.clone(), duration).await?;
         with.push(rate);
         if bytes.is_empty() {
             let meanwhile = counter(&nodes, SEALED_MESSAGES).await?;
@@ -52,13 +56,13 @@ async fn compare(sitting: &mut Sitting) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A new cluster, and its messages a second after its first look.
+/// A new cluster, and its messages a second.
 async fn load(place: Place, duration: Duration) -> anyhow::Result<(Nodes, f64)> {
     let mut nodes = Nodes::start_at(vec![place; 3], SHARDS).await?;
     let fleet = nodes.fleet(DEVICES);
     nodes.admin().create_devices(&fleet, 0..100).await?;
     let plan = closed::Plan::new(Kind::Readings, 100, 16, duration);
-    let report = closed::run(&fleet, &closed::Plan { warm_up: LOOK, ..plan }).await?;
+    let report = closed::run(&fleet, &plan).await?;
     ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
     nodes.check_alive()?;
     Ok((nodes, report.per_second))

@@ -93,8 +93,7 @@ impl Cluster {
 
     /// The number of items that were ever appended to the shards of this node's replicas.
     pub fn appended_here(&self) -> u64 {
-        let replicas = self.shared.router.replicas();
-        replicas.values().map(|replica| replica.group.stream_end().borrow().get()).sum()
+        self.shared.appended()
     }
 
     /// This node's store, if it has a replica of the shard.

@@ -1,14 +1,15 @@
 //! Sealing: every replica turns the old part of its stream into segments, at its own pace.
 //!
-//! Reading and encoding take processor time that nothing else wants. Writing does not: a thread of low priority that is
-//! interrupted within a write would hold up all other writers of the store.
+//! Reading and encoding have a low priority. Writing has not: a thread that is interrupted within a write would hold up all other
+//! writers of the store. On a busy node sealing also pauses between segments (`docs/decisions/0031`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use drover_core::ids::{CutCount, GroupId, Offset, ShardId};
+use drover_core::ids::{CutCount, GroupId, LogTime, Offset, ShardId};
 use drover_core::level::Feature;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
 use crate::error::unreadable;
@@ -18,6 +19,13 @@ use crate::shard::shared::Shared;
 use crate::storage::segments::rewrite;
 use crate::storage::segments::seal::{self, Encoded, Seal};
 use crate::storage::{Error, Storage, at_length, state};
+
+/// A node is busy if it stores more items a second than this.
+const BUSY_RATE: u32 = 2_000;
+/// On a busy node without a backlog, the pause after a segment is so many times as long as its sealing.
+const PAUSE_FACTOR: u32 = 30;
+/// How soon a pause ends after the load.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -54,12 +62,14 @@ async fn look(
     group: &Group,
     known: &mut CutCount,
 ) -> Result<bool, Error> {
-    let storage = &*shared.storage;
+    let (storage, load) = (&*shared.storage, Load::from_now(shared));
     at_length(|| seal::clean(storage, shard))?;
     if let Some(segment) = next(shared, shard).await? {
+        let last_at = segment.last_at;
         let is_put = put(group, shard, segment).await;
         // At once, because retention may remove the list of the segment's devices.
         at_length(|| seal::clean(storage, shard))?;
+        give_way(shared, load, last_at).await;
         return Ok(is_put);
     }
     let cuts = state::stream(storage, GroupId::Shard(shard))?.cuts;
@@ -76,6 +86,43 @@ async fn look(
     }
     *known = cuts;
     Ok(false)
+}
+
+/// Measures how many items the node stores.
+struct Load {
+    since: Instant,
+    appended: u64,
+}
+
+impl Load {
+    fn from_now(shared: &Shared) -> Self {
+        Self { since: Instant::now(), appended: shared.appended() }
+    }
+
+    fn is_high(&self, shared: &Shared) -> bool {
+        shared.appended().saturating_sub(self.appended)
+            > (self.since.elapsed() * BUSY_RATE).as_secs()
+    }
+}
+
+/// Pauses after a segment, while the node is busy. `load` began with the sealing. `last_at`: the time of the newest sealed message.
+async fn give_way(shared: &Shared, mut load: Load, last_at: LogTime) {
+    let sealing = shared.config.sealing;
+    let overdue_ms =
+        shared.clock.aged(sealing.after_ms).since_ms(last_at.plus_ms(sealing.after_ms));
+    let [backlog, span] = [overdue_ms, sealing.span_ms].map(Duration::from_millis);
+    let mut left = pause(load.since.elapsed(), backlog, span);
+    while !left.is_zero() && load.is_high(shared) {
+        load = Load::from_now(shared);
+        sleep(left.min(LOOK_EVERY)).await;
+        left = left.saturating_sub(LOOK_EVERY);
+    }
+}
+
+/// Pauses shrink as the backlog grows, until sealing keeps up. With a backlog of one `span` there are none.
+fn pause(worked: Duration, backlog: Duration, span: Duration) -> Duration {
+    let room = span.saturating_sub(backlog);
+    (worked * PAUSE_FACTOR).mul_f64(room.div_duration_f64(span)).min(room)
 }
 
 async fn next(shared: &Shared, shard: ShardId) -> Result<Option<Encoded>, Error> {
@@ -121,4 +168,30 @@ async fn put(group: &Group, shard: ShardId, segment: Encoded) -> bool {
     }
     metrics::sealed(segment.messages, segment.bytes);
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_hours(1);
+    const WORK: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn sealing_gives_way_to_a_burst_and_keeps_up_with_a_lasting_load() {
+        assert!(pause(WORK, Duration::ZERO, HOUR) > WORK * 20);
+        for filled_in in [2, 5, 20].map(Duration::from_secs) {
+            let mut backlog = Duration::ZERO;
+            for _ in 0..10_000 {
+                backlog = (backlog + WORK + pause(WORK, backlog, HOUR)).saturating_sub(filled_in);
+            }
+            assert!(backlog < HOUR, "a segment every {filled_in:?}: {backlog:?} behind");
+        }
+    }
+
+    #[test]
+    fn a_hanging_disk_does_not_put_sealing_off_for_days() {
+        assert_eq!(pause(HOUR, Duration::ZERO, HOUR), HOUR);
+        assert_eq!(pause(HOUR, HOUR * 2, HOUR), Duration::ZERO);
+    }
 }

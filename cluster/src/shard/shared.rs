@@ -61,6 +61,12 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// The sum of the ends of this node's streams. It falls when a replica leaves.
+    pub(crate) fn appended(&self) -> u64 {
+        let replicas = self.router.replicas();
+        replicas.values().map(|replica| replica.group.stream_end().borrow().get()).sum()
+    }
+
     pub(crate) fn meta(&self) -> Option<Arc<Meta>> {
         self.groups.meta().borrow().clone()
     }

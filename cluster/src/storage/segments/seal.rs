@@ -199,7 +199,7 @@ impl Seal {
             steps.push(step(Work::Stage(records.by_ref().take(WRITES_AT_ONCE).collect())));
         }
         steps.push(step(Work::Replace { end, chunk, former }));
-        Ok(Encoded { steps, messages: self.messages.len() as u64, bytes })
+        Ok(Encoded { steps, messages: self.messages.len() as u64, bytes, last_at: self.last_at })
     }
 
     fn file(&self, runs: &[record::SegmentRun]) -> Result<(record::Segment, Vec<Write>), Error> {
@@ -257,6 +257,8 @@ pub struct Encoded {
     pub messages: u64,
     /// Of the file and the runs of its devices.
     pub bytes: u64,
+    /// The time of its newest message.
+    pub last_at: LogTime,
 }
 
 /// Sorts messages as the rows of a segment are.
