@@ -15,6 +15,7 @@ use crate::nodes::{Nodes, Place};
 pub(super) const WITHOUT: &str = "a second, nothing is sealed";
 pub(super) const WITH: &str = "a second, while messages are sealed";
 pub(super) const BYTES: &str = "bytes of a sealed message, a replica";
+const OVERDUE: &str = "a second, while sealing is too far behind to pause";
 const KEPT_UP: &str = "% of the messages that are sealed when the load ends";
 
 pub(super) const SEALED_BYTES: &str = "drover_storage_sealed_bytes_total";
@@ -22,6 +23,7 @@ const SEALED_MESSAGES: &str = "drover_storage_sealed_messages_total";
 
 /// A node looks for messages to seal every ten seconds.
 const LOOK: Duration = Duration::from_secs(11);
+const BEFORE_LOOK: Duration = Duration::from_secs(8);
 const SEALED_TIMEOUT: Duration = Duration::from_mins(20);
 
 pub(super) async fn all(sitting: &mut Sitting) {
@@ -34,7 +36,7 @@ pub(super) async fn all(sitting: &mut Sitting) {
 /// Clusters with and without sealing take turns, so that a slow minute of the machine hits both.
 async fn compare(sitting: &mut Sitting) -> anyhow::Result<()> {
     // Sealing pauses between segments, so a short run would see only its work or only its pause.
-    let duration = LOOK + sitting.options.duration() * 5;
+    let duration = sitting.options.duration() * 5;
     // Segments have their usual size.
     let soon = ("DROVER_STORAGE__SEAL_AFTER".to_owned(), "1s".to_owned());
     let sealing = Place { environment: vec![soon], ..Place::default() };
@@ -53,16 +55,18 @@ async fn compare(sitting: &mut Sitting) -> anyhow::Result<()> {
     for (metric, values) in [(WITHOUT, without), (WITH, with), (KEPT_UP, kept_up), (BYTES, bytes)] {
         sitting.add(Row::Sealing, System::Drover3, metric, values);
     }
+    let (_, overdue) = load(Place::default().sealing_soon(), duration).await?;
+    sitting.add(Row::Sealing, System::Drover3, OVERDUE, vec![overdue]);
     Ok(())
 }
 
-/// A new cluster, and its messages a second.
+/// A new cluster, and its messages a second from its first look on.
 async fn load(place: Place, duration: Duration) -> anyhow::Result<(Nodes, f64)> {
     let mut nodes = Nodes::start_at(vec![place; 3], SHARDS).await?;
     let fleet = nodes.fleet(DEVICES);
     nodes.admin().create_devices(&fleet, 0..100).await?;
     let plan = closed::Plan::new(Kind::Readings, 100, 16, duration);
-    let report = closed::run(&fleet, &plan).await?;
+    let report = closed::run(&fleet, &closed::Plan { warm_up: BEFORE_LOOK, ..plan }).await?;
     ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
     nodes.check_alive()?;
     Ok((nodes, report.per_second))

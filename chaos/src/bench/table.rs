@@ -230,7 +230,7 @@ fn query_claims(figures: &Figures) -> [Claim; 7] {
         claim("start of a node with 10,000 definitions", 0.5, " s", started),
         claim("a sealed message of 70 bytes with four values, one replica", 12.0, " bytes", bytes),
         Claim {
-            what: "telemetry while messages are sealed, to without",
+            what: "a burst of telemetry while messages are sealed, to without",
             bar: Bar::AtLeast(0.95),
             value: sealing,
             unit: " ×",

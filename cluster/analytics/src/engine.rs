@@ -59,7 +59,7 @@ pub struct Budget {
     pub rows: u64,
     /// Queries that run side by side. Others wait.
     pub queries: usize,
-    /// The cores that all scans together may keep busy while devices send. Above zero.
+    /// The cores that all scans together may keep busy while devices send. Above zero; infinite for no limit.
     pub cores: f64,
 }
 

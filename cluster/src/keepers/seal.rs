@@ -54,8 +54,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Seals one segment, so that shards take turns, and answers whether it has. If there is none, it frees the disk that removed messages
-/// take.
+/// Seals one segment, so that shards take turns, and answers whether it has. Then it frees the disk that removed messages take.
+/// That cannot wait for the end of the backlog, which a busy node never reaches.
 async fn look(
     shared: &Shared,
     shard: ShardId,
@@ -64,13 +64,13 @@ async fn look(
 ) -> Result<bool, Error> {
     let (storage, load) = (&*shared.storage, Load::from_now(shared));
     at_length(|| seal::clean(storage, shard))?;
+    let mut is_put = false;
     if let Some(segment) = next(shared, shard).await? {
         let last_at = segment.last_at;
-        let is_put = put(group, shard, segment).await;
+        is_put = put(group, shard, segment).await;
         // At once, because retention may remove the list of the segment's devices.
         at_length(|| seal::clean(storage, shard))?;
         give_way(shared, load, last_at).await;
-        return Ok(is_put);
     }
     let cuts = state::stream(storage, GroupId::Shard(shard))?.cuts;
     let mut from = (cuts != *known).then_some(Offset::default());
@@ -80,12 +80,12 @@ async fn look(
         if let Some(segment) = segment
             && !put(group, shard, segment).await
         {
-            return Ok(false);
+            return Ok(is_put);
         }
         from = next;
     }
     *known = cuts;
-    Ok(false)
+    Ok(is_put)
 }
 
 /// Measures how many items the node stores.

@@ -2,6 +2,7 @@
 //!
 //! | file | does |
 //! |---|---|
+//! | [`paths`] | corrects the spelling of paths before routing |
 //! | [`problem`] | errors with Azure's codes |
 //! | [`request`] | reads queries and bodies |
 

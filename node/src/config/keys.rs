@@ -213,7 +213,7 @@ pub const KEYS: &[(&str, &str)] = &[
     ),
     (
         "sql.cpu_percent",
-        "Part of the cores that all scans together may use while devices send, in percent. Higher values make long queries quicker, and some acknowledgements slower",
+        "Part of the cores that all scans together may use while devices send, in percent. Higher values make long queries quicker, and some acknowledgements slower. 100: no limit",
     ),
     (
         "sql.memory",

@@ -35,7 +35,10 @@ impl Sql {
             time: config.sql.time.as_duration(),
             rows: config.sql.rows,
             queries: config.sql.queries as usize,
-            cores: f64::from(cores) * f64::from(config.sql.cpu_percent) / 100.0,
+            cores: match config.sql.cpu_percent {
+                100.. => f64::INFINITY,
+                percent => f64::from(cores * percent) / 100.0,
+            },
         };
         let clients = Threads::start(Purpose::SqlClients)?;
         let queries = Threads::start(Purpose::Queries(budget.threads()))?;

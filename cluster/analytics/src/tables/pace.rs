@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// The work between two pauses. A batch of rows is not interrupted.
 const SLICE: Duration = Duration::from_micros(200);
-/// A longer slice has probably waited, for another node or for the client.
+/// Waiting counts as work up to this time, because another node may be reading for the scan.
 const SLICE_MAX: Duration = Duration::from_millis(3);
 /// The questions of a dashboard end within this time and never pause.
 const GRACE: Duration = Duration::from_millis(20);
@@ -108,6 +108,7 @@ mod tests {
     async fn a_quiet_node_a_short_scan_and_a_large_machine_need_no_pauses() {
         assert_eq!(took_ms(0.5, 4, 1_000, false).await, 1_000);
         assert_eq!(took_ms(0.5, 4, 20, true).await, 20);
+        assert_eq!(took_ms(f64::INFINITY, 64, 1_000, true).await, 1_000);
         assert_eq!(took_ms(8.0, 4, 1_000, true).await, 1_000);
     }
 }

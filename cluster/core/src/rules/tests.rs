@@ -115,6 +115,20 @@ fn a_rule_raises_an_alarm_once_until_its_condition_has_ended() {
 }
 
 #[test]
+fn items_are_skipped_only_for_a_known_device_that_no_rule_concerns() {
+    let mut test = Test::new(&[("when", "t > 8"), ("devices", "tags.cooled = 1")], false);
+    let wants = |test: &Test| {
+        [Source::Telemetry, Source::TwinChanges, Source::Commands]
+            .map(|source| test.engine.wants("truck", source))
+    };
+    assert_eq!(wants(&test), [true, true, false]);
+    test.choose("{}", NOTHING);
+    assert_eq!(wants(&test), [false, true, false]);
+    test.choose("{cooled:1}", NOTHING);
+    assert_eq!(wants(&test), [true, true, false]);
+}
+
+#[test]
 fn time_alone_raises_escalates_and_clears() {
     let escalation = ("escalation", "{after:1m,to:critical}");
     let members = [("when", "t > 8 for '10s'"), ("until", "missing(t, '100s')"), escalation];
