@@ -372,7 +372,7 @@ impl Engine {
         for work in works.iter_mut().filter(|work| is_wanted(work)) {
             let active = &self.rules[work.place()];
             work.through = if message.is_some() { cause.next() } else { work.through };
-            if !work.stays_quiet(active.rule(), message, at)
+            if !work.stays_quiet(active.rule(), message, at, self.is_replay)
                 && let Some(what) = work.look(active.rule(), message, at, self.is_replay)
             {
                 decisions.push(active.decision(device, at, cause, what));

@@ -147,9 +147,18 @@ impl Work {
     }
 
     /// Whether the message changes nothing: the rule has no memory, no alarm, and no reason for one. This is the usual case.
+    /// A replay raises no alarm, so it does not evaluate the condition.
     #[inline]
-    pub(super) fn stays_quiet(&self, rule: &Rule, message: Given<'_>, at: LogTime) -> bool {
-        !self.remembers() && !self.is_raised() && rule.when.holds(&[], message, at) != Some(true)
+    pub(super) fn stays_quiet(
+        &self,
+        rule: &Rule,
+        message: Given<'_>,
+        at: LogTime,
+        is_replay: bool,
+    ) -> bool {
+        !self.remembers()
+            && !self.is_raised()
+            && (is_replay || rule.when.holds(&[], message, at) != Some(true))
     }
 
     pub(super) fn look(
