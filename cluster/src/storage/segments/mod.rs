@@ -164,7 +164,16 @@ impl<'a> Segment<'a> {
 
     /// Every removal makes a new place.
     fn place(&self) -> read_ahead::Place {
-        (self.group(), self.first, self.record.version, self.record.removals.len())
+        (self.file_id(), self.record.removals.len())
+    }
+
+    fn file_id(&self) -> FileId {
+        FileId {
+            group: self.group(),
+            offsets: (self.first, self.end()),
+            version: self.record.version,
+            index: (self.record.index_at, self.record.file_bytes),
+        }
     }
 
     /// The messages in these rows of the file that are left.
@@ -198,13 +207,7 @@ impl<'a> Segment<'a> {
         let piece_bytes =
             self.record.piece_bytes.filter(|bytes| *bytes > 0).unwrap_or(UNSTATED_PIECE_BYTES);
         let mut pieces = Pieces::new(length, piece_bytes as usize);
-        let id = FileId {
-            group: self.group(),
-            offsets: (self.first, self.end()),
-            version: self.record.version,
-            index: (self.record.index_at, self.record.file_bytes),
-        };
-        let columns = self.storage.read_ahead().footers.get(id, || {
+        let columns = self.storage.read_ahead().footers.get(self.file_id(), || {
             self.load(&mut pieces, self.record.index_at as usize..length)?;
             file::footer(&pieces).map_err(|error| self.damaged(&error))
         })?;

@@ -7,17 +7,16 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use drover_core::ids::{GroupId, Offset};
 use drover_core::message::StoredMessage;
 
 use super::super::Error;
-use super::footers::Footers;
+use super::footers::{FileId, Footers};
 
 /// The memory of all segments that are kept, in bytes.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Group, first offset, version of the file, number of removals.
-pub(super) type Place = (GroupId, Offset, u64, usize);
+/// A file, and its number of removals.
+pub(super) type Place = (FileId, usize);
 
 type Messages = Arc<Vec<StoredMessage>>;
 
