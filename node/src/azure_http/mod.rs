@@ -2,7 +2,7 @@
 //!
 //! | file | does |
 //! |---|---|
-//! | [`paths`] | corrects the spelling of paths before routing |
+//! | [`paths`] | matches paths, and corrects their spelling before routing |
 //! | [`problem`] | errors with Azure's codes |
 //! | [`request`] | reads queries and bodies |
 

@@ -5,28 +5,29 @@
 
 use axum::http::Uri;
 
-/// The paths that devices use. `*` stands for an id, which keeps its case.
+/// The paths that devices use. `{}` stands for an id, which keeps its case.
 const PATTERNS: [&str; 11] = [
-    "/devices/*/messages/events",
-    "/devices/*/messages/devicebound",
-    "/devices/*/messages/devicebound/*",
-    "/devices/*/messages/devicebound/*/abandon",
-    "/devices/*/modules/*/messages/events",
-    "/devices/*/modules/*/messages/devicebound",
-    "/devices/*/modules/*/messages/devicebound/*",
-    "/devices/*/modules/*/messages/devicebound/*/abandon",
-    "/devices/*/files",
-    "/devices/*/files/notifications",
-    "/devices/*/files/notifications/*",
+    "/devices/{}/messages/events",
+    "/devices/{}/messages/devicebound",
+    "/devices/{}/messages/devicebound/{}",
+    "/devices/{}/messages/devicebound/{}/abandon",
+    "/devices/{}/modules/{}/messages/events",
+    "/devices/{}/modules/{}/messages/devicebound",
+    "/devices/{}/modules/{}/messages/devicebound/{}",
+    "/devices/{}/modules/{}/messages/devicebound/{}/abandon",
+    "/devices/{}/files",
+    "/devices/{}/files/notifications",
+    "/devices/{}/files/notifications/{}",
 ];
 
 /// The URI as the router spells it. `None`, without an allocation: it is spelled so already, or it is not a device's.
 pub(crate) fn respelled(uri: &Uri) -> Option<Uri> {
-    let path = uri.path().strip_suffix('/').unwrap_or(uri.path());
+    let path = uri.path();
     let pattern = PATTERNS.into_iter().find(|pattern| fits(pattern, path))?;
     let pairs = pattern.split('/').zip(path.split('/'));
-    let segments = pairs.map(|(wanted, given)| if wanted == "*" { given } else { wanted });
-    if segments.clone().eq(uri.path().split('/')) {
+    let segments =
+        pairs.map(|(wanted, given)| if variable(wanted).is_some() { given } else { wanted });
+    if segments.clone().eq(path.split('/')) {
         return None;
     }
     let mut target = segments.collect::<Vec<_>>().join("/");
@@ -39,14 +40,24 @@ pub(crate) fn respelled(uri: &Uri) -> Option<Uri> {
     Uri::from_parts(parts).ok()
 }
 
-fn fits(pattern: &str, path: &str) -> bool {
-    let mut segments = path.split('/');
-    let begins_so = pattern.split('/').all(|wanted| match segments.next() {
-        Some(given) if wanted == "*" => !given.is_empty(),
+pub(crate) fn segments(path: &str) -> impl Iterator<Item = &str> {
+    path.strip_suffix('/').unwrap_or(path).split('/').skip(1)
+}
+
+/// The name in a segment such as `{device}`. `None`: the segment is fixed.
+pub(crate) fn variable(segment: &str) -> Option<&str> {
+    segment.strip_prefix('{')?.strip_suffix('}')
+}
+
+/// Whether a path matches a pattern. A variable matches any segment that is not empty.
+pub(crate) fn fits(pattern: &str, path: &str) -> bool {
+    let mut left = segments(path);
+    let begins_so = segments(pattern).all(|wanted| match left.next() {
+        Some(given) if variable(wanted).is_some() => !given.is_empty(),
         Some(given) => given.eq_ignore_ascii_case(wanted),
         None => false,
     });
-    begins_so && segments.next().is_none()
+    begins_so && left.next().is_none()
 }
 
 #[cfg(test)]
@@ -60,8 +71,8 @@ mod tests {
     #[test]
     fn ids_and_the_query_keep_their_spelling() {
         for pattern in PATTERNS {
-            let usual = format!("{pattern}?A=b/").replace('*', "Files%2B");
-            let odd = format!("{}/?A=b/", pattern.to_uppercase()).replace('*', "Files%2B");
+            let usual = format!("{pattern}?A=b/").replace("{}", "Files%2B");
+            let odd = format!("{}/?A=b/", pattern.to_uppercase()).replace("{}", "Files%2B");
             assert_eq!(changed(&usual), None);
             assert_eq!(changed(&odd), Some(usual));
         }

@@ -21,6 +21,7 @@ use tower::ServiceExt as _;
 use super::Server;
 use super::answer::Answer;
 use super::call::Call;
+use crate::azure_http::paths::{fits, segments, variable};
 use crate::azure_http::problem::{Code, NOT_FOUND, Problem, THROTTLED, UNAUTHORIZED};
 use crate::azure_http::request::{check_version, query_item, read_ahead, read_body};
 use crate::desk::exported::ENTRY_BYTES_MAX;
@@ -126,20 +127,10 @@ impl Api {
     }
 }
 
-fn segments(path: &str) -> impl Iterator<Item = &str> {
-    path.strip_suffix('/').unwrap_or(path).split('/').skip(1)
-}
-
 /// `None` if the path does not match the pattern.
 fn names(pattern: &'static str, path: &str) -> Option<Names> {
-    let (mut given, mut names) = (segments(path), Names::new());
-    for wanted in segments(pattern) {
-        let given = given.next().filter(|given| !given.is_empty())?;
-        if let Some(name) = wanted.strip_prefix('{').and_then(|name| name.strip_suffix('}')) {
-            names.push((name, percent_decode_str(given).decode_utf8_lossy().into_owned()));
-        } else if !wanted.eq_ignore_ascii_case(given) {
-            return None;
-        }
-    }
-    given.next().is_none().then_some(names)
+    let named = segments(pattern).zip(segments(path)).filter_map(|(wanted, given)| {
+        Some((variable(wanted)?, percent_decode_str(given).decode_utf8_lossy().into_owned()))
+    });
+    fits(pattern, path).then(|| named.collect())
 }
