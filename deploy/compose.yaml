@@ -22,17 +22,17 @@ services:
     <<: *node
     hostname: hub1
     volumes: ["hub1:/var/lib/drover"]
-    ports: ["8883:8883", "8443:8443", "7443:7443"]
+    ports: ["8883:8883", "5671:5671", "8443:8443", "7443:7443"]
   hub2:
     <<: *node
     hostname: hub2
     volumes: ["hub2:/var/lib/drover"]
-    ports: ["8884:8883", "8444:8443", "7444:7443"]
+    ports: ["8884:8883", "5681:5671", "8444:8443", "7444:7443"]
   hub3:
     <<: *node
     hostname: hub3
     volumes: ["hub3:/var/lib/drover"]
-    ports: ["8885:8883", "8445:8443", "7445:7443"]
+    ports: ["8885:8883", "5691:5671", "8445:8443", "7445:7443"]
 
 volumes:
   hub1:

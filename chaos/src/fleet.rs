@@ -83,6 +83,17 @@ impl Fleet {
         template.replace("{id}", &self.id(number)).replace("{n}", &number.to_string())
     }
 
+    /// The password or the token of device `number`.
+    pub fn password(&self, number: usize) -> anyhow::Result<Option<String>> {
+        Ok(match &self.credentials {
+            Credentials::None => None,
+            Credentials::Password(text) => Some(text.clone()),
+            Credentials::Sas { host, key } => {
+                Some(sas::token(&format!("{host}/devices/{}", self.id(number)), key, None)?)
+            }
+        })
+    }
+
     /// Connects device `number` to its own address.
     pub async fn connect(&self, number: usize) -> anyhow::Result<Link> {
         ensure!(!self.addresses.is_empty(), "there is no address to connect to");
@@ -94,13 +105,7 @@ impl Fleet {
     pub async fn connect_to(&self, number: usize, address: SocketAddr) -> anyhow::Result<Link> {
         let id = self.id(number);
         let username = self.username.as_ref().map(|template| self.fill(template, number));
-        let password = match &self.credentials {
-            Credentials::None => None,
-            Credentials::Password(text) => Some(text.clone()),
-            Credentials::Sas { host, key } => {
-                Some(sas::token(&format!("{host}/devices/{id}"), key, None)?)
-            }
-        };
+        let password = self.password(number)?;
         let connect = Connect {
             client_id: &id,
             username: username.as_deref(),

@@ -12,6 +12,7 @@
     reason = "figures are read to three digits, and counts of a run are far below 2^52"
 )]
 
+pub mod amqp;
 pub mod bench;
 pub mod command;
 pub mod disk;

@@ -27,6 +27,7 @@ use crate::peers::{IncomingQueue, Peers};
 use crate::raft::groups::{Groups, GroupsConfig};
 use crate::sessions::deferrals::Deferrals;
 use crate::sessions::flow_control::FlowControl;
+use crate::sessions::leases::Leases;
 use crate::sessions::live::LiveHub;
 use crate::sessions::liveness::Liveness;
 use crate::sessions::problems::DeviceProblems;
@@ -103,6 +104,7 @@ impl Cluster {
             groups,
             live,
             consumer_states: ConsumerStates::default(),
+            leases: Leases::default(),
             device_problems: DeviceProblems::default(),
             flow_control: FlowControl::default(),
             closing,

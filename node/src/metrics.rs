@@ -18,6 +18,7 @@ pub fn describe_all() {
     describe();
     drover_cluster::metrics::describe();
     drover_cluster::consumers::metrics::describe();
+    drover_amqp::metrics::describe();
     drover_edge::metrics::describe();
     drover_grpc::metrics::describe();
     drover_http::metrics::describe();

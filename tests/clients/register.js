@@ -1,11 +1,13 @@
 // A device that registers by itself with Azure's SDK for Node, unmodified, and then connects with what it was told. The argument is
-// that of register.py, with `transport` (Mqtt, MqttWs or Http) and `hubPort` (MQTT over TLS). NODE_EXTRA_CA_CERTS names the CA.
+// that of register.py, with `transport` (Mqtt, MqttWs, Amqp, AmqpWs or Http) and `hubPort` (MQTT over TLS).
+// NODE_EXTRA_CA_CERTS names the CA.
 'use strict';
 
 const fs = require('fs');
 const { Client, Message } = require('azure-iot-device');
 const { Mqtt } = require('azure-iot-device-mqtt');
 const { ProvisioningDeviceClient } = require('azure-iot-provisioning-device');
+const { Amqp, AmqpWs } = require('azure-iot-provisioning-device-amqp');
 const { Http } = require('azure-iot-provisioning-device-http');
 const provisioning = require('azure-iot-provisioning-device-mqtt');
 const { SymmetricKeySecurityClient } = require('azure-iot-security-symmetric-key');
@@ -20,13 +22,13 @@ async function main({ port, hubPort, host, idScope, registrationId, transport, k
   const security = key
     ? new SymmetricKeySecurityClient(registrationId, key)
     : new X509Security(registrationId, x509);
-  const Transport = { ...provisioning, Http }[transport];
+  const Transport = { ...provisioning, Amqp, AmqpWs, Http }[transport];
   usePort(port);
   let state;
   try {
     state = await ProvisioningDeviceClient.create(host, idScope, new Transport(), security).register();
   } catch (error) {
-    say('refused', error.name);
+    say('refused', error.condition ?? error.name);
     return;
   }
   const { status, assignedHub, deviceId, substatus } = state;

@@ -5,16 +5,24 @@ const tls = require('tls');
 
 const connect = tls.connect;
 
-// The SDKs dial 8883 or 443 and have no option for another port: the sockets below them are told here, as a redirect of the
+// `portFor` maps the port that a client dials. The AMQP library passes port and host before the options.
+function redirect(portFor) {
+  tls.connect = (...given) => {
+    const [options, ...more] = typeof given[0] === 'object' ? given : [{ port: given[0], host: given[1], ...given[2] }, ...given.slice(3)];
+    return connect({ ...options, port: portFor(options.port) }, ...more);
+  };
+}
+
+// The SDKs dial 8883, 5671 or 443 and have no option for another port: the sockets below them are told here, as a redirect of the
 // port would do it. Nothing else of the SDKs is touched.
 function usePort(port) {
-  tls.connect = (options, ...more) => connect({ ...options, port }, ...more);
+  redirect(() => port);
 }
 
 // The same for scripts that are back end and device at once, with the ports that `service_sdks::script` gives.
 function useHub() {
-  const ports = { 443: Number(process.env.HTTPS_PORT), 8883: Number(process.env.MQTTS_PORT) };
-  tls.connect = (options, ...more) => connect({ ...options, port: ports[options.port] ?? options.port }, ...more);
+  const ports = { 443: Number(process.env.HTTPS_PORT), 5671: Number(process.env.AMQPS_PORT), 8883: Number(process.env.MQTTS_PORT) };
+  redirect((port) => ports[port] ?? port);
   return process.env.HUB;
 }
 

@@ -19,6 +19,7 @@ use crate::clients::{Admin, HOST};
 use crate::programs::{self, signal};
 use crate::{PATIENCE, PAUSE, until_ok};
 
+/// Without the port for AMQP. Those follow the other ports of all nodes.
 const PORTS_A_NODE: u16 = 7;
 /// Enough to test spreading and forwarding, and few enough that three nodes start in a second or two.
 const SHARDS: u32 = 4;
@@ -34,6 +35,7 @@ struct Node {
     home: PathBuf,
     /// The first of its ports, which are in the order of `drover dev --ports`.
     ports: u16,
+    amqps: u16,
     /// Environment variables: settings that differ from those that `drover dev` writes, and others.
     settings: Vec<(String, String)>,
     /// The size of a separate file system for the store, in the syntax of `mount`. It disappears with the process.
@@ -163,6 +165,7 @@ impl Nodes {
         let node = |number: usize| Node {
             home: folder.path().join(format!("node-{number}")),
             ports: base + (number - 1) as u16 * PORTS_A_NODE,
+            amqps: base + count as u16 * PORTS_A_NODE + (number - 1) as u16,
             settings: settings.clone(),
             disk: None,
             open_files: None,
@@ -327,6 +330,10 @@ impl Nodes {
             }
             (None, None) => Command::new(program),
         };
+        if node.build != Build::Earlier {
+            // An earlier build may have written the configuration without this key.
+            command.env("DROVER_LISTEN__AMQPS", loopback(node.amqps).to_string());
+        }
         let process = command
             .args([
                 "node",
@@ -352,7 +359,8 @@ impl Nodes {
 
     pub fn join_as(&mut self, token: &str, build: Build) -> Result<usize> {
         let index = self.members.len();
-        let ports = ports::consecutive(PORTS_A_NODE)?;
+        let ports = ports::consecutive(PORTS_A_NODE + 1)?;
+        let amqps = ports + PORTS_A_NODE;
         let home = self.folder().join(format!("joined-{index}"));
         fs::create_dir_all(&home)?;
         let listeners =
@@ -372,7 +380,7 @@ impl Nodes {
         fs::write(home.join("node.toml"), config)?;
         let settings = vec![("DROVER_JOIN_TOKEN".to_owned(), token.to_owned())];
         let (disk, open_files, process) = (None, None, None);
-        self.members.push(Node { home, ports, settings, disk, open_files, build, process });
+        self.members.push(Node { home, ports, amqps, settings, disk, open_files, build, process });
         self.restart(index)?;
         Ok(index)
     }
@@ -469,6 +477,10 @@ impl Nodes {
         loopback(self.ports(index) + 6)
     }
 
+    pub fn amqps(&self, index: usize) -> SocketAddr {
+        loopback(self.members[index].amqps)
+    }
+
     pub fn folder(&self) -> &Path {
         self.folder.as_ref().map(TempDir::path).expect("it is taken on drop only")
     }
@@ -530,7 +542,7 @@ fn variable(key: &str, value: &str) -> (String, String) {
 
 /// Lets `drover dev` write certificates and configurations. Returns the first port.
 fn prepare_folder(folder: &Path, count: usize, build: Build) -> Result<u16> {
-    let base = ports::consecutive(PORTS_A_NODE * count as u16)?;
+    let base = ports::consecutive((PORTS_A_NODE + 1) * count as u16)?;
     let made = Command::new(build.program()?)
         .args(["dev", "--prepare", "--nodes", &count.to_string(), "--ports", &base.to_string()])
         .arg("--data")

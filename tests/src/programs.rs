@@ -13,6 +13,8 @@ use tokio::time::timeout;
 
 /// Limits each wait, because some SDKs wait without a time-out.
 const PATIENCE: Duration = Duration::from_mins(2);
+/// The Python that finds Debian's Python packages.
+pub const DEBIAN_PYTHON: &str = "/usr/bin/python3";
 
 /// Runs a program to its end and returns its output. If the program fails, the error has its output.
 pub async fn run(command: &mut Command) -> Result<String> {
@@ -42,6 +44,11 @@ pub fn is_installed(program: &str) -> bool {
     match program {
         "libfaketime" => drover_chaos::faketime::library().is_some(),
         "postgres" => drover_chaos::peers::postgres::program(program).is_ok(),
+        "qpid-proton" => {
+            let import =
+                std::process::Command::new(DEBIAN_PYTHON).args(["-c", "import proton"]).output();
+            import.is_ok_and(|import| import.status.success())
+        }
         _ => std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
             .chain(["/usr/sbin".into()])
             .any(|folder| folder.join(program).is_file()),

@@ -12,7 +12,7 @@ use crate::programs;
 /// A script of `tests/clients`, for Python or for Node, that trusts the nodes' CA. Its environment has:
 ///
 /// - `HUB`: the owner's connection string. For Python, its `HostName` has the port.
-/// - `HTTPS_PORT`, `MQTTS_PORT`: the ports of this node.
+/// - `HTTPS_PORT`, `MQTTS_PORT`, `AMQPS_PORT`: the ports of this node.
 /// - `CA`: the file of the CA.
 pub fn script(nodes: &Nodes, index: usize, name: &str) -> Result<Command> {
     let port = nodes.https(index).port();
@@ -25,6 +25,7 @@ pub fn script(nodes: &Nodes, index: usize, name: &str) -> Result<Command> {
         .env("HUB", format!("HostName={host};SharedAccessKeyName={policy};SharedAccessKey={key}"))
         .env("HTTPS_PORT", port.to_string())
         .env("MQTTS_PORT", nodes.mqtts(index).port().to_string())
+        .env("AMQPS_PORT", nodes.amqps(index).port().to_string())
         .envs(["CA", "REQUESTS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS"].map(|name| (name, nodes.ca())))
         .envs(["NO_PROXY", "no_proxy"].map(|name| (name, HOST)));
     Ok(command)

@@ -209,8 +209,9 @@ async fn idle_cpu(sitting: &mut Sitting, shards: u32, metric: &'static str) -> a
 
 async fn failover(sitting: &mut Sitting) -> anyhow::Result<()> {
     let seconds = if sitting.options.quick { 30 } else { 120 };
-    // Recipients break off connections themselves, so this run has none.
-    let plan = Plan { recipients: 0, ..Plan::new(1, Duration::from_secs(seconds)) };
+    // Recipients break off connections themselves, so this run has none. Only MQTT devices are measured.
+    let plan =
+        Plan { recipients: 0, has_amqp: false, ..Plan::new(1, Duration::from_secs(seconds)) };
     let report = kill::run(&plan).await?.findings;
     let times = &report.failover;
     ensure!(times.samples > 0, "no leader was killed");

@@ -4,6 +4,7 @@
 //! continues: nothing here fails a build. [`figures`] collects medians, [`noise`] measures the machine itself, [`table`] prints the
 //! ratios, and the other files measure.
 
+mod amqp;
 mod analysis;
 mod beside;
 mod commands;
@@ -105,6 +106,14 @@ pub enum Row {
     Handover,
     /// Telemetry by single HTTPS requests over 100 kept connections, and MQTT with one message in flight.
     Https,
+    /// Telemetry over AMQP and over MQTT, both by TLS: 100 connections, window 16.
+    Amqp,
+    /// Consumers read 500,000 stored messages at the Event Hubs endpoint, and by gRPC.
+    CatchUp,
+    /// From a device's acknowledgement to a waiting Event Hubs consumer, at 1,000 messages a second.
+    Consumer,
+    /// Memory of 5,000 idle devices: by MQTT, by AMQP, and by AMQP on shared connections.
+    AmqpIdle,
     /// 10,000 devices download 1 MB each by TLS, from three nodes and from nginx, and the latency of telemetry meanwhile.
     Downloads,
     /// Memory of a node with a campaign in which 100,000 devices wait.
@@ -190,6 +199,7 @@ impl Sitting {
         }
         hub::all(&mut sitting).await;
         https::all(&mut sitting).await;
+        amqp::all(&mut sitting).await;
         registrations::all(&mut sitting).await;
         commands::all(&mut sitting).await;
         queries::all(&mut sitting).await;

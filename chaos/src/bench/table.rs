@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::figures::{Figure, Figures, System};
-use super::{Row, analysis, console, firmware, https, jobs, registrations, rules, sealing};
+use super::{Row, amqp, analysis, console, firmware, https, jobs, registrations, rules, sealing};
 
 /// A claim about a measured value, with its bound.
 struct Claim {
@@ -44,6 +44,7 @@ pub fn markdown(figures: &Figures) -> String {
     let all = throughput_claims(figures)
         .into_iter()
         .chain(cost_claims(figures))
+        .chain(amqp_claims(figures))
         .chain(query_claims(figures))
         .chain(analysis_claims(figures))
         .chain(rules_claims(figures))
@@ -136,6 +137,25 @@ fn throughput_claims(figures: &Figures) -> [Claim; 8] {
             0.6,
             ratio(get(Row::Https, Drover3, https::REQUESTS), get(Row::Https, Drover3, https::MQTT)),
         ),
+    ]
+}
+
+/// Claims about AMQP and the Event Hubs endpoint.
+fn amqp_claims(figures: &Figures) -> [Claim; 5] {
+    use Bar::{AtLeast, AtMost};
+    let claim = |what, bar, row, metrics: [&str; 2]| {
+        let [over, under] = metrics.map(|metric| figures.get(row, System::Drover3, metric));
+        Claim { what, bar, value: over.zip(under).map(|(over, under)| over / under), unit: " ×" }
+    };
+    let idle =
+        |what, bound, metric| claim(what, AtMost(bound), Row::AmqpIdle, [metric, amqp::IDLE_MQTT]);
+    let waiting = "acknowledgement to a waiting consumer, to the acknowledgement, p50";
+    [
+        claim("telemetry over AMQP to MQTT", AtLeast(0.8), Row::Amqp, amqp::SENT),
+        claim("a consumer catching up to the gRPC reader", AtLeast(0.8), Row::CatchUp, amqp::READ),
+        claim(waiting, AtMost(1.0), Row::Consumer, amqp::DELAYS),
+        idle("idle AMQP device to MQTT", 1.5, amqp::IDLE_ALONE),
+        idle("idle device on a shared AMQP connection to MQTT", 0.5, amqp::IDLE_SHARED),
     ]
 }
 

@@ -89,8 +89,9 @@ impl Run {
         };
         let mut plan = Plan::new(seed, Duration::from_secs(seconds), nemeses);
         if self.lying_disks {
-            // This run only counts lost messages. It must not wait for commands and campaigns that the hub has lost.
+            // This run only counts lost messages. It must not wait for commands, campaigns and offsets that the hub has lost.
             (plan.workload.recipients, plan.workload.has_rollouts) = (0, false);
+            plan.workload.has_amqp = false;
         }
         Plan {
             is_single: self.single,

@@ -91,10 +91,12 @@ pub struct Delivery {
     pub latest_ms: u64,
     /// The hub marked it as a repeated delivery.
     pub is_marked: bool,
-    /// A lock may have expired during this connection, so the hub may have delivered the command out of its first order.
+    /// A lock may have expired or been abandoned during this connection, so the hub may have delivered the command out of its first order.
     pub may_be_relocked: bool,
     /// The device's answer on this connection.
     pub settled: Option<Settlement>,
+    /// The hub has confirmed that it carried this answer out. Only AMQP tells a device that.
+    pub is_confirmed: bool,
     /// When the device learned that the command had ended.
     pub ended: Option<Moment>,
 }

@@ -21,14 +21,14 @@ use crate::history::{DeviceHistory, Home, PATCH_SLOTS, PatchAttempt, Transmissio
 use crate::mqtt::codec::{Packet, put_publish};
 use crate::mqtt::link::Link;
 
-const SILENCE_MAX: Duration = Duration::from_secs(10);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// With this many unanswered messages, a device sends nothing new.
-const IN_FLIGHT_MAX: usize = 64;
+pub(super) const IN_FLIGHT_MAX: usize = 64;
 /// Messages for each patch.
 const MESSAGES_PER_PATCH: u64 = 10;
 /// Time for the last answers after the run.
-const FINISH_MAX: Duration = Duration::from_secs(30);
+pub(super) const FINISH_MAX: Duration = Duration::from_secs(30);
 const TWIN_ANSWERS: &str = "$iothub/twin/res/#";
 
 pub(super) struct Device {

@@ -1,7 +1,8 @@
 //! The kill test: it kills nodes with SIGKILL while devices send, and checks that nothing acknowledged is lost.
 //!
 //! [`plan`] draws a run from a seed. [`device`] is a device that only sends. [`talk`] runs commands and methods ([`recipient`],
-//! [`backend`], [`caller`]), and [`rollouts`] campaigns and jobs.
+//! [`backend`], [`caller`]), and [`rollouts`] campaigns and jobs. A [`gateway`] sends over AMQP, and [`consumers`] read at the
+//! Event Hubs endpoint.
 //! [`faults`] kills and restarts, [`readback`] reads what the cluster has kept, and [`report`] gives
 //! the verdict. The same seed gives the same timetable and the same devices, but real processes interleave differently each time.
 //!
@@ -11,9 +12,11 @@
 mod backend;
 mod caller;
 mod clock;
+mod consumers;
 mod device;
 pub mod failover;
 mod faults;
+mod gateway;
 pub mod plan;
 pub(crate) mod readback;
 mod recipient;
@@ -29,26 +32,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use drover_core::ids::{DeviceId, ShardCount, ShardId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::fleet::Fleet;
 use crate::history::DeviceHistory;
 use crate::nodes::{NodeSetup, Nodes};
+use crate::promises::amqp::Amqp;
 use crate::promises::p1_telemetry::Streams;
 use crate::promises::p3_commands::{self, Terms};
 use crate::promises::{Checked, Violation, p1_telemetry, p2_twin, p4_methods};
 use crate::rollouts::Record;
 use clock::Clock;
+use consumers::Consumers;
 use failover::Failover;
+use gateway::{GATEWAYS, Gateway};
 use plan::Plan;
 use recipient::LOCK_MAX;
 use report::{Findings, Report};
 use rollouts::Rolling;
 use routed::Routed;
-use talk::{Talk, Talked};
+use talk::{Talk, Talked, joined};
 
 /// Time for devices to get all answers after the faults have ended.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -77,7 +82,7 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
 /// What devices, back ends and callers did, and the results of the checks.
 #[derive(Default)]
 pub struct Driven {
-    /// Devices that only send.
+    /// Devices that only send, over MQTT.
     pub senders: Vec<DeviceHistory>,
     /// All devices.
     pub histories: Vec<DeviceHistory>,
@@ -101,12 +106,13 @@ pub async fn drive<F>(
     faults: impl AsyncFnOnce(&mut Nodes, Instant) -> F,
 ) -> anyhow::Result<(F, Driven)> {
     let clock = Clock::start();
-    let routed = Routed::start(nodes).await?;
+    let consumers = Consumers::start(plan, nodes).await?;
+    let readers = Readers { consumers, routed: Routed::start(nodes).await? };
     ruled::start(nodes).await?;
     let devices = Devices::start(plan, nodes, clock).await?;
     let before = faults::terms(&nodes.admin().status().await?);
     let faults = faults(nodes, clock.begin()).await;
-    let mut driven = devices.finish(plan, nodes, &routed).await;
+    let mut driven = devices.finish(plan, nodes, &readers).await;
     if let Some(after) = driven.note(nodes.admin().status().await) {
         driven.terms = faults::terms(&after).saturating_sub(before);
     }
@@ -120,11 +126,17 @@ impl Driven {
     }
 }
 
+/// The clients that follow the streams during a run.
+struct Readers {
+    routed: Routed,
+    consumers: Consumers,
+}
+
 /// Reads back what the cluster has kept and checks all promises.
 async fn check(
     plan: &Plan,
     nodes: &Nodes,
-    routed: &Routed,
+    readers: &Readers,
     histories: &[DeviceHistory],
     talked: &Talked,
     rolled: &Record,
@@ -147,9 +159,10 @@ async fn check(
         twins: p2_twin::check(histories, &kept.twins),
         commands: p3_commands::check(&talked.mailboxes, &kept.ledgers, terms),
         methods: p4_methods::check(&talked.calls),
-        routes: routed.check(&kept.items).await,
+        routes: readers.routed.check(&kept.items).await,
         rules: ruled::check(nodes, &kept.told, histories).await?,
         rollouts: crate::promises::rollouts::check(rolled, &kept.rollouts),
+        amqp: Amqp { confirmed: talked.confirmed(), ..readers.consumers.check(&kept.events).await },
     };
     Ok((checked, kept.streams))
 }
@@ -157,6 +170,7 @@ async fn check(
 /// All devices of a run.
 struct Devices {
     senders: JoinSet<DeviceHistory>,
+    gateways: JoinSet<Vec<DeviceHistory>>,
     stop: watch::Sender<bool>,
     talk: Talk,
     rolling: Rolling,
@@ -165,29 +179,25 @@ struct Devices {
 
 impl Devices {
     async fn start(plan: &Plan, nodes: &Nodes, clock: Clock) -> anyhow::Result<Self> {
-        let fleet = |name: &str| {
-            let mut fleet = nodes.fleet(name);
-            fleet.clean_session = false;
-            fleet
-        };
-        let (senders, recipients) = (fleet("kill-{n}"), Arc::new(fleet("talk-{n}")));
+        let senders = Fleet { clean_session: false, ..nodes.fleet("kill-{n}") };
         nodes.admin().create_devices(&senders, 0..plan.devices).await?;
-        nodes.admin().create_devices(&recipients, 0..plan.recipients).await?;
         let rolling = Rolling::start(plan, nodes).await?;
         let (stop, stopped) = watch::channel(false);
         let senders = start_senders(plan, senders, clock.begin(), &stopped)?;
-        let talk = Talk::start(plan, &recipients, nodes.admin(), clock)?;
-        Ok(Self { senders, stop, talk, rolling, clock })
+        let gateways = start_gateways(plan, nodes, clock.begin(), &stopped).await?;
+        let talk = Talk::start(plan, nodes, clock).await?;
+        Ok(Self { senders, gateways, stop, talk, rolling, clock })
     }
 
     /// Call this after the faults. Waits until all clients have their answers, then checks the promises.
-    async fn finish(mut self, plan: &Plan, nodes: &mut Nodes, routed: &Routed) -> Driven {
+    async fn finish(mut self, plan: &Plan, nodes: &mut Nodes, readers: &Readers) -> Driven {
         let mut driven = Driven::default();
         driven.note(nodes.until_led(HEAL_TIMEOUT).await);
         let talked = driven.note(self.talk.finish().await);
         let told = self.stop.send(true);
         driven.note(told.context("every device has ended before it was told to"));
-        let senders = driven.note(finish(&mut self.senders).await);
+        let senders = driven.note(joined(&mut self.senders).await);
+        let gateways = driven.note(joined(&mut self.gateways).await).unwrap_or_default();
         let rolled = driven.note(Box::pin(self.rolling.finish()).await).unwrap_or_default();
         driven.note(nodes.check_alive());
         let mut talked = talked.unwrap_or_default();
@@ -196,11 +206,23 @@ impl Devices {
         }
         driven.under_way = talked.under_way();
         driven.senders = senders.unwrap_or_default();
-        driven.histories = [driven.senders.clone(), talked.telemetry.clone()].concat();
+        driven.senders.sort_by(|a, b| a.device.cmp(&b.device));
+        driven.histories =
+            [driven.senders.clone(), gateways.concat(), talked.telemetry.clone()].concat();
         if driven.unfinished.is_empty() {
             let checked =
-                check(plan, nodes, routed, &driven.histories, &talked, &rolled, self.clock).await;
+                check(plan, nodes, readers, &driven.histories, &talked, &rolled, self.clock).await;
             (driven.checked, driven.streams) = driven.note(checked).unwrap_or_default();
+        }
+        for devices in &gateways {
+            let amqp = &mut driven.checked.amqp;
+            let count = if devices.len() == 1 {
+                &mut amqp.acknowledged_alone
+            } else {
+                &mut amqp.acknowledged_shared
+            };
+            let sent = devices.iter().flat_map(|device| &device.transmissions);
+            *count += sent.filter(|sent| sent.acked_ms.is_some()).count() as u64;
         }
         driven
     }
@@ -213,28 +235,26 @@ fn start_senders(
     stopped: &watch::Receiver<bool>,
 ) -> anyhow::Result<JoinSet<DeviceHistory>> {
     let fleet = Arc::new(fleet);
-    let shards = ShardCount::new(plan.shards).context("a cluster has 1 to 4096 shards")?;
     let mut tasks = JoinSet::new();
     for number in 0..plan.devices {
-        let id: DeviceId = fleet.id(number).parse()?;
-        let shard = ShardId::of(&id, shards).number();
+        let shard = plan.shard_of(&fleet.id(number))?;
         let device = device::Device::new(number, shard, Arc::clone(&fleet), plan, begin);
         tasks.spawn(device.run(stopped.clone()));
     }
     Ok(tasks)
 }
 
-async fn finish(devices: &mut JoinSet<DeviceHistory>) -> anyhow::Result<Vec<DeviceHistory>> {
-    let mut histories = Vec::with_capacity(devices.len());
-    // Each device ends by itself in time; this limit catches a bug in one.
-    timeout(HEAL_TIMEOUT * 2, async {
-        while let Some(joined) = devices.join_next().await {
-            histories.push(joined.context("a device's task panicked")?);
-        }
-        anyhow::Ok(())
-    })
-    .await
-    .context("the devices do not end")??;
-    histories.sort_by(|a, b| a.device.cmp(&b.device));
-    Ok(histories)
+async fn start_gateways(
+    plan: &Plan,
+    nodes: &Nodes,
+    begin: Instant,
+    stopped: &watch::Receiver<bool>,
+) -> anyhow::Result<JoinSet<Vec<DeviceHistory>>> {
+    let fleet = Arc::new(nodes.fleet_amqp("kill-amqp-{n}")?);
+    let mut tasks = JoinSet::new();
+    for numbers in GATEWAYS.into_iter().filter(|_| plan.has_amqp) {
+        nodes.admin().create_devices(&fleet, numbers.clone()).await?;
+        tasks.spawn(Gateway::new(plan, Arc::clone(&fleet), numbers, begin)?.run(stopped.clone()));
+    }
+    Ok(tasks)
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use anyhow::Context as _;
+use drover_core::ids::{ShardCount, ShardId};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -18,6 +20,8 @@ pub struct Plan {
     pub recipients: usize,
     /// Whether campaigns and jobs run, on devices of their own.
     pub has_rollouts: bool,
+    /// Whether further devices send and get commands over AMQP, and consumers read at the Event Hubs endpoint.
+    pub has_amqp: bool,
     /// Messages a second from each device. All together are half of what two busy cores can do; more would only produce
     /// time-outs.
     pub rate: u32,
@@ -39,11 +43,17 @@ impl Plan {
             devices,
             recipients: 12,
             has_rollouts: true,
+            has_amqp: true,
             rate,
             // Nodes share our clock. The margin covers adjustments by `adjtime` during a run.
             skew_ms: 50,
             acknowledged_min: offered / 4,
         }
+    }
+
+    pub(super) fn shard_of(&self, device: &str) -> anyhow::Result<u32> {
+        let shards = ShardCount::new(self.shards).context("a cluster has 1 to 4096 shards")?;
+        Ok(ShardId::of(&device.parse()?, shards).number())
     }
 
     /// An endless sequence of faults. The run uses as many as it has time for.

@@ -16,6 +16,7 @@ use crate::history::commands::{Ended, Ledger};
 use crate::history::{DeviceHistory, FinalTwin, GUEST, PATCH_SLOTS, StoredCopy};
 use crate::nodes::Nodes;
 use crate::promises::Violation;
+use crate::promises::amqp::Event;
 use crate::promises::p1_telemetry::Streams;
 use crate::promises::p9_routes::Item;
 use crate::promises::rollouts::Events;
@@ -27,6 +28,8 @@ pub(crate) struct Kept {
     pub(super) ledgers: BTreeMap<String, Ledger>,
     /// The entries of the streams, in order.
     pub(super) items: BTreeMap<Source, Vec<Item>>,
+    /// The telemetry of each shard, as consumers must get it.
+    pub(super) events: BTreeMap<u32, Vec<Event>>,
     /// What they say about rules.
     pub(super) told: Told,
     /// What they say about campaigns and jobs.
@@ -65,6 +68,8 @@ pub(crate) async fn read(
             kept.times = Some((earliest.min(at), latest.max(at)));
         }
         kept.streams.insert(shard, first.iter().map(stored).collect());
+        let telemetry = first.iter().filter(|message| message.source == Source::Telemetry.name());
+        kept.events.insert(shard, telemetry.map(event).collect());
         for message in &first {
             let source = Source::from_name(&message.source).context("an unknown source")?;
             kept.items.entry(source).or_default().push(item(message));
@@ -100,6 +105,13 @@ fn item(message: &Message) -> Item {
         module_id => format!("devices/{device_id}/modules/{module_id}"),
     };
     Item { shard: *shard, offset: *offset, device }
+}
+
+fn event(message: &Message) -> Event {
+    let properties = message.application_properties.iter();
+    let properties = properties.map(|property| (&*property.key, property.value.as_deref()));
+    let enqueued_ms = message.enqueued.as_ref().map_or(0, unix_ms);
+    Event::new(message.offset, &message.device_id, enqueued_ms, properties, &message.body)
 }
 
 fn ended(feedback: Feedback) -> anyhow::Result<Ended> {

@@ -4,7 +4,10 @@
 //! It subscribes only once; later connections rely on the stored subscriptions (I-26). Its telemetry serves as a probe, because a
 //! session answers in order. The PUBACK of a message proves that the hub has processed what the device sent before it, and that
 //! the hub sent whatever follows after it had the message.
+//!
+//! A recipient that uses [`amqp`] gets only commands.
 
+mod amqp;
 mod session;
 
 pub(super) use self::session::LOCK_MAX;
@@ -38,6 +41,12 @@ pub(super) enum Mood {
     /// After the faults: complete everything at once.
     Diligent,
     Done,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Mqtt,
+    Amqp,
 }
 
 pub(super) struct Recipient {
@@ -77,14 +86,10 @@ impl Recipient {
     }
 
     /// Runs until the mood is [`Mood::Done`].
-    pub(super) async fn run(mut self, mut mood: watch::Receiver<Mood>) -> Seen {
+    pub(super) async fn run(mut self, protocol: Protocol, mut mood: watch::Receiver<Mood>) -> Seen {
         let mut address = self.number;
         while *mood.borrow() != Mood::Done {
-            let end = match self.connect(address).await {
-                Ok((link, begun)) => Session::new(&mut self, link, begun).run(&mut mood).await,
-                Err(error) => Err(error),
-            };
-            let sleeps = match end {
+            let sleeps = match self.serve(protocol, address, &mut mood).await {
                 Ok(End::Done) => break,
                 Ok(End::BrokenOff) => self.random.random_bool(0.4),
                 Err(error) => {
@@ -100,14 +105,34 @@ impl Recipient {
         self.seen
     }
 
+    /// Runs one connection.
+    async fn serve(
+        &mut self,
+        protocol: Protocol,
+        address: usize,
+        mood: &mut watch::Receiver<Mood>,
+    ) -> anyhow::Result<End> {
+        match protocol {
+            Protocol::Mqtt => {
+                let (link, begun) = self.connect(address).await?;
+                Session::new(self, link, begun).run(mood).await
+            }
+            Protocol::Amqp => Box::pin(amqp::Session::open(self, address)).await?.run(mood).await,
+        }
+    }
+
     async fn connect(&mut self, address: usize) -> anyhow::Result<(Link, Moment)> {
         let addresses = &self.fleet.addresses;
         let address = addresses[address % addresses.len()];
         let begun = self.clock.moment();
         let link = timeout(CONNECT_TIMEOUT, self.fleet.connect_to(self.number, address)).await??;
+        self.opened(begun);
+        Ok((link, begun))
+    }
+
+    fn opened(&mut self, begun: Moment) {
         self.seen.telemetry.connections += 1;
         let number = u64::from(self.seen.telemetry.connections);
         self.seen.connections.push(Opened { number, begun });
-        Ok((link, begun))
     }
 }

@@ -117,7 +117,8 @@ impl Report {
             vacuous
                 .push(format!("fewer than {} messages were acknowledged", plan.acknowledged_min));
         }
-        let never = findings.needed().into_iter().filter(|(_, count)| *count == 0);
+        let needed = findings.needed().into_iter().chain(findings.checked.amqp.needed());
+        let never = needed.filter(|(_, count)| *count == 0);
         vacuous.extend(never.map(|(what, _)| format!("no {what}")));
         let is_broken = findings.checked.violations().next().is_some() || !complaints.is_empty();
         let seconds = plan.duration.as_secs();
@@ -173,7 +174,7 @@ impl fmt::Display for Report {
 
 impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Checked { telemetry, twins, commands, methods, routes, rules, rollouts } =
+        let Checked { telemetry, twins, commands, methods, routes, rules, rollouts, amqp } =
             &self.checked;
         let lost = telemetry.lost;
         writeln!(
@@ -219,7 +220,7 @@ impl fmt::Display for Findings {
             methods.unknown,
             methods.executed_unknown
         )?;
-        write!(f, "{routes}\n{rules}\n{rollouts}")
+        write!(f, "{routes}\n{rules}\n{rollouts}\n{amqp}")
     }
 }
 
@@ -229,6 +230,7 @@ mod tests {
 
     use super::*;
     use crate::promises::Violation;
+    use crate::promises::amqp::Amqp;
     use crate::promises::p1_telemetry::Telemetry;
     use crate::promises::p2_twin::Twins;
     use crate::promises::p3_commands::Commands;
@@ -263,6 +265,14 @@ mod tests {
                     patches: 1,
                     ..Rollouts::default()
                 },
+                amqp: Amqp {
+                    acknowledged_alone: 1,
+                    acknowledged_shared: 1,
+                    confirmed: 1,
+                    consumed: 1,
+                    resumed: 1,
+                    violations: Vec::new(),
+                },
             },
             under_way_at_kills: 1,
             ..Findings::default()
@@ -281,6 +291,9 @@ mod tests {
         quiet.checked.commands.expired = 0;
         assert_eq!(verdict(quiet), Verdict::Vacuous);
         let mut quiet = busy();
+        quiet.checked.amqp.confirmed = 0;
+        assert_eq!(verdict(quiet), Verdict::Vacuous);
+        let mut quiet = busy();
         quiet.under_way_at_kills = 0;
         assert_eq!(verdict(quiet), Verdict::Vacuous);
     }
@@ -288,7 +301,7 @@ mod tests {
     #[test]
     fn a_violation_of_any_promise_makes_a_run_invalid() {
         let broken = || vec![Violation::new("I-0", "a", "b")];
-        let breaks: [fn(&mut Checked) -> &mut Vec<Violation>; 7] = [
+        let breaks: [fn(&mut Checked) -> &mut Vec<Violation>; 8] = [
             |checked| &mut checked.telemetry.violations,
             |checked| &mut checked.twins.violations,
             |checked| &mut checked.commands.violations,
@@ -296,6 +309,7 @@ mod tests {
             |checked| &mut checked.routes.violations,
             |checked| &mut checked.rules.violations,
             |checked| &mut checked.rollouts.violations,
+            |checked| &mut checked.amqp.violations,
         ];
         for violations in breaks {
             let mut findings = busy();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use drover_core::ids::{DeviceId, ShardCount, ShardId};
+use drover_core::mailbox::Settlement;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -14,14 +14,17 @@ use super::backend::BackEnd;
 use super::caller::{CALLERS, Caller};
 use super::clock::Clock;
 use super::plan::Plan;
-use super::recipient::{Mood, Recipient, Seen};
+use super::recipient::{Mood, Protocol, Recipient, Seen};
 use crate::fleet::Fleet;
 use crate::history::commands::{CancelAnswer, MailboxHistory, SendAnswer};
 use crate::history::methods::{CallAnswer, CallHistory, MethodCall};
 use crate::history::{DeviceHistory, Moment};
+use crate::nodes::Nodes;
 use crate::nodes::admin::Admin;
 use crate::nodes::commands::PATIENCE;
 
+const NAME: &str = "talk-{n}";
+const AMQP_RECIPIENTS: usize = 4;
 const POLL: Duration = Duration::from_millis(200);
 
 /// The running recipients, back ends and callers.
@@ -44,19 +47,17 @@ pub(super) struct Talked {
 }
 
 impl Talk {
-    /// Starts the clients. The devices of `fleet` must be registered.
-    pub(super) fn start(
-        plan: &Plan,
-        fleet: &Arc<Fleet>,
-        admin: &Admin,
-        clock: Clock,
-    ) -> anyhow::Result<Self> {
-        let shards = ShardCount::new(plan.shards).context("a cluster has 1 to 4096 shards")?;
+    /// Registers the devices and starts the clients.
+    pub(super) async fn start(plan: &Plan, nodes: &Nodes, clock: Clock) -> anyhow::Result<Self> {
+        let by_mqtt = Arc::new(Fleet { clean_session: false, ..nodes.fleet(NAME) });
+        let (by_amqp, admin) = (Arc::new(nodes.fleet_amqp(NAME)?), nodes.admin());
+        let count = plan.recipients + if plan.has_amqp { AMQP_RECIPIENTS } else { 0 };
+        admin.create_devices(&by_mqtt, 0..count).await?;
         let (mood, moods) = watch::channel(Mood::Moody);
         let (stop, stopped) = watch::channel(false);
         let mut talk = Self {
             admin: admin.clone(),
-            devices: (0..plan.recipients).map(|number| fleet.id(number)).collect(),
+            devices: (0..count).map(|number| by_mqtt.id(number)).collect(),
             mood,
             stop,
             recipients: JoinSet::new(),
@@ -64,15 +65,19 @@ impl Talk {
             callers: JoinSet::new(),
         };
         for (number, device) in talk.devices.iter().enumerate() {
-            let id: DeviceId = device.parse()?;
-            let shard = ShardId::of(&id, shards).number();
+            let (protocol, fleet, callers) = if number < plan.recipients {
+                (Protocol::Mqtt, &by_mqtt, CALLERS)
+            } else {
+                (Protocol::Amqp, &by_amqp, 0)
+            };
+            let shard = plan.shard_of(device)?;
             // Keeps these seeds apart from those of the devices that only send.
             let seed = plan.seed.wrapping_add(1_000_000 * (1 + number as u64));
             let recipient = Recipient::new(number, shard, Arc::clone(fleet), clock, seed);
-            talk.recipients.spawn(recipient.run(moods.clone()));
+            talk.recipients.spawn(recipient.run(protocol, moods.clone()));
             let back_end = BackEnd::new(admin.clone(), device, clock, seed + 1);
             talk.back_ends.spawn(back_end.run(stopped.clone()));
-            for caller in 0..CALLERS {
+            for caller in 0..callers {
                 let seed = seed + 2 + caller;
                 let caller = Caller::new(admin.clone(), device, clock, seed, caller);
                 let (device, stopped) = (device.clone(), stopped.clone());
@@ -121,7 +126,7 @@ impl Talk {
     }
 }
 
-async fn joined<T: 'static>(tasks: &mut JoinSet<T>) -> anyhow::Result<Vec<T>> {
+pub(super) async fn joined<T: 'static>(tasks: &mut JoinSet<T>) -> anyhow::Result<Vec<T>> {
     let mut all = Vec::with_capacity(tasks.len());
     // Each client ends by itself in time; this limit catches a bug in one.
     timeout(HEAL_TIMEOUT * 2, async {
@@ -142,6 +147,13 @@ impl Talked {
         for delivery in self.mailboxes.iter_mut().flat_map(|mailbox| &mut mailbox.deliveries) {
             delivery.may_be_relocked = true;
         }
+    }
+
+    /// The number of completions that the hub has confirmed.
+    pub(super) fn confirmed(&self) -> u64 {
+        let deliveries = self.mailboxes.iter().flat_map(|mailbox| &mailbox.deliveries);
+        let confirmed = deliveries.filter(|delivery| delivery.is_confirmed);
+        confirmed.filter(|delivery| delivery.settled == Some(Settlement::Complete)).count() as u64
     }
 
     /// The time span of each operation. One without an answer counts until its client gave up.

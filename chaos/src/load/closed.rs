@@ -13,7 +13,7 @@ use crate::load::{Payload, idle};
 use crate::mqtt::link::Link;
 
 /// Time for the last answers after the end of a run.
-const GRACE: Duration = Duration::from_secs(10);
+pub(super) const GRACE: Duration = Duration::from_secs(10);
 
 /// The parameters of a run.
 #[derive(Debug, Clone)]

@@ -13,7 +13,7 @@ use crate::fleet::Fleet;
 use crate::mqtt::link::Link;
 
 /// Parallel handshakes. With more, the test would measure the load generator's own queue.
-const PARALLEL: usize = 256;
+pub(super) const PARALLEL: usize = 256;
 
 /// Connects the devices `numbers`, as fast as the hub lets them, and reports the latency of each connect.
 pub async fn connect(

@@ -2,11 +2,12 @@
 //!
 //! The closed loop ([`closed`]) measures the highest throughput: each connection keeps a window full. The open loop ([`open`])
 //! measures latency at a fixed rate, counted from when a message should have been sent. [`idle`] only connects, and [`herd`]
-//! reconnects. [`https`] sends single requests, and [`downloads`] fetches files. [`commands`] and [`methods`] act as back ends for
+//! reconnects. [`amqp`] uses AMQP, [`https`] sends single requests, and [`downloads`] fetches files. [`commands`] and [`methods`] act as back ends for
 //! [`recipients`]. [`steady`] keeps sending while the cluster changes.
 //!
 //! The generator runs on one thread, beside the nodes that it measures. Downloads have a second one.
 
+pub mod amqp;
 pub mod closed;
 pub mod commands;
 pub mod downloads;

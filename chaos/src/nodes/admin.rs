@@ -104,6 +104,11 @@ impl Admin {
         &self.connection_string
     }
 
+    /// The token of its policy, for other protocols.
+    pub(crate) fn token(&self) -> anyhow::Result<String> {
+        Ok(self.credential.to_str()?.to_owned())
+    }
+
     pub(super) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.metadata_mut().insert("authorization", self.credential.clone());

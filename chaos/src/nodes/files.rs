@@ -21,7 +21,7 @@ pub(super) struct Layout {
 }
 
 /// Number of ports for each node.
-const PORTS: usize = 6;
+const PORTS: usize = 7;
 
 /// The addresses and the data folder of one node.
 struct Addresses {
@@ -29,6 +29,7 @@ struct Addresses {
     mqtt: SocketAddr,
     mqtts: SocketAddr,
     https: SocketAddr,
+    amqps: SocketAddr,
     admin: SocketAddr,
     http: SocketAddr,
     peer: SocketAddr,
@@ -104,8 +105,8 @@ impl Layout {
     }
 
     pub(super) fn ports(&self, node: usize) -> Ports {
-        let Addresses { mqtt, mqtts, admin, http, peer, .. } = self.nodes[node];
-        Ports { mqtt, mqtts, admin, peer, http }
+        let Addresses { mqtt, mqtts, amqps, admin, http, peer, .. } = self.nodes[node];
+        Ports { mqtt, mqtts, amqps, admin, peer, http }
     }
 
     pub(super) fn mqtt_addresses(&self) -> Vec<SocketAddr> {
@@ -177,6 +178,7 @@ impl Layout {
             ("mqtts", address(own.mqtts)),
             ("mqtt", address(own.mqtt)),
             ("https", address(own.https)),
+            ("amqps", address(own.amqps)),
             ("grpc", address(own.admin)),
             ("http", address(own.http)),
         ];
@@ -213,6 +215,7 @@ impl Addresses {
             mqtt: at(0),
             mqtts: at(1),
             https: at(5),
+            amqps: at(6),
             admin: at(2),
             // This listener has neither TLS nor login, so it stays on the node's own loopback.
             http: ports[3],

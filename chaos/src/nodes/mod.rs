@@ -76,6 +76,7 @@ impl NodeSetup {
 pub struct Ports {
     pub mqtt: SocketAddr,
     pub mqtts: SocketAddr,
+    pub amqps: SocketAddr,
     pub admin: SocketAddr,
     pub peer: SocketAddr,
     pub http: SocketAddr,
@@ -156,6 +157,12 @@ impl Nodes {
     /// The same by HTTPS, for single requests.
     pub fn fleet_https(&self, client_id: &str) -> anyhow::Result<Fleet> {
         let addresses = self.layout.https_addresses();
+        Ok(Fleet::hub(addresses, HOST, client_id, DEVICE_KEY).with_tls(self.tls()?))
+    }
+
+    /// The same for [`crate::amqp`].
+    pub fn fleet_amqp(&self, client_id: &str) -> anyhow::Result<Fleet> {
+        let addresses = (0..self.count()).map(|node| self.ports(node).amqps).collect();
         Ok(Fleet::hub(addresses, HOST, client_id, DEVICE_KEY).with_tls(self.tls()?))
     }
 

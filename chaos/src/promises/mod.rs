@@ -3,6 +3,7 @@
 //! Each file checks one promise. The checks are pure functions, so their own tests can plant a violation and show that it is
 //! found.
 
+pub mod amqp;
 pub mod linearizable;
 pub mod p1_telemetry;
 pub mod p2_twin;
@@ -16,6 +17,7 @@ pub mod twin_section;
 
 use serde::Serialize;
 
+use amqp::Amqp;
 use p1_telemetry::Telemetry;
 use p2_twin::Twins;
 use p3_commands::Commands;
@@ -34,15 +36,16 @@ pub struct Checked {
     pub routes: Routes,
     pub rules: Rules,
     pub rollouts: Rollouts,
+    pub amqp: Amqp,
 }
 
 impl Checked {
     pub fn violations(&self) -> impl Iterator<Item = &Violation> {
-        let Self { telemetry, twins, commands, methods, routes, rules, rollouts } = self;
+        let Self { telemetry, twins, commands, methods, routes, rules, rollouts, amqp } = self;
         let of_state = telemetry.violations.iter().chain(&twins.violations);
         let of_talk = commands.violations.iter().chain(&methods.violations);
         let of_tasks = routes.violations.iter().chain(&rules.violations);
-        of_state.chain(of_talk).chain(of_tasks).chain(&rollouts.violations)
+        of_state.chain(of_talk).chain(of_tasks).chain(&rollouts.violations).chain(&amqp.violations)
     }
 
     /// If no acknowledged message was lost, the true loss rate is at most this, at 95 % confidence.

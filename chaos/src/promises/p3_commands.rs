@@ -78,6 +78,7 @@ pub fn check(
             check_acceptance(story, &mut violate);
             check_ending(history, story, &stories, terms, &mut violate);
             check_cancels(story, &mut violate);
+            check_confirmed(story, &mut violate);
         }
         deliveries::check(history, &stories, terms, &mut violate);
     }
@@ -287,6 +288,21 @@ fn check_cancels(story: &Story<'_>, violate: &mut impl FnMut(&'static str, &str,
             story.known_end()
         );
         violate("I-16 cancelled", story.command, seen);
+    }
+}
+
+/// A completion or a rejection that the hub has confirmed to the device must be the command's ending.
+fn check_confirmed(story: &Story<'_>, violate: &mut impl FnMut(&'static str, &str, String)) {
+    for delivery in story.deliveries.iter().filter(|delivery| delivery.is_confirmed) {
+        let confirmed = match delivery.settled {
+            Some(Settlement::Complete) => Ending::Completed,
+            Some(Settlement::Reject) => Ending::Rejected,
+            Some(Settlement::Abandon) | None => continue,
+        };
+        if story.ending() != Some(confirmed) {
+            let seen = format!("it was confirmed as {confirmed}, and is {:?}", story.ending());
+            violate("I-19 ends as confirmed", story.command, seen);
+        }
     }
 }
 

@@ -141,7 +141,7 @@ pub(super) async fn install(site: &Site, nodes: &mut Nodes, draw: &Draw) -> anyh
             Ok(Seen::later(|_| churn.run()))
         }
         Nemesis::Poison => {
-            let poison = Poison::at(nodes, node);
+            let poison = Poison::at(nodes, node)?;
             Ok(Seen::later(|over| poison.spread(over)))
         }
         Nemesis::Strangers => {

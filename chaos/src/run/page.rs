@@ -74,6 +74,7 @@ fn list(page: &mut String, title: &str, lines: &[String]) {
 
 fn counts(page: &mut String, report: &Report) {
     let (telemetry, twins) = (&report.checked.telemetry, &report.checked.twins);
+    let amqp = &report.checked.amqp;
     let rows = [
         ("operations", report.operations),
         ("acknowledged", report.acknowledged),
@@ -82,6 +83,9 @@ fn counts(page: &mut String, report: &Report) {
         ("messages lost", telemetry.lost.total()),
         ("messages stored twice because they were sent again", telemetry.duplicated),
         ("twin patches acknowledged", twins.acknowledged),
+        ("messages acknowledged over AMQP", amqp.acknowledged_alone + amqp.acknowledged_shared),
+        ("completions confirmed over AMQP", amqp.confirmed),
+        ("messages read at the Event Hubs endpoint", amqp.consumed),
         ("faults", report.faults.len() as u64),
         ("growth of all terms", report.terms),
         ("take-overs with messages under way", report.takeovers_in_flight),

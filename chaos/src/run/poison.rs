@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
 use super::seen::Seen;
+use crate::amqp::hub;
 use crate::fleet::Fleet;
 use crate::mqtt::codec::{Connect, Packet, put_publish};
 use crate::mqtt::link::Link;
@@ -35,6 +36,15 @@ const COMMANDS: [(&str, usize, Fate); 2] = [
     ("a command that is too large", COMMAND_BYTES_MAX + 1, Fate::Refused),
     ("a large command", COMMAND_BYTES_MAX - 1024, Fate::Accepted),
 ];
+/// AMQP frames that must end their connection.
+const FRAMES: [(&str, &[u8]); 3] = [
+    ("a frame that announces 4 GB", b"\xff\xff\xff\xff\x02\0\0\0"),
+    (
+        "a list that announces 4 billion fields",
+        b"\0\0\0\x14\x02\0\0\0\0\x53\x12\xd0\0\0\0\x04\xff\xff\xff\xff",
+    ),
+    ("a transfer without a link", b"\0\0\0\x11\x02\0\0\0\0\x53\x14\xc0\x04\x02\x52\x63\x43"),
+];
 const NAME: &str = "guest-poison-{n}";
 const POISONER: usize = 0;
 const BYSTANDER: usize = 1;
@@ -48,6 +58,7 @@ pub(super) async fn register(nodes: &Nodes) -> anyhow::Result<()> {
 /// Sends such data to one node.
 pub(super) struct Poison {
     fleet: Fleet,
+    by_amqp: Fleet,
     admin: Admin,
     node: usize,
 }
@@ -96,8 +107,9 @@ impl Tally {
 }
 
 impl Poison {
-    pub(super) fn at(nodes: &Nodes, node: usize) -> Self {
-        Self { fleet: nodes.fleet(NAME), admin: nodes.admin().clone(), node }
+    pub(super) fn at(nodes: &Nodes, node: usize) -> anyhow::Result<Self> {
+        let (fleet, by_amqp) = (nodes.fleet(NAME), nodes.fleet_amqp(NAME)?);
+        Ok(Self { fleet, by_amqp, admin: nodes.admin().clone(), node })
     }
 
     /// Sends everything in turn until the faults are `over`.
@@ -112,6 +124,8 @@ impl Poison {
                 tally.note(what, self.send(bytes).await.ok(), *due);
                 let (what, bytes, due) = COMMANDS[turn % COMMANDS.len()];
                 tally.note(what, self.command(bytes).await, due);
+                let (what, frame) = FRAMES[turn % FRAMES.len()];
+                tally.note(what, Box::pin(self.send_frame(frame)).await.ok(), Fate::Closed);
             }
         };
         let ((), suffered) =
@@ -130,6 +144,15 @@ impl Poison {
             return Ok(Fate::Closed);
         }
         timeout(ANSWER_MAX, fate(&mut link)).await?
+    }
+
+    /// Sends `frame` on a new AMQP connection that has the device's token.
+    async fn send_frame(&self, frame: &[u8]) -> anyhow::Result<Fate> {
+        let connect = hub::devices(&self.by_amqp, [POISONER], self.by_amqp.addresses[self.node]);
+        let mut connection = timeout(ANSWER_MAX, connect).await??;
+        connection.out.extend_from_slice(frame);
+        timeout(ANSWER_MAX, async { while connection.next().await.is_ok() {} }).await?;
+        Ok(Fate::Closed)
     }
 
     async fn command(&self, bytes: usize) -> Option<Fate> {

@@ -102,7 +102,7 @@ impl Report {
             replay: plan.replay(),
             seconds: plan.workload.duration.as_secs(),
             nodes: plan.workload.nodes,
-            devices: plan.workload.devices + plan.workload.recipients,
+            devices: histories.len(),
             cores: std::thread::available_parallelism().map_or(0, usize::from),
             connections: connections(&histories),
             operations: acknowledged + unknown,
@@ -146,7 +146,8 @@ fn violations(faults: &[Fault], driven: &Driven) -> Vec<String> {
 
 /// Events that the run needs to prove anything and that did not happen.
 fn too_little(plan: &Plan, faults: &[Fault], driven: &Driven) -> Vec<String> {
-    let Checked { telemetry, twins, commands, methods, routes, rules, rollouts } = &driven.checked;
+    let Checked { telemetry, twins, commands, methods, routes, rules, rollouts, amqp } =
+        &driven.checked;
     let least = plan.workload.acknowledged_min;
     let deposed = faults.iter().filter(|fault| fault.nemesis.deposes() && !fault.shards.is_empty());
     let needed = [
@@ -161,7 +162,8 @@ fn too_little(plan: &Plan, faults: &[Fault], driven: &Driven) -> Vec<String> {
         ("twin was patched by a job", rollouts.patches, 1),
         ("leader changed", driven.terms, u64::from(deposed.count() > 0)),
     ];
-    let missing = needed.into_iter().filter(|(_, count, least)| count < least);
+    let of_amqp = amqp.needed().map(|(what, count)| (what, count, plan.workload.has_amqp.into()));
+    let missing = needed.into_iter().chain(of_amqp).filter(|(_, count, least)| count < least);
     missing
         .map(|(what, count, least)| format!("{count} times a {what}, of {least} at least"))
         .collect()
@@ -177,7 +179,7 @@ pub(super) fn never_hit(plan: &Plan, faults: &[Fault]) -> Vec<Nemesis> {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Checked { telemetry, twins, commands, methods, routes, rules, rollouts } =
+        let Checked { telemetry, twins, commands, methods, routes, rules, rollouts, amqp } =
             &self.checked;
         writeln!(
             f,
@@ -213,7 +215,7 @@ impl fmt::Display for Report {
             "methods    {} called, {} answered, {} unknown; {} commands and calls under way at a fault",
             methods.called, methods.answered, methods.unknown, self.under_way_at_faults
         )?;
-        writeln!(f, "{routes}\n{rules}\n{rollouts}")?;
+        writeln!(f, "{routes}\n{rules}\n{rollouts}\n{amqp}")?;
         if self.restored.owed > 0 {
             let Restored { messages, owed, .. } = self.restored;
             writeln!(f, "restored   {messages} messages, {owed} changes owed by the last backup")?;
@@ -304,5 +306,6 @@ mod tests {
         let report =
             Report::new(&plan, faults.to_vec(), Driven::default(), Restored::default(), Vec::new());
         assert_eq!(report.verdict, Verdict::Vacuous);
+        assert!(report.vacuous.iter().any(|why| why.contains("over AMQP")), "{report}");
     }
 }

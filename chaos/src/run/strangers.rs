@@ -72,7 +72,7 @@ impl Siege {
     }
 
     fn crowds(&self) -> Vec<Crowd> {
-        let Ports { mqtt, mqtts, admin, peer, http } = self.ports;
+        let Ports { mqtt, mqtts, amqps, admin, peer, http } = self.ports;
         let source = if mqtt.ip().is_loopback() {
             Ipv4Addr::new(127, 0, 0, 99)
         } else {
@@ -81,6 +81,7 @@ impl Siege {
         let ports = [
             (mqtt, AT_DEVICES, HALF_CONNECT),
             (mqtts, AT_DEVICES, HALF_HANDSHAKE),
+            (amqps, AT_OTHERS, HALF_HANDSHAKE),
             (admin, AT_OTHERS, HALF_HANDSHAKE),
             (peer, AT_OTHERS, HALF_HANDSHAKE),
             // In a network namespace, a node serves its metrics only inside it, so this port gets no strangers.

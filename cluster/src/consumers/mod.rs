@@ -4,6 +4,7 @@
 //! note are delivered again; receivers recognise repeats by shard and offset. Without a definition that needs a consumer, nothing
 //! runs and nothing is read.
 
+pub(crate) mod built_in;
 mod catch_up;
 pub(crate) mod consumer;
 mod dead_letters;
@@ -13,7 +14,7 @@ pub(crate) mod filter;
 pub mod metrics;
 mod routed;
 pub(crate) mod rules;
-mod twins;
+pub(crate) mod twins;
 
 use std::fmt;
 use std::sync::Arc;

@@ -23,17 +23,17 @@ impl From<StoredMessage> for Routed {
 }
 
 impl Routed {
-    pub(super) fn enriched(
+    pub(super) fn enriched<'a>(
         stored: StoredMessage,
         hub: &str,
-        enrichments: &[Enrichment],
+        enrichments: impl IntoIterator<Item = &'a Enrichment>,
         twin: Option<Row<'_>>,
     ) -> Self {
-        let added = enrichments.iter().map(|enrichment| property(enrichment, hub, twin)).collect();
+        let added = enrichments.into_iter().map(|it| property(it, hub, twin)).collect();
         Self { stored, added }
     }
 
-    pub(super) fn added_bytes(&self) -> usize {
+    pub(crate) fn added_bytes(&self) -> usize {
         self.added
             .iter()
             .map(|(name, value)| name.len() + value.as_ref().map_or(0, String::len))

@@ -22,23 +22,23 @@ const LARGE_BYTES: usize = 16 * 1024;
 const KEPT_MAX: usize = 2;
 
 #[derive(Debug, Default)]
-pub(super) struct Twins {
+pub(crate) struct Twins {
     /// With their records, newest first.
     large: Mutex<VecDeque<(Bytes, Arc<Twin>)>>,
 }
 
 /// The records of a device.
-pub(super) struct Records(Device, Arc<Twin>);
+pub(crate) struct Records(pub(crate) Device, pub(crate) Arc<Twin>);
 
 impl Records {
-    pub(super) fn row(&self) -> Row<'_> {
+    pub(crate) fn row(&self) -> Row<'_> {
         Row { device: &self.0, twin: &self.1 }
     }
 }
 
 impl Twins {
     /// The records as they are now, which may be newer than the message. `None`: the device is deleted.
-    pub(super) fn read(
+    pub(crate) fn read(
         &self,
         storage: &dyn Storage,
         shard: ShardId,

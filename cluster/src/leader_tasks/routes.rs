@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drover_core::definitions::{Definition, Kind};
+use drover_core::definitions::{Definition, Kind, Receiver, Route};
 use drover_core::ids::Etag;
 use drover_core::shard_operations::SavePosition;
 use futures::future::BoxFuture;
@@ -50,7 +50,8 @@ impl LeaderTask for RunRoutes {
         let shared = cluster.shared.arc();
         let mut routes = shared.groups.definitions().all_of(Kind::Route);
         let clean_up = Key::CleanUp(routes.iter().map(|route| route.etag).collect());
-        routes.retain(|definition| definition.route().is_some_and(|route| route.is_enabled));
+        let sends = |route: &Route| route.is_enabled && route.receiver != Receiver::BuiltIn;
+        routes.retain(|definition| definition.route().is_some_and(sends));
         self.enabled = routes.into_iter().map(|route| (cursor(&route), route)).collect();
 
         let leaders = ShardLeader::all(&shared).into_iter();

@@ -1,7 +1,7 @@
 //! Reads of the progress of consumers, and of their dead letters.
 
 use drover_core::change::DeadLetter;
-use drover_core::definitions::Kind;
+use drover_core::definitions::{Kind, Receiver};
 use drover_core::ids::Offset;
 use minicbor::{Decode, Encode};
 
@@ -28,11 +28,20 @@ impl Read for GetConsumer {
         states.add_skip(view.shard, name, &mut state);
         let next = if is_rule {
             stream.rules.next.unwrap_or(end).max(state.delays.end()).min(end)
+        } else if is_built_in(view, name) {
+            end
         } else {
             consumers::next(view.store, view.shard, name)?
         };
         Ok(ConsumerSummary { next, end, state })
     }
+}
+
+/// Whether this is the cursor of a route to the built-in endpoint. A message is there as soon as it is stored.
+fn is_built_in(view: &ShardView<'_>, cursor: &str) -> bool {
+    let name = cursor.split('/').nth(1).unwrap_or_default();
+    let definition = view.shared.groups.definitions().get(Kind::Route, name);
+    definition.is_some_and(|it| it.route().is_some_and(|route| route.receiver == Receiver::BuiltIn))
 }
 
 #[derive(Debug, Encode, Decode)]

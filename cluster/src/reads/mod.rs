@@ -7,6 +7,7 @@ pub(crate) mod campaigns;
 pub(crate) mod consumers;
 pub(crate) mod devices;
 mod jobs;
+pub(crate) mod leases;
 pub(crate) mod mailboxes;
 pub(crate) mod readings;
 pub(crate) mod registrations;
@@ -70,6 +71,8 @@ reads! {
     19 => alarms::ListAlarms,
     20 => drover_core::job::Read,
     21 => campaigns::ListCandidates,
+    22 => leases::HoldLease,
+    23 => leases::ReleaseLease,
 }
 
 /// Sends a read to the shard's leader, which may be this node, and retries until `deadline`.

@@ -98,7 +98,7 @@ impl<'a> ShardView<'a> {
         })
     }
 
-    async fn read_barrier(&self) -> Response<()> {
+    pub(super) async fn read_barrier(&self) -> Response<()> {
         self.replica.group.read_barrier().await.map_err(failure_of)
     }
 

@@ -20,6 +20,7 @@ use crate::raft::groups::Groups;
 use crate::sessions::addresses::Moments;
 use crate::sessions::deferrals::Deferrals;
 use crate::sessions::flow_control::FlowControl;
+use crate::sessions::leases::Leases;
 use crate::sessions::live::LiveHub;
 use crate::sessions::liveness::Liveness;
 use crate::sessions::problems::DeviceProblems;
@@ -49,6 +50,8 @@ pub(crate) struct Shared {
     pub(crate) live: LiveHub,
     /// Problems and delays of consumers of this node's shards.
     pub(crate) consumer_states: ConsumerStates,
+    /// The readers of consumer groups in the shards that this node leads.
+    pub(crate) leases: Leases,
     /// Why this node has refused devices.
     pub(crate) device_problems: DeviceProblems,
     /// Limits requests of devices to each shard.

@@ -9,6 +9,7 @@ spec:
   selector: {{- include "drover.labels" . | nindent 4 }}
   ports:
     - { name: mqtts, port: 8883, targetPort: mqtts }
+    - { name: amqps, port: 5671, targetPort: amqps }
     - { name: https, port: 443, targetPort: https }
     - { name: admin, port: 7443, targetPort: admin }
 ---

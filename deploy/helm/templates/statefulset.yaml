@@ -82,6 +82,7 @@ spec:
             {{- end }}
           ports:
             - { name: mqtts, containerPort: 8883 }
+            - { name: amqps, containerPort: 5671 }
             - { name: https, containerPort: 8443 }
             - { name: admin, containerPort: 7443 }
             - { name: peer, containerPort: 7070 }

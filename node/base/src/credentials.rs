@@ -10,7 +10,7 @@
 //!   the connection when it no longer holds.
 //!
 //! Shared access signatures are checked here, certificates in [`certificate`], devices that register by themselves in
-//! [`enrollment`], the tokens of hawkBit's clients in [`ddi`].
+//! [`enrollment`], the tokens of hawkBit's clients in [`ddi`], those of Event Hubs consumers in [`event_hubs`].
 
 pub mod certificate;
 pub mod cluster_secret;
@@ -18,6 +18,7 @@ pub mod connection_string;
 pub mod console;
 pub mod ddi;
 pub mod enrollment;
+pub mod event_hubs;
 mod grant;
 pub mod join_token;
 pub mod keys;

@@ -38,7 +38,7 @@ mod modules;
 pub mod output;
 mod past;
 mod plot;
-mod policies;
+pub mod policies;
 mod presence;
 mod progress;
 mod query;

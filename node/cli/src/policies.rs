@@ -1,14 +1,20 @@
 //! `drover policies`: manages access policies, which say who may use the API and for what.
 
+use std::net::IpAddr;
+
 use clap::{Args, Subcommand, ValueEnum};
 use drover_proto::admin::{
     DeletePolicyRequest, GetHubRequest, ListPoliciesRequest, Permission, Policy, PutPolicyRequest,
 };
 
-use super::client::{Client, HubArguments};
+use super::client::HubArguments;
 use super::output::Output;
 use super::tokens::show_connection_string;
 use super::{Failure, json};
+
+/// The ports that Azure's SDKs use unless a connection string names another.
+const HTTPS_PORT: u32 = 443;
+const AMQPS_PORT: u32 = 5671;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -28,6 +34,9 @@ pub(super) enum Command {
         /// For Azure's service SDKs: add the hub's HTTPS port to the host name, unless it is 443.
         #[arg(long)]
         https: bool,
+        /// For the SDKs of Azure Event Hubs, which read telemetry: print the string of the built-in endpoint.
+        #[arg(long, conflicts_with = "https")]
+        event_hubs: bool,
     },
     /// Delete a policy. Its tokens are no longer accepted.
     Delete { name: String },
@@ -96,7 +105,7 @@ pub(super) async fn call(
             let policy = client.call(PutPolicyRequest { policy: Some(policy) }).await?;
             print(&[policy], out)
         }
-        Command::ConnectionString { name, host_name, secondary, https } => {
+        Command::ConnectionString { name, host_name, secondary, https, event_hubs } => {
             let mut policies = client.call(ListPoliciesRequest {}).await?.policies.into_iter();
             let policy = policies.find(|policy| policy.name == name).ok_or_else(|| {
                 Failure::Failed(format!(
@@ -104,9 +113,18 @@ pub(super) async fn call(
                 ))
             })?;
             let host = host_name.map_or_else(|| connection.host_name(), Ok)?;
-            let host = if https { with_https_port(host, &client).await? } else { host };
             let key = if secondary { policy.secondary_key } else { policy.primary_key };
-            show_connection_string(&connection_string(&host, &name, &key), out)
+            let text = if event_hubs {
+                let port = client.call(GetHubRequest {}).await?.amqps_port;
+                let host = with_port(host, "amqps", port, AMQPS_PORT)?;
+                event_hubs_connection_string(&host, &name, &key)
+            } else if https {
+                let port = client.call(GetHubRequest {}).await?.https_port;
+                connection_string(&with_port(host, "https", port, HTTPS_PORT)?, &name, &key)
+            } else {
+                connection_string(&host, &name, &key)
+            };
+            show_connection_string(&text, out)
         }
         Command::Delete { name } => {
             client.call(DeletePolicyRequest { name }).await?;
@@ -116,14 +134,29 @@ pub(super) async fn call(
 }
 
 /// A port that the host has already stays: it may be that of a load balancer.
-async fn with_https_port(host: String, client: &Client) -> Result<String, Failure> {
-    let hub = client.call(GetHubRequest {}).await?;
-    let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    match hub.https_port {
-        0 => Err(Failure::Failed("this node serves no HTTPS: set listen.https".to_owned())),
-        port if port == 443 || has_port => Ok(host),
-        port => Ok(format!("{host}:{port}")),
+fn with_port(host: String, listener: &str, port: u32, usual: u32) -> Result<String, Failure> {
+    if port == 0 {
+        let protocol = listener.to_uppercase();
+        let problem = format!("this node serves no {protocol}: set listen.{listener}");
+        return Err(Failure::Failed(problem));
     }
+    let is_complete = port == usual || without_port(&host) != host;
+    Ok(if is_complete { host } else { format!("{host}:{port}") })
+}
+
+fn without_port(host: &str) -> &str {
+    let split = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    split.map_or(host, |(name, _)| name)
+}
+
+/// The string for the built-in endpoint. The hub accepts any entity name. As at Azure, this one is the name of the hub.
+pub fn event_hubs_connection_string(host: &str, policy: &str, key: &str) -> String {
+    let name = without_port(host);
+    let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    let entity = if is_address { "events" } else { name.split('.').next().unwrap_or(name) };
+    format!(
+        "Endpoint=sb://{host}/;SharedAccessKeyName={policy};SharedAccessKey={key};EntityPath={entity}"
+    )
 }
 
 pub(super) fn connection_string(host: &str, policy: &str, key: &str) -> String {
@@ -136,4 +169,25 @@ pub(super) fn print(policies: &[Policy], out: &mut Output<'_>) -> Result<(), Fai
         let permissions = policy.permissions().map(|one| json::label(one.as_str_name()));
         table.row([&policy.name, &permissions.collect::<Vec<_>>().join(", ")]);
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_string_for_event_hubs_has_an_unusual_port_and_the_name_of_the_hub() {
+        for (host, port, endpoint, entity) in [
+            ("plant.example", 5671, "plant.example", "plant"),
+            ("localhost", 20_007, "localhost:20007", "localhost"),
+            ("10.0.0.5:5671", 20_007, "10.0.0.5:5671", "events"),
+            ("[::1]", 5671, "[::1]", "events"),
+        ] {
+            let host = with_port(host.to_owned(), "amqps", port, AMQPS_PORT).expect("it is on");
+            let rest = format!("SharedAccessKeyName=p;SharedAccessKey=k;EntityPath={entity}");
+            let text = event_hubs_connection_string(&host, "p", "k");
+            assert_eq!(text, format!("Endpoint=sb://{endpoint}/;{rest}"));
+        }
+        with_port("hub".to_owned(), "amqps", 0, AMQPS_PORT).expect_err("it is off");
+    }
 }

@@ -3,6 +3,7 @@
 mod put;
 
 use clap::Subcommand;
+use drover_core::definitions::BUILT_IN_URL;
 use drover_proto::admin::{
     DeadLetter, Definition, GetProgressRequest, Health, ListDeadLettersRequest,
     ReplayDeadLettersRequest, ShardProgress,
@@ -51,18 +52,27 @@ pub(super) async fn call(
         Command::Put(put) => {
             let (document, if_match) = (put.document()?.to_string(), put.if_match);
             let route = definitions::put(client, KIND, put.name, document, if_match).await?;
-            show(&route, &[], out)
+            show(&route, &[], out)?;
+            // The route is in place, so a failure to list the others is not one of this command.
+            let all = definitions::all(client, KIND).await.unwrap_or_default();
+            if replaces_the_fallback(&route, &all) {
+                eprintln!(
+                    "note: telemetry that this route takes no longer reaches the built-in Event Hubs endpoint. If a back end \
+                     reads there: drover routes put events --to events"
+                );
+            }
+            Ok(())
         }
         Command::Get { name } => {
             let route = definitions::get(client, KIND, &name).await?;
-            show(&route, &progress(client, &name).await?, out)
+            show(&route, &progress(client, &route).await?, out)
         }
         Command::List => {
             let routes = definitions::all(client, KIND).await?;
             let mut shards = Vec::with_capacity(routes.len());
             for route in &routes {
                 // The list is worth having while a shard has no leader, too.
-                shards.push(progress(client, &route.name).await.unwrap_or_default());
+                shards.push(progress(client, route).await.unwrap_or_default());
             }
             list(&routes, &shards, out)
         }
@@ -79,8 +89,37 @@ pub(super) async fn call(
     }
 }
 
-async fn progress(client: &Client, name: &str) -> Result<Vec<ShardProgress>, Failure> {
-    let request = GetProgressRequest { kind: KIND.to_owned(), name: name.to_owned() };
+/// Whether this is the only route for telemetry, and leads elsewhere. Until now, the fallback route took all telemetry.
+fn replaces_the_fallback(route: &Definition, all: &[Definition]) -> bool {
+    let takes_telemetry = |route: &&Definition| {
+        let document = document(route);
+        let is_telemetry = matches!(text(&document, "source"), "" | "telemetry");
+        is_telemetry && is_enabled(&document) && !is_fallback(&document)
+    };
+    let names = all.iter().filter(takes_telemetry).map(|route| &route.name);
+    names.eq([&route.name]) && !is_built_in(&document(route))
+}
+
+fn is_built_in(document: &Value) -> bool {
+    text(document, "url") == BUILT_IN_URL
+}
+
+fn is_fallback(document: &Value) -> bool {
+    document["fallback"] == true
+}
+
+/// Where a route leads.
+fn to(document: &Value) -> String {
+    let note = if is_fallback(document) { " (fallback)" } else { "" };
+    format!("{}{note}", text(document, "url"))
+}
+
+/// Empty for a route to the built-in endpoint: its readers keep their own positions.
+async fn progress(client: &Client, route: &Definition) -> Result<Vec<ShardProgress>, Failure> {
+    if is_built_in(&document(route)) {
+        return Ok(Vec::new());
+    }
+    let request = GetProgressRequest { kind: KIND.to_owned(), name: route.name.clone() };
     Ok(client.call(request).await?.shards)
 }
 
@@ -129,6 +168,9 @@ fn state(document: &Value, shards: &[ShardProgress]) -> String {
     if !is_enabled(document) {
         return "paused".to_owned();
     }
+    if is_built_in(document) {
+        return "healthy".to_owned();
+    }
     worst(shards).map_or_else(|| "unknown".to_owned(), health)
 }
 
@@ -152,10 +194,10 @@ fn list(
     let mut table = Table::new(&["ROUTE", "SOURCE", "TO", "STATE", "SINCE", "PROBLEM"]);
     for (route, shards) in routes {
         let document = document(route);
-        let (source, to) = (text(&document, "source"), text(&document, "url"));
+        let (source, to) = (text(&document, "source"), to(&document));
         let (state, worst) = (state(&document, shards), worst(shards));
         let since = worst.map(since).unwrap_or_default();
-        table.row([&route.name, source, to, &state, &since, &problem(shards)]);
+        table.row([&route.name, source, &to, &state, &since, &problem(shards)]);
     }
     out.table(&table)
 }
@@ -168,7 +210,7 @@ fn show(route: &Definition, shards: &[ShardProgress], out: &mut Output<'_>) -> R
     let mut table = Table::new(&["ROUTE", &route.name]);
     table.row(["SOURCE", text(&document, "source")]);
     table.row(["CONDITION", text(&document, "condition")]);
-    table.row(["TO", text(&document, "url")]);
+    table.row(["TO", &to(&document)]);
     table.row(["ENABLED", if is_enabled(&document) { "yes" } else { "no" }]);
     table.row(["ETAG", &route.etag]);
     out.table(&table)?;

@@ -3,15 +3,18 @@
 //! | module | does |
 //! |---|---|
 //! | [`auth`] | authenticates devices, and opens their sessions |
+//! | [`device`] | the twins, commands and methods of a connected device, as MQTT and AMQP both handle them |
 //! | [`service`] | authorizes back ends, and has the operations that their protocols share |
 //! | [`provisioning`] | assigns devices that register to a hub |
 //! | [`sql_engine`] | supervises the SQL engine, and serves its reads |
+//! | [`websocket`] | carries MQTT and AMQP over the HTTPS port |
 //! | [`peer`], [`origin`] | where a connection and a request come from |
 //! | [`properties`], [`api_version`], [`azure_error`] | the parts of Azure's dialect that all device protocols have |
 
 pub mod api_version;
 pub mod auth;
 pub mod azure_error;
+pub mod device;
 pub mod metrics;
 pub mod origin;
 pub mod peer;
@@ -19,6 +22,7 @@ pub mod properties;
 pub mod provisioning;
 pub mod service;
 pub mod sql_engine;
+pub mod websocket;
 
 /// Where devices open a WebSocket.
 pub const WEBSOCKET_PATH: &str = "/$iothub/websocket";

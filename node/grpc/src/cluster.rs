@@ -33,10 +33,11 @@ impl ClusterMethods for Service {
     }
 
     async fn get_hub(&self, _: Request<GetHubRequest>) -> Reply<Hub> {
-        let Ports { https, mqtts } = self.ports;
+        let Ports { https, mqtts, amqps } = self.ports;
         let port = |port: Option<u16>| port.unwrap_or_default().into();
         let host_names = self.host_names.clone();
-        Ok(Response::new(Hub { host_names, https_port: port(https), mqtts_port: port(mqtts) }))
+        let (https_port, mqtts_port, amqps_port) = (port(https), port(mqtts), port(amqps));
+        Ok(Response::new(Hub { host_names, https_port, mqtts_port, amqps_port }))
     }
 
     async fn get_status(&self, _: Request<GetStatusRequest>) -> Reply<ClusterStatus> {

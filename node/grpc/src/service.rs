@@ -40,6 +40,7 @@ pub(crate) struct Service {
 pub struct Ports {
     pub https: Option<u16>,
     pub mqtts: Option<u16>,
+    pub amqps: Option<u16>,
 }
 
 /// The number of shards. Fails with advice if there is no cluster yet.

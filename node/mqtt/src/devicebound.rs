@@ -5,6 +5,7 @@ use drover_cluster::wire::message::Content;
 use drover_core::ids::DeviceId;
 use drover_core::mailbox::Command;
 use drover_edge::azure_error::timestamp;
+use drover_edge::service::commands::message_id;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -34,7 +35,7 @@ pub(super) fn topic(device: &DeviceId, command: &Command, content: &Content) -> 
     let mut topic = format!("{path}/messages/devicebound/%24.to=");
     topic.extend(escaped(&format!("/{path}/messages/devicebound")));
     topic.push_str("&%24.mid=");
-    topic.extend(escaped(command.id.as_str()));
+    topic.extend(escaped(&message_id(&command.id)));
     for (name, value) in &content.system {
         let told = TOLD.iter().find(|(told, _)| told == name);
         if let (Some((name, key)), Some(value)) = (told, value) {

@@ -4,7 +4,6 @@
 //! |---|---|
 //! | [`listener`] | accepts sockets within limits, TLS, stop |
 //! | [`connection`] | moves bytes and requests between a socket, a session and the cluster |
-//! | [`websocket`] | MQTT over WebSocket on the HTTPS port |
 //! | [`codec`] | framing, checks of the standard's rules, packets |
 //! | [`login`], [`connect`] | read a CONNECT, and open a session for it through [`drover_edge::auth`] |
 //! | [`session`] | the state machine of a connection, without I/O |
@@ -23,8 +22,6 @@ pub mod metrics;
 pub mod session;
 pub mod status;
 pub mod topics;
-mod websocket;
 
 pub use config::Config;
 pub use listener::{Server, Transport};
-pub use websocket::routes;

@@ -13,6 +13,7 @@ use drover_cluster::Cluster;
 use drover_cluster::admission::{Accepted, ConnectionLimiter, HandshakeError};
 use drover_edge::auth::Authenticator;
 use drover_edge::peer::{Peer, tls_handshake};
+use drover_edge::websocket::Subprotocol;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -22,6 +23,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use super::close::CloseReason;
+use super::codec::{CONNECT_BYTES_MAX, PACKET_BYTES_MAX};
 use super::config::Config;
 use super::connection::{self, ServerContext};
 use super::metrics::Meters;
@@ -34,7 +36,7 @@ pub struct Server {
     tasks: TaskTracker,
 }
 
-/// The transport of a listener of its own. MQTT over WebSocket uses the HTTPS port: [`super::websocket`].
+/// The transport of a listener of its own. MQTT over WebSocket uses the HTTPS port: [`Server::websocket`].
 #[derive(Debug, Clone)]
 pub enum Transport {
     Plain,
@@ -100,12 +102,22 @@ impl Server {
         }
     }
 
+    /// MQTT over WebSocket, for the HTTPS port.
+    pub fn websocket(&self) -> Subprotocol {
+        let server = self.clone();
+        Subprotocol {
+            name: "mqtt",
+            first_bytes_max: CONNECT_BYTES_MAX,
+            bytes_max: PACKET_BYTES_MAX,
+            serve: Arc::new(move |stream, peer| {
+                let server = server.clone();
+                Box::pin(async move { server.serve_stream(stream, peer).await })
+            }),
+        }
+    }
+
     /// Runs a connection over a stream that is already open, such as a WebSocket.
-    pub(super) async fn serve_stream(
-        &self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send,
-        peer: Peer,
-    ) {
+    async fn serve_stream(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send, peer: Peer) {
         let shared = Arc::clone(&self.shared);
         let work = connection::run(stream, peer, Arc::clone(&shared));
         self.tasks.track_future(counted(shared, work)).await;

@@ -1,4 +1,4 @@
-//! Translates errors for MQTT: return codes of CONNACK, statuses of twin responses, or a closed connection
+//! Translates errors for MQTT: return codes of CONNACK, or a closed connection
 //! (Azure IoT Hub: MQTT support).
 
 use drover_cluster::Error;
@@ -57,32 +57,4 @@ pub fn ended_by(refusal: &Refusal) -> Option<CloseReason> {
         return Some(CloseReason::Replaced);
     }
     is_about_identity(refusal).then_some(CloseReason::Revoked)
-}
-
-/// The status of a failed twin request, and its error code.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TwinStatus {
-    pub status: u16,
-    pub error_code: u32,
-}
-
-pub const INVALID_TWIN: TwinStatus = TwinStatus { status: 400, error_code: 400_004 };
-const PRECONDITION_FAILED: TwinStatus = TwinStatus { status: 412, error_code: 412_001 };
-const THROTTLED: TwinStatus = TwinStatus { status: 429, error_code: 429_001 };
-const UNAVAILABLE: TwinStatus = TwinStatus { status: 503, error_code: 503_001 };
-
-/// The status of a failed twin request. An unknown outcome is 503, too: the device reads its twin before it tries
-/// again.
-#[expect(clippy::wildcard_enum_match_arm, reason = "all other errors are the hub's")]
-pub fn twin_status(error: &Error) -> TwinStatus {
-    match error {
-        Error::Refused(Refusal::VersionMismatch { .. } | Refusal::EtagMismatch { .. }) => {
-            PRECONDITION_FAILED
-        }
-        Error::Refused(_) | Error::RefusedByMeta(_) | Error::Method(_) | Error::Invalid { .. } => {
-            INVALID_TWIN
-        }
-        Error::Busy { .. } | Error::RateLimited => THROTTLED,
-        _ => UNAVAILABLE,
-    }
 }

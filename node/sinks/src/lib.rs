@@ -30,6 +30,7 @@ pub fn sinks(hub: &str) -> MakeSink {
             Receiver::PostgreSql => Box::new(postgres::Postgres::new(route)?),
             Receiver::Mqtt => Box::new(mqtt::Mqtt::new(route)?),
             Receiver::Kafka => Box::new(kafka::Kafka::new(route)?),
+            Receiver::BuiltIn => return Err("the built-in endpoint has no sink".to_owned()),
         };
         Ok(sink)
     })

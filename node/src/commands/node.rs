@@ -29,6 +29,9 @@ pub(super) struct Arguments {
     /// Where devices connect by MQTT without TLS, or off (listen.mqtt).
     #[arg(long, value_name = "ADDRESS")]
     listen_mqtt: Option<String>,
+    /// Where devices and back ends connect by AMQP over TLS, or off (listen.amqps).
+    #[arg(long, value_name = "ADDRESS")]
+    listen_amqps: Option<String>,
     /// Where the admin API listens (listen.grpc).
     #[arg(long, value_name = "ADDRESS")]
     listen_grpc: Option<String>,
@@ -80,6 +83,7 @@ impl Arguments {
             ("node.admin_address", self.admin_address.clone().map(Value::from)),
             ("listen.mqtts", self.listen_mqtts.clone().map(Value::from)),
             ("listen.mqtt", self.listen_mqtt.clone().map(Value::from)),
+            ("listen.amqps", self.listen_amqps.clone().map(Value::from)),
             ("listen.grpc", self.listen_grpc.clone().map(Value::from)),
             ("listen.http", self.listen_http.clone().map(Value::from)),
             ("listen.peer", self.listen_peer.clone().map(Value::from)),

@@ -3,6 +3,7 @@
 //! | file | has the targets that |
 //! |---|---|
 //! | [`parsers`] | call a parser directly |
+//! | [`amqp`] | drive the state machine of an AMQP connection |
 //! | [`cluster`] | read what other nodes and the disk deliver |
 //! | [`ports`] | send the input to a port of a hub in this process |
 //! | [`receivers`] | play the receiver of a route |
@@ -10,6 +11,7 @@
 //!
 //! Unit tests run each target on a fixed series of mutations of its seeds. `make fuzz` runs it under libFuzzer.
 
+mod amqp;
 mod cluster;
 mod parsers;
 mod ports;

@@ -36,13 +36,18 @@ use drover_mqtt::session::{Now, Opened, Outcome, Request, Session};
 use rcgen::{CertificateParams, KeyPair};
 use rustls_pki_types::CertificateDer;
 
-use super::{Target, split, texts};
+use super::{Target, amqp, split, texts};
 
 const NOW_S: u64 = 1_800_000_000;
 pub(super) const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
 
 pub(super) const TARGETS: &[Target] = &[
     Target { name: "mqtt-session", seeds: sessions, run: |_, input| session(input) },
+    Target {
+        name: "amqp-transport",
+        seeds: amqp::connections,
+        run: |_, input| amqp::transport(input),
+    },
     Target {
         name: "properties",
         seeds: || texts(BAGS),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use drover_amqp::codec::frame::{Frame, code};
 use drover_base::config::Sources;
 use drover_base::credentials::{ConnectionString, policy_token, sign};
 use drover_base::tls::trust;
@@ -25,11 +26,13 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 use super::parsers::{KEY, connect, packets};
-use super::{Lab, Target, split, texts};
+use super::{Lab, Target, amqp, split, texts};
 use crate::commands::dev;
 
 pub(super) const TARGETS: &[Target] = &[
     Target { name: "mqtt", seeds: packets, run: mqtt },
+    Target { name: "amqp", seeds: amqp::links, run: amqp_frames },
+    Target { name: "amqp-links", seeds: || texts(amqp::CONVERSATIONS), run: amqp_links },
     Target { name: "websocket", seeds: websockets, run: websocket },
     Target { name: "https", seeds: || texts(OF_DEVICES), run: https },
     Target { name: "grpc", seeds: calls, run: grpc },
@@ -41,6 +44,8 @@ pub(super) const TARGETS: &[Target] = &[
 const MQTT: u16 = 0;
 const HTTPS: u16 = 5;
 const SQL: u16 = 6;
+const AMQPS: u16 = 7;
+const APPLICANT: &str = "0ne1/registrations/fan";
 const EXPIRES_S: u64 = 4_000_000_000;
 
 /// A hub with the device `pump`, its enrollment and its open upload.
@@ -58,7 +63,7 @@ pub(super) struct Hub {
 impl Hub {
     async fn start(lab: &Lab) -> anyhow::Result<Self> {
         // Above the ports that the system gives to clients.
-        let ports = 61_000 + (std::process::id() % 600) as u16 * 7;
+        let ports = 61_000 + (std::process::id() % 500) as u16 * 8;
         let flags = vec![
             ("limits.login_failures".to_owned(), 0.into()),
             ("storage.reserve".to_owned(), "1MiB".into()),
@@ -69,7 +74,8 @@ impl Hub {
         let owner: ConnectionString = owner.trim().parse()?;
         let token = policy_token("localhost", "iothubowner", &owner.key, EXPIRES_S);
         let tls = trust::client_config(Some(&fs::read_to_string(lab.folder.join("ca.pem"))?));
-        let secrets = vec![("CONNECT", connect("localhost/pump", &token))];
+        let secrets =
+            vec![("CONNECT", connect("localhost/pump", &token)), ("TOKEN", token.clone().into())];
         let mut hub =
             Self { ports, tls: tls.map_err(anyhow::Error::msg)?, token, secrets, stop, node };
         while status(&hub.ask(b"PUT /devices/pump?V\n\n{}").await?) >= 500 {
@@ -97,10 +103,7 @@ impl Hub {
         hub.secrets.extend([
             ("?SAS", upload["sasToken"].as_str().unwrap_or_default().into()),
             ("COOKIE", cookie.to_vec()),
-            (
-                "APPLICANT",
-                sign("0ne1/registrations/fan", &key, Some("registration"), EXPIRES_S).into(),
-            ),
+            ("APPLICANT", sign(APPLICANT, &key, Some("registration"), EXPIRES_S).into()),
         ]);
         Ok(hub)
     }
@@ -197,6 +200,46 @@ fn mqtt(lab: &Lab, input: &[u8]) -> bool {
         Ok(first[..answered??].to_vec())
     });
     answers.len() > 4 && answers[3] == 0
+}
+
+/// The input has the frames that follow a login: as the enrolled device if it names that, or else as the owner.
+fn amqp_frames(lab: &Lab, input: &[u8]) -> bool {
+    let count =
+        |answers: &[u8], code| answers.windows(3).filter(|it| *it == [0, 0x53, code]).count();
+    let answers = talk(lab, async |hub| {
+        let (mut stream, mut answers, mut rest) = (hub.secure(AMQPS).await?, Vec::new(), input);
+        let login = if split(input, APPLICANT.as_bytes()).1.is_some() {
+            amqp::login(APPLICANT, &String::from_utf8_lossy(&hub.with_secrets(b"APPLICANT")))
+        } else {
+            amqp::login("iothubowner@sas.root.localhost", &hub.token)
+        };
+        stream.write_all(&login).await?;
+        while let Ok(Some(frame)) = Frame::read(rest, usize::MAX) {
+            stream.write_all(rest.split_off(..frame.bytes).unwrap_or_default()).await?;
+            stream.flush().await?;
+            // A link takes messages only after the hub has answered its attach, and a detach would cut its work short.
+            let awaited = match frame.performative() {
+                Ok((code::ATTACH, ..)) => code::ATTACH,
+                Ok((code::TRANSFER, fields, _)) if fields.fields::<6>()[5].bool() != Some(true) => {
+                    code::DISPOSITION
+                }
+                _ => continue,
+            };
+            let before = count(&answers, awaited);
+            while count(&answers, awaited) == before {
+                let read = timeout(lab.patience.get() / 10, stream.read_buf(&mut answers)).await;
+                let Ok(Ok(1..)) = read else { break };
+            }
+        }
+        Ok([answers, finish(stream, rest).await?].concat())
+    });
+    count(&answers, code::ATTACH) > 0 && count(&answers, code::ERROR) == 0
+}
+
+/// The input is a conversation as text.
+fn amqp_links(lab: &Lab, input: &[u8]) -> bool {
+    let text = talk(lab, async |hub| Ok(hub.with_secrets(input)));
+    amqp::frames(&String::from_utf8_lossy(&text)).is_some_and(|frames| amqp_frames(lab, &frames))
 }
 
 fn websockets() -> Vec<Vec<u8>> {

@@ -21,6 +21,7 @@ use drover_core::mailbox;
 use drover_core::message::{Source, Sources};
 use drover_core::shard::retention::Retention;
 use drover_core::source_limits::SourceLimit;
+use drover_edge::websocket;
 use drover_grpc::bus::Bus;
 use drover_http::{devices, firmware, server, service};
 use ipnet::IpNet;
@@ -31,7 +32,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 use x509_parser::extensions::GeneralName;
-use {drover_console as console, drover_grpc as grpc, drover_mqtt as mqtt};
+use {drover_amqp as amqp, drover_console as console, drover_grpc as grpc, drover_mqtt as mqtt};
 
 use super::bootstrap;
 use super::certificates::Certificates;
@@ -46,6 +47,7 @@ pub(super) struct RunningNode {
     cluster: Cluster,
     certificates: Arc<Certificates>,
     mqtt: mqtt::Server,
+    amqp: amqp::Server,
     https: JoinHandle<()>,
     _threads: [Threads; 3],
     _sql: Sql,
@@ -71,13 +73,11 @@ impl RunningNode {
         crate::acme::start(&config.acme, &cluster, &certificates.server, &stop);
         let hub = host_names.first().map_or("localhost", String::as_str);
         cluster.follow_routes(hub, drover_sinks::sinks(hub));
-        let mqtt = mqtt::Server::new(
-            cluster.clone(),
-            mqtt_config(config, ports.devices, host_names.clone()),
-        );
-        let secure = mqtt::Transport::Tls(certificates.server.clone());
-        serve_mqtt(&mqtt, &devices, sockets.mqtts, secure);
-        serve_mqtt(&mqtt, &devices, sockets.mqtt, mqtt::Transport::Plain);
+        let mqtt = mqtt_config(config, ports.devices, host_names.clone());
+        let mqtt = mqtt::Server::new(cluster.clone(), mqtt);
+        serve_mqtt(&mqtt, &devices, (sockets.mqtts, sockets.mqtt), &certificates.server);
+        let amqp = amqp_server(config, &cluster, &mqtt, &host_names);
+        serve_amqp(&amqp, &devices, (sockets.amqps, sockets.amqp), &certificates.server);
         tokio::spawn(Arc::clone(&certificates).show_expiry(stop.clone()));
         let sql = Sql::start(&cluster, config)?;
         if let Some(socket) = sockets.sql {
@@ -109,7 +109,8 @@ impl RunningNode {
             service::routes(back_ends, server::registrations(mqtt.authenticator()).merge(pages));
         let downloads = Threads::start(Purpose::Downloads)?;
         let firmware = firmware::routes(&cluster, mqtt.authenticator(), config, downloads.handle());
-        let all = mqtt::routes(mqtt.clone()).merge(requests).merge(firmware.clone()).merge(others);
+        let websockets = websocket::routes([&[mqtt.websocket()][..], &amqp.websockets()].concat());
+        let all = websockets.merge(requests).merge(firmware.clone()).merge(others);
         devices.spawn(serve_http(sockets.firmware, None, firmware, &mqtt, config, &stop));
         let (tls, all) = (Some(certificates.server.clone()), all.merge(landing_page(config)));
         let https = devices.spawn(serve_http(sockets.https, tls, all, &mqtt, config, &stop));
@@ -117,13 +118,14 @@ impl RunningNode {
         let tls = admin_tls(config, &certificates, &cluster)?;
         let proxies = proxies(config);
         let serving = grpc::serve(sockets.grpc, tls, proxies, services, limits, stop.clone());
-        let grpc = tokio::spawn(serving);
+        let (grpc, threads) = (tokio::spawn(serving), [devices, downloads, background]);
         Ok(Self {
             cluster,
             certificates,
             mqtt,
+            amqp,
             https,
-            _threads: [devices, downloads, background],
+            _threads: threads,
             _sql: sql,
             grpc,
             stop,
@@ -152,7 +154,7 @@ impl RunningNode {
     pub(super) async fn stop(self, within: Duration) {
         let deadline = Instant::now() + within;
         self.stop.cancel();
-        self.mqtt.stop(within / 2).await;
+        tokio::join!(self.mqtt.stop(within / 2), self.amqp.stop(within / 2));
         if timeout_at(deadline - within / 4, self.https).await.is_err() {
             warn!("some requests to the HTTPS port did not end in time");
         }
@@ -200,15 +202,42 @@ fn admin_tls(
     Ok(grpc::Tls { config: tls, clients: certificates.clients.clone(), cluster: cluster.clone() })
 }
 
+/// The listeners of a protocol, with TLS and without.
+type Listeners = (Option<TcpListener>, Option<TcpListener>);
+
 fn serve_mqtt(
     server: &mqtt::Server,
     threads: &Threads,
-    listener: Option<TcpListener>,
-    transport: mqtt::Transport,
+    (secure, plain): Listeners,
+    tls: &ServerTls,
 ) {
-    if let Some(listener) = listener {
-        let server = server.clone();
+    let transports = [mqtt::Transport::Tls(tls.clone()), mqtt::Transport::Plain];
+    for (listener, transport) in [secure, plain].into_iter().zip(transports) {
+        let Some((listener, server)) = listener.map(|it| (it, server.clone())) else { continue };
         threads.spawn(async move { server.serve(listener, transport).await });
+    }
+}
+
+/// AMQP shares the connection limits and the count of failed logins with MQTT.
+fn amqp_server(
+    config: &Config,
+    cluster: &Cluster,
+    mqtt: &mqtt::Server,
+    host_names: &[String],
+) -> amqp::Server {
+    let config = amqp::Config::new(config, host_names.to_vec());
+    amqp::Server::new(cluster.clone(), mqtt.authenticator(), mqtt.limiter().clone(), config)
+}
+
+fn serve_amqp(
+    server: &amqp::Server,
+    threads: &Threads,
+    (secure, plain): Listeners,
+    tls: &ServerTls,
+) {
+    for (listener, tls) in [(secure, Some(tls.clone())), (plain, None)] {
+        let Some((listener, server)) = listener.map(|it| (it, server.clone())) else { continue };
+        threads.spawn(async move { server.serve(listener, tls).await });
     }
 }
 
@@ -248,7 +277,8 @@ async fn trust_signer(cluster: Cluster, certificates: Arc<Certificates>) {
 
 fn other_ports(config: &Config) -> grpc::Ports {
     let port = |listen: Listen| listen.address().map(|address| address.port());
-    grpc::Ports { https: port(config.listen.https), mqtts: port(config.listen.mqtts) }
+    let listen = &config.listen;
+    grpc::Ports { https: port(listen.https), mqtts: port(listen.mqtts), amqps: port(listen.amqps) }
 }
 
 /// What devices ask for over HTTPS.
@@ -280,6 +310,7 @@ fn https_routes(
 fn landing_page(config: &Config) -> Router {
     server::landing_page(server::Endpoints {
         mqtts: other_ports(config).mqtts,
+        amqps: other_ports(config).amqps,
         grpc: config.listen.grpc.port(),
         page: console::page,
     })

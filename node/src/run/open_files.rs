@@ -22,7 +22,7 @@ const PORT_FILES_MIN: usize = 8;
 /// The connection limits of each port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ports {
-    /// MQTT and HTTPS together.
+    /// MQTT, AMQP and HTTPS together.
     pub(super) devices: Limits,
     pub(super) api: Limits,
     pub(super) sql: Limits,

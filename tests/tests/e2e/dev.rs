@@ -217,12 +217,15 @@ async fn dev_applies_the_environment_and_keeps_an_edited_file() -> Result<()> {
     let file = folder.path().join("node-1/node.toml");
     let edited = fs::read_to_string(&file)?
         .replace(":32600", ":32620")
+        // A folder from before AMQP lacks this key.
+        .replace("amqps = ", "# amqps = ")
         .replace(":32602", ":32621")
         .replace("sources = {}", "sources = { alarms = { age = '1day' } } # mine");
     fs::write(&file, &edited)?;
     let grpc = [("DROVER_LISTEN__GRPC", "127.0.0.1:32622")];
     let hub = dev_with(folder.path(), 32_610, &[], &grpc).await?;
-    for wanted in ["MQTT localhost:32620", "gRPC localhost:32622", "MQTT/TLS localhost:32611"] {
+    let moved = ["MQTT/TLS localhost:32611", "AMQP/TLS localhost:32617"];
+    for wanted in ["MQTT localhost:32620", "gRPC localhost:32622"].iter().chain(&moved) {
         assert!(hub.said.contains(wanted), "{}", hub.said);
     }
     std::net::TcpStream::connect("127.0.0.1:32620")?;

@@ -82,6 +82,7 @@ impl Machine {
             .args(line.split_whitespace())
             .current_dir(self.folder.path())
             .env("DROVER_LISTEN__HTTPS", "off")
+            .env("DROVER_LISTEN__AMQPS", "off")
             .env("DROVER_CLUSTER__BOOTSTRAP", "auto")
             .env("DROVER_CLUSTER__SHARDS", "2")
             .env("DROVER_NODE__DATA", self.path("data"))

@@ -2,6 +2,7 @@
 
 mod acme;
 mod alarms;
+mod amqp;
 mod api;
 mod archive;
 mod artifacts;
@@ -20,6 +21,7 @@ mod credentials;
 mod dead_letters;
 mod dev;
 mod disk;
+mod emulator;
 mod failover;
 mod firmware_agents;
 mod firmware_devices;

@@ -24,12 +24,14 @@ enum Sdk {
 }
 
 /// Every client over every transport that it has, with a part of a registration id.
-const EACH: [(&str, Sdk); 5] = [
+const EACH: [(&str, Sdk); 7] = [
     ("python", Sdk::Python { websocket: false }),
     ("python-websocket", Sdk::Python { websocket: true }),
     ("node", Sdk::Node("Mqtt")),
     ("node-websocket", Sdk::Node("MqttWs")),
     ("node-https", Sdk::Node("Http")),
+    ("node-amqp", Sdk::Node("Amqp")),
+    ("node-amqp-websocket", Sdk::Node("AmqpWs")),
 ];
 
 fn with_key(key: &str) -> Value {
@@ -48,9 +50,12 @@ fn start(nodes: &Nodes, sdk: Sdk, id: &str, scope: &str, credential: &Value) -> 
     given["idScope"] = scope.into();
     given["registrationId"] = id.into();
     given["hubPort"] = nodes.mqtts(0).port().into();
-    let is_over_https = !matches!(sdk, Sdk::Python { websocket: false } | Sdk::Node("Mqtt"));
-    let port = if is_over_https { nodes.https(0) } else { nodes.mqtts(0) }.port();
-    given["port"] = port.into();
+    let address = match sdk {
+        Sdk::Python { websocket: false } | Sdk::Node("Mqtt") => nodes.mqtts(0),
+        Sdk::Node("Amqp") => nodes.amqps(0),
+        Sdk::Python { websocket: true } | Sdk::Node(_) => nodes.https(0),
+    };
+    given["port"] = address.port().into();
     let mut script = match sdk {
         Sdk::Python { websocket } => {
             given["websocket"] = websocket.into();
@@ -213,6 +218,8 @@ async fn a_device_that_may_not_register_gets_the_exception_of_its_sdk() -> Resul
             assert_eq!(refusal(&nodes, sdk, id, scope, key).await?, expected, "{what}: {sdk:?}");
         }
     }
+    let over_amqp = refusal(&nodes, Sdk::Node("Amqp"), "pump", SCOPE, OTHER_KEY).await?;
+    assert_eq!(over_amqp, "amqp:unauthorized-access");
     Ok(())
 }
 

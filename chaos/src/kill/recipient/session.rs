@@ -212,6 +212,7 @@ impl<'a> Session<'a> {
             is_marked,
             may_be_relocked: self.opened.elapsed() >= LOCK_MAX,
             settled: None,
+            is_confirmed: false,
             ended: None,
         });
         match self.treatment(mood) {

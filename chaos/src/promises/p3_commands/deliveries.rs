@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drover_core::mailbox::Ending;
+use drover_core::mailbox::{Ending, Settlement};
 
 use super::{Stories, Story, Terms};
 use crate::history::Moment;
@@ -86,11 +86,12 @@ fn check_times(
     }
 }
 
-/// A command must arrive only once on a connection, and must be marked as repeated on a later one.
+/// A command must arrive only once on a connection unless the device abandons it, and must be marked as repeated on a later one.
 fn check_repeats(story: &Story<'_>, violate: &mut impl FnMut(&'static str, &str, String)) {
     for (index, delivery) in story.deliveries.iter().enumerate() {
         let mut before = story.deliveries[..index].iter();
-        if before.clone().any(|former| former.connection == delivery.connection) {
+        let former = before.clone().rfind(|former| former.connection == delivery.connection);
+        if former.is_some_and(|former| former.settled != Some(Settlement::Abandon)) {
             let seen = format!("it came twice over connection {}", delivery.connection);
             violate("I-19 once over a connection", story.command, seen);
         }

@@ -32,6 +32,7 @@ fn delivered(command: &str, connection: u64) -> Delivery {
         is_marked: connection > 1,
         may_be_relocked: false,
         settled: Some(Settlement::Complete),
+        is_confirmed: false,
         ended: None,
     }
 }
@@ -316,6 +317,39 @@ fn a_command_that_comes_twice_over_a_connection_is_found() {
         run.history.deliveries.insert(2, delivered("twice", 1));
     });
     assert_eq!(broken, ["I-19 once over a connection"]);
+}
+
+#[test]
+fn a_command_may_come_again_after_it_was_abandoned_and_not_after_its_completion() {
+    let broken = |answers: &[Settlement]| {
+        broken_by(|run| {
+            run.ended("twice").deliveries = 9;
+            let answered = |answer: &Settlement| Delivery {
+                settled: Some(*answer),
+                is_confirmed: true,
+                ..delivered("twice", 2)
+            };
+            run.history.deliveries.splice(2..3, answers.iter().map(answered));
+        })
+    };
+    let (abandon, complete) = (Settlement::Abandon, Settlement::Complete);
+    assert_eq!(broken(&[abandon, abandon, complete]), [""; 0]);
+    assert_eq!(broken(&[abandon, complete, complete]), ["I-19 once over a connection"]);
+}
+
+#[test]
+fn a_confirmed_answer_that_is_not_the_ending_is_found() {
+    for (delivery, command) in [(0, "plain"), (4, "bad")] {
+        let broken = |is_confirmed, ending: Option<Ending>| {
+            broken_by(|run| {
+                run.history.deliveries[delivery].is_confirmed = is_confirmed;
+                run.ended(command).ending = ending.unwrap_or(run.ended(command).ending);
+            })
+        };
+        assert_eq!(broken(true, None), [""; 0]);
+        assert_eq!(broken(false, Some(Ending::Expired)), [""; 0], "the answer may have been lost");
+        assert_eq!(broken(true, Some(Ending::Expired)), ["I-19 ends as confirmed"]);
+    }
 }
 
 #[test]

@@ -312,6 +312,7 @@ impl<'a> Session<'a> {
             is_marked,
             may_be_relocked: self.fleet.plan.locks_may_run_out(),
             settled: None,
+            is_confirmed: false,
             ended: None,
         });
         Ok(())

@@ -186,6 +186,7 @@ impl Workload {
             is_marked: *deliveries > 1,
             may_be_relocked: self.plan.locks_may_run_out(),
             settled: None,
+            is_confirmed: false,
             ended: None,
         });
     }

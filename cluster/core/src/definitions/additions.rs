@@ -15,6 +15,8 @@ pub const ALL: &[(Addition, FeatureLevel)] = &[
     (Addition::Kind(Kind::SigningKey), firmware::LEVEL),
     // Also the source of this name.
     (Addition::Name("firmware"), firmware::LEVEL),
+    (Addition::Word(Kind::Route, "builtin"), FeatureLevel::new(3)),
+    (Addition::Key(Kind::Route, "fallback"), FeatureLevel::new(3)),
 ];
 
 /// Something that earlier builds cannot parse.

@@ -54,7 +54,7 @@ pub use health::{Delivery, Health};
 pub use issuer::Issuer;
 pub use job::{Action, Job, JobCall, JobEnd, JobStatus};
 pub use policy::{OWNER, POLICIES_MAX, Policy};
-pub use receiver::Receiver;
+pub use receiver::{BUILT_IN_URL, Receiver};
 pub use revocations::Revocations;
 pub use route::{Format, Password, Route, Start};
 pub use rule::{ACTIONS_BYTES_MAX, RULES_MAX, Rule, STATES_MAX, Share};

@@ -5,6 +5,9 @@
 use super::violation;
 use crate::document::Violation;
 
+/// The URL of the hub's own Event Hubs endpoint. Azure IoT Hub calls it the built-in endpoint `events`.
+pub const BUILT_IN_URL: &str = "builtin://events";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Receiver {
     /// Takes `CloudEvents` by HTTP.
@@ -16,10 +19,12 @@ pub enum Receiver {
     Mqtt,
     /// Apache Kafka, or what speaks its protocol, such as Azure Event Hubs.
     Kafka,
+    /// The hub's own Event Hubs endpoint. It has no sink: its consumers fetch the messages.
+    BuiltIn,
 }
 
 /// `file:` names a folder of the node that leads the shard.
-const SCHEMES: [(&str, Receiver); 15] = [
+const SCHEMES: [(&str, Receiver); 16] = [
     ("https", Receiver::Webhook),
     ("http", Receiver::Webhook),
     ("s3", Receiver::Files),
@@ -35,6 +40,7 @@ const SCHEMES: [(&str, Receiver); 15] = [
     ("mqtt", Receiver::Mqtt),
     ("kafka+ssl", Receiver::Kafka),
     ("kafka", Receiver::Kafka),
+    ("builtin", Receiver::BuiltIn),
 ];
 
 impl Receiver {
@@ -60,6 +66,9 @@ impl Receiver {
             let problem = "use an absolute URL, such as https://erp.example/events";
             return Err(violation("url", format!("{problem}. It can begin with {schemes}")));
         };
+        if receiver == Self::BuiltIn && url != BUILT_IN_URL {
+            return Err(violation("url", format!("the built-in endpoint is {BUILT_IN_URL}")));
+        }
         let authority = rest.split(['/', '?']).next().unwrap_or_default();
         let user = authority.rsplit_once('@').map(|(user, _)| user).unwrap_or_default();
         if !receiver.uses_http() && user.contains(':') {

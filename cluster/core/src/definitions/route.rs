@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::{Define, Enrichment, Members, Receiver, violation};
+use super::{BUILT_IN_URL, Define, Enrichment, Members, Receiver, violation};
 use crate::document::{Object, Value, Violation};
 use crate::message::Source;
 use crate::named::named;
@@ -44,6 +44,9 @@ pub struct Route {
     pub enrichments: Vec<Enrichment>,
     /// PEM certificates that are trusted for this address besides the system's: the server's own, or its authority's.
     pub ca: Option<String>,
+    /// It takes the telemetry that matches no other route to the built-in endpoint. Without such a route that happens, too:
+    /// define one to turn it off, or to enrich those messages.
+    pub is_fallback: bool,
     pub is_enabled: bool,
 }
 
@@ -126,6 +129,7 @@ impl Define for Route {
             headers: members.take("headers").map_or(Ok(BTreeMap::new()), headers)?,
             enrichments: members.take("enrich").map_or(Ok(Vec::new()), Enrichment::all)?,
             ca: members.text("ca")?.map(str::to_owned),
+            is_fallback: members.flag("fallback", false)?,
             is_enabled: members.flag("enabled", true)?,
         };
         members.end()?;
@@ -133,6 +137,13 @@ impl Define for Route {
             let problem =
                 "only web addresses get headers: use enrich to add properties to messages";
             return Err(violation("headers", problem));
+        }
+        let takes_the_rest = source == Source::Telemetry && route.condition.is_none();
+        if route.is_fallback && !(receiver == Receiver::BuiltIn && takes_the_rest) {
+            let problem = format!(
+                "the fallback route takes telemetry to {BUILT_IN_URL}, without a condition"
+            );
+            return Err(violation("fallback", problem));
         }
         Ok(route)
     }

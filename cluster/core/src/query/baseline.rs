@@ -1,10 +1,11 @@
 //! What is usual for a reading of one device, and whether its newest value is unusual: `unusual(temperature)`.
 //!
-//! Every hour of the day has its usual value. Three things are unusual:
+//! Every hour of the day has its usual value. Four things are unusual:
 //!
 //! - a value that has been far from the usual one for about an hour;
 //! - a jump away from it;
-//! - a value that repeats for much longer than ever before, as that of a sensor that is stuck.
+//! - a value that repeats for much longer than ever before, as that of a sensor that is stuck;
+//! - a value or a moving mean that is well beyond its [`Extremes`]. Only this is known in the first week.
 //!
 //! "Far" is relative to the device itself: farther than on ordinary days, by a factor. So it needs no threshold, and a device whose
 //! readings vary much raises few alarms, too.
@@ -19,17 +20,17 @@ use minicbor::{Decode, Encode};
 
 #[cfg(test)]
 mod accuracy;
-#[cfg(test)]
-mod tests;
+pub mod extremes;
 
 use std::ops::RangeInclusive;
 
 use crate::ids::LogTime;
+use extremes::{Extremes, Outlier, TUNING, Tuning};
 
 /// How far a new rule looks back, to learn from stored messages.
 pub(super) const HISTORY_MS: u64 = 7 * DAY_MS;
 /// How much farther than on ordinary days an unusual value is, unless the condition says otherwise.
-pub(super) const FACTOR: f32 = 2.0;
+pub const FACTOR: f32 = 2.0;
 /// The factors that a condition may name.
 pub(super) const FACTORS: RangeInclusive<f32> = 1.0..=100.0;
 
@@ -37,9 +38,10 @@ const HOURS: usize = 24;
 /// Parts of a day that have a spread of their own, and the hours of each.
 const PARTS: usize = 8;
 const PART_HOURS: f32 = 3.0;
+const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
-/// Nothing is unusual before readings of this many days are known.
+/// The usual values of the hours count once readings of this many days are known.
 const DAYS_MIN: u8 = 7;
 /// On the first days, usual values are hardly known. So distances tell nothing, and the influence of a reading is not bounded.
 const DAYS_UNBOUNDED: u8 = 2;
@@ -58,7 +60,7 @@ const CHANGES_MIN: u8 = 50;
 const VALUE_MAX: f32 = 1e20;
 const SCORE_MAX: f32 = 1e6;
 
-/// The statistics of one reading of one device. They take less than 200 bytes, however many values arrive.
+/// The statistics of one reading of one device. They take at most 240 bytes, however many values arrive.
 #[derive(Debug, Clone, PartialEq, Default, Encode, Decode)]
 pub struct Baseline {
     /// The usual value at each full hour of the day, in UTC. In between it changes evenly.
@@ -104,6 +106,9 @@ pub struct Baseline {
     /// The lowest and the highest value that would have been usual.
     #[n(15)]
     pub usual: [f32; 2],
+    /// `None` before the first reading, and in a state that was saved below [`extremes::LEVEL`].
+    #[n(16)]
+    pub extremes: Option<Extremes>,
 }
 
 /// The largest distance today, and what it is on ordinary days.
@@ -125,7 +130,7 @@ pub enum Finding {
     Unknown,
     #[n(1)]
     Usual,
-    /// It is far from the usual value of this hour, and so were those before.
+    /// It is far from the usual value of this hour, and so were those before. Or it is an outlier of the [`Extremes`].
     #[n(2)]
     Far,
     /// It has jumped away from the usual value.
@@ -183,11 +188,48 @@ fn common(one: f32, other: f32) -> f32 {
 impl Baseline {
     /// Takes a reading. `factor`: how much farther than on ordinary days an unusual one is.
     pub(super) fn take(&mut self, factor: f32, at: LogTime, number: f64) {
+        self.take_tuned(&TUNING, factor, at, number);
+    }
+
+    /// Takes a reading with other constants than those of the hub, for the scorer.
+    pub fn take_tuned(&mut self, tuning: &Tuning, factor: f32, at: LogTime, number: f64) {
         // Without a negative zero, which would count as another value.
         let value = number as f32 + 0.0;
         if value.abs() > VALUE_MAX {
             return;
         }
+        // In whole minutes, because the effect of a few milliseconds would be lost in rounding.
+        let passed =
+            hours((at.get() / MINUTE_MS).saturating_sub(self.at.get() / MINUTE_MS) * MINUTE_MS);
+        let was_unusual = self.is_unusual();
+        // An anomaly ends when the value is as on ordinary days, so that the alarm does not flap near the limit.
+        let factor = if was_unusual {
+            1.0
+        } else {
+            factor * self.extremes.unwrap_or_default().caution(passed)
+        };
+        self.take_by_hour(factor, at, value);
+
+        // A finding about the hour of the day takes precedence.
+        let mut extremes = self.extremes.unwrap_or_default();
+        let left = extremes.take(tuning, factor, value, self.step, passed);
+        if self.is_unusual() {
+            extremes.outlier = None;
+        } else if let Some(usual) = left {
+            (self.finding, self.usual) = (Finding::Far, usual);
+        } else if extremes.is_known() {
+            self.finding = Finding::Usual;
+        }
+        extremes.anomalies += f32::from(self.is_unusual() && !was_unusual);
+        self.extremes = Some(extremes);
+    }
+
+    pub fn is_unusual(&self) -> bool {
+        self.finding.is_unusual() == Some(true)
+    }
+
+    /// Compares a reading with the usual value of its hour, and learns from it.
+    fn take_by_hour(&mut self, factor: f32, at: LogTime, value: f32) {
         let is_first = self.known == 0;
         if !is_first && at.get() / DAY_MS > self.at.get() / DAY_MS {
             self.end_day();
@@ -294,9 +336,18 @@ impl Baseline {
     pub(super) fn explain(&self, name: &str) -> Option<String> {
         let Self { newest, repeats, repeats_max, .. } = self;
         let [low, high] = range(self.usual);
+        let extremes = self.extremes.unwrap_or_default();
         match self.finding {
             Finding::Unknown | Finding::Usual => None,
-            Finding::Far => Some(format!("{name} {newest}; usual at this hour: {low} to {high}")),
+            Finding::Far => Some(match extremes.outlier {
+                None => format!("{name} {newest}; usual at this hour: {low} to {high}"),
+                Some(Outlier::Value) => format!("{name} {newest}; usual so far: {low} to {high}"),
+                Some(Outlier::Mean) => {
+                    let side =
+                        if extremes.mean() > self.usual[1] { "is above" } else { "is below" };
+                    format!("{name} {newest}; its average {side} the usual {low} to {high}")
+                }
+            }),
             Finding::Jump => {
                 Some(format!("{name} {newest}; usual after the last: {low} to {high}"))
             }
@@ -311,6 +362,9 @@ impl Baseline {
         self.stay.end_day(self.days, 1.0);
         self.jump.end_day(self.days, step);
         self.days = self.days.saturating_add(1);
+        if let Some(extremes) = &mut self.extremes {
+            extremes.end_day();
+        }
     }
 }
 
@@ -340,3 +394,6 @@ fn range([low, high]: [f32; 2]) -> [String; 2] {
     let shown = |value: f32| format!("{:.decimals$}", value / unit);
     [shown((low * unit).ceil()), shown((high * unit).floor())]
 }
+
+#[cfg(test)]
+mod tests;

@@ -6,9 +6,12 @@
 use minicbor::{Decode, Encode};
 
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
+use crate::level::FeatureLevel;
 use crate::mutants::{Mutation, is_planted};
 use crate::operations::Decide;
+use crate::query::baseline::extremes;
 use crate::query::rule_condition::Memory;
+use crate::query::window::State;
 use crate::refusal::Refusal;
 use crate::stream::RulesProgress;
 
@@ -60,6 +63,26 @@ pub struct Saved {
     pub rules: Vec<Etag>,
 }
 
+impl Run {
+    /// The feature level that replicas need to read it.
+    pub fn level_needed(&self) -> FeatureLevel {
+        let rules = self.remembered.iter().flat_map(|(_, rules)| rules);
+        let mut states = rules.flat_map(|rule| rule.when.0.iter().chain(&rule.until.0));
+        let is_new = |state: &State| matches!(state, State::Baseline(it) if it.extremes.is_some());
+        if states.any(is_new) { extremes::LEVEL } else { FeatureLevel::FIRST }
+    }
+
+    /// Leaves out the state that builds of the first level cannot read. The next leader learns it again.
+    pub fn downgrade(&mut self) {
+        let rules = self.remembered.iter_mut().flat_map(|(_, rules)| rules);
+        for state in rules.flat_map(|rule| rule.when.0.iter_mut().chain(&mut rule.until.0)) {
+            if let State::Baseline(baseline) = state {
+                baseline.extremes = None;
+            }
+        }
+    }
+}
+
 impl RulesProgress {
     pub(crate) fn apply(&mut self, run: &Run) -> Result<(), Refusal> {
         if run.number != self.runs {
@@ -76,6 +99,28 @@ impl RulesProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::change::StreamChange;
+    use crate::query::baseline::Baseline;
+
+    #[test]
+    fn extremes_need_their_level_and_a_downgraded_run_has_none() {
+        let run = |extremes, is_in_until| {
+            let baseline = Baseline { days: 9, extremes, ..Baseline::default() };
+            let mut both = [Memory(vec![State::Baseline(Box::new(baseline))]), Memory::default()];
+            both.rotate_left(usize::from(is_in_until));
+            let ([when, until], at) = (both, LogTime::new(1));
+            let rule = Remembered { rule: Etag::new(1), through: Offset::new(1), at, when, until };
+            let remembered = vec![(DeviceId::from_key("pump").expect("an id"), vec![rule])];
+            Run { number: 0, next: None, until: at, decisions: Vec::new(), remembered, saved: None }
+        };
+        let level = |run: &Run| StreamChange::RunRules(Box::new(run.clone())).level();
+        for is_in_until in [false, true] {
+            let mut new = run(Some(extremes::Extremes::default()), is_in_until);
+            assert_eq!(level(&new), extremes::LEVEL);
+            new.downgrade();
+            assert_eq!((level(&new), new), (FeatureLevel::FIRST, run(None, is_in_until)));
+        }
+    }
 
     #[test]
     fn a_run_after_another_one_is_refused_and_changes_nothing() {

@@ -80,6 +80,7 @@ mod tests {
     use drover_core::definitions::{ACTIONS_BYTES_MAX, RULES_MAX, Rule, STATES_MAX};
     use drover_core::ids::{Etag, LogTime, Offset};
     use drover_core::query::baseline::Baseline;
+    use drover_core::query::baseline::extremes::Extremes;
     use drover_core::query::rule_condition::Memory;
     use drover_core::query::window::State;
     use drover_core::run::{Remembered, Run};
@@ -143,6 +144,7 @@ mod tests {
             changes: 200,
             repeats: 60_000,
             repeats_max: 60_000,
+            extremes: Some(Extremes::default()),
             ..Baseline::default()
         };
         let Baseline { lately, before, step, newest, usual: [low, high], stay, jump, .. } =

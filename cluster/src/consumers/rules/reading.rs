@@ -28,8 +28,8 @@ const DEVICES_AT_ONCE: usize = 1_000;
 /// Decisions that are committed together, and the bytes of their actions.
 const DECISIONS_AT_ONCE: usize = 32;
 pub(super) const ACTION_BYTES_AT_ONCE: usize = 64 * 1024;
-/// States of functions over time that are saved together. Each has up to 250 bytes.
-pub(super) const STATES_AT_ONCE: usize = 1_000;
+/// States of functions over time that are saved together. Each has up to 300 bytes.
+pub(super) const STATES_AT_ONCE: usize = 500;
 
 #[derive(Debug)]
 pub(super) struct Reading<'s> {

@@ -184,7 +184,10 @@ impl Runner {
             let (remembered, is_last) = reading.take_unsaved();
             let Due { next, until, .. } = reading.take_due();
             let saved = is_last.then(|| saved.clone());
-            let run = Run { next: Some(next), until, remembered, saved, ..run(0) };
+            let mut run = Run { next: Some(next), until, remembered, saved, ..run(0) };
+            if self.leader.shared.check_level(run.level_needed()).is_err() {
+                run.downgrade();
+            }
             let is_committed = self.propose_next(reading, run).await;
             if is_last || !is_committed {
                 return is_committed;

@@ -10,7 +10,8 @@ use drover_core::change::{DeviceChange, StreamChange};
 use drover_core::event::Event;
 use drover_core::ids::{Etag, LogTime, Offset};
 use drover_core::operations::{Decide, Gather, HandleAlarm, Raise, Verdict};
-use drover_core::query::baseline::{Baseline, Finding, Peak};
+use drover_core::query::baseline::extremes::Tuning;
+use drover_core::query::baseline::{Baseline, FACTOR, Finding, Peak};
 use drover_core::query::rule_condition::Memory;
 use drover_core::query::window::{Numbers, State};
 use drover_core::run::{Remembered, Run, Saved};
@@ -180,7 +181,7 @@ fn baseline() -> impl Strategy<Value = Baseline> {
         |((centres, spreads, numbers), stay, jump, counts, at, finding)| {
             let [lately, before, step, newest, low, high] = numbers;
             let (known, days, changes, repeats, repeats_max) = counts;
-            Baseline {
+            let mut baseline = Baseline {
                 centres,
                 known,
                 spreads,
@@ -197,7 +198,18 @@ fn baseline() -> impl Strategy<Value = Baseline> {
                 repeats_max,
                 finding,
                 usual: [low, high],
+                extremes: None,
+            };
+            // The fields of the extremes are private, so they are learnt. The last reading is an outlier of either kind, or none.
+            let mut learner = Baseline::default();
+            let tuning = Tuning { margins: [0.1; 2], mean_readings: 4, settle_readings: 64 };
+            let last = [[0.0; 4], [900.0; 4], [9.0; 4]][usize::from(days % 3)];
+            let readings = (0..400).map(|number| f64::from(number % 2 * 18 - 9)).chain(last);
+            for (hour, reading) in (0..).zip(readings) {
+                learner.take_tuned(&tuning, FACTOR, LogTime::new(hour * 900_000), reading);
             }
+            baseline.extremes = learner.extremes.filter(|_| changes % 2 == 0);
+            baseline
         },
     )
 }

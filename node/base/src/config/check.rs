@@ -25,6 +25,9 @@ impl Config {
         if !(600_000..=Span::days(30).as_millis()).contains(&self.firmware.grace.as_millis()) {
             problems.push("firmware.grace must be between 10min and 30days".to_owned());
         }
+        if !(1_000..=1_800_000).contains(&self.amqp.idle_timeout.as_millis()) {
+            problems.push("amqp.idle_timeout must be between 1s and 30min".to_owned());
+        }
         problems.extend(self.download_problems());
         problems.extend(self.peer_problems());
         problems.extend(self.cluster_problems());

@@ -76,7 +76,12 @@ settings! {
         /// Address for devices that use MQTT without TLS, or `"off"`. Anyone on the network path can read tokens and
         /// telemetry, so it is off by default.
         mqtt: Listen = Listen::Off,
-        /// Address for devices that use HTTPS, or MQTT over WebSocket with TLS, or `"off"`. Azure's SDKs always use
+        /// Address for AMQP over TLS, or `"off"`: devices, back ends and [Event Hubs consumers](../guides/event-hubs.md).
+        amqps: Listen = Listen::At(everywhere(5671)),
+        /// Address for AMQP without TLS, or `"off"`. The usual port is 5672. Anyone on the network path can read tokens and
+        /// telemetry, so it is off by default.
+        amqp: Listen = Listen::Off,
+        /// Address for HTTPS, and for MQTT and AMQP over WebSocket with TLS, or `"off"`. Azure's SDKs always use
         /// port 443, which needs a privilege to bind.
         https: Listen = Listen::At(everywhere(8443)),
         /// Address for [firmware downloads and hawkBit's DDI](../guides/firmware-devices.md#without-tls) over HTTP
@@ -132,7 +137,7 @@ settings! {
         handshakes: u32 = 10_000,
         /// Maximum time for a TLS handshake. A slow mobile link needs two or three seconds.
         handshake_timeout: Span = Span::seconds(10),
-        /// A connection on which the client has not sent CONNECT after this time is closed.
+        /// A connection on which the client has not sent CONNECT, or over AMQP a credential, after this time is closed.
         connect_timeout: Span = Span::seconds(30),
         /// Failed logins in a minute, for one device from one address, before further refusals are delayed by two
         /// seconds. For all devices from one address together, ten times as many. A valid credential is never delayed.
@@ -175,6 +180,12 @@ settings! {
         grpc_requests: u32 = 256,
         /// Largest gRPC request. The default has room for 100 devices with the largest twins.
         grpc_message: ByteSize = ByteSize::kib(8_192),
+    }
+
+    amqp: Amqp {
+        /// A connection is closed when its client has been silent, or has read nothing, for this long. The default is that
+        /// of Azure IoT Hub. 1s to 30min.
+        idle_timeout: Span = Span::seconds(240),
     }
 
     commands: Commands {

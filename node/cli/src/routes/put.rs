@@ -1,7 +1,7 @@
 //! The arguments of `drover routes put`, and the document that they make.
 
 use clap::Args;
-use drover_core::definitions::Receiver;
+use drover_core::definitions::{BUILT_IN_URL, Receiver};
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
@@ -13,6 +13,7 @@ pub(crate) struct Put {
     pub(super) name: String,
     /// Where the events go.
     ///
+    /// events                                  this hub's built-in endpoint, which Event Hubs SDKs read
     /// https://host/path                       a web address: batches of `CloudEvents` by POST
     /// postgres://user:password@host/database  a table, made if it is missing: ?table=NAME
     /// mqtts://user:password@host/topic        another broker: the topic can contain {device} and {source}
@@ -22,6 +23,10 @@ pub(crate) struct Put {
     #[arg(long, value_name = "URL", verbatim_doc_comment)]
     #[expect(clippy::doc_markdown, reason = "the command line shows this text as it is")]
     to: String,
+    /// With --to events: set up the fallback route, for telemetry that matches no other route. It is on until you add
+    /// --disabled.
+    #[arg(long, conflicts_with = "condition")]
+    fallback: bool,
     /// File with the password of the user in the URL, to keep it out of the shell's history.
     #[arg(long, value_name = "FILE")]
     password_file: Option<String>,
@@ -92,6 +97,7 @@ impl Put {
             "ca",
             self.to_ca.as_ref().map(|file| files::read_text(file)).transpose()?.map(Value::from),
         );
+        set("fallback", self.fallback.then(|| true.into()));
         set("enabled", self.disabled.then(|| false.into()));
         Ok(document)
     }
@@ -109,6 +115,9 @@ fn pairs(given: &[String], option: &str, sign: char) -> Result<Map<String, Value
 
 /// Splits what people paste into the URL, which the hub shows, and the password, which it does not.
 fn address(pasted: &str) -> Result<(String, Option<String>), Failure> {
+    if pasted == "events" {
+        return Ok((BUILT_IN_URL.to_owned(), None));
+    }
     if pasted.contains("Endpoint=sb://") {
         return event_hubs(pasted).map(|url| (url, Some(pasted.to_owned())));
     }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use drover_base::client_log;
-use drover_base::credentials::{Denied, Grant, Token};
+use drover_base::credentials::{Denied, DeviceProof, Grant, Token};
 use drover_cluster::Error;
 use drover_cluster::hub::requests::Requests;
 use drover_core::change::Refusal;
@@ -66,6 +66,24 @@ impl Authenticator {
         token: &[u8],
     ) -> Result<Option<Grant>, RequestError> {
         self.caller(peer, login, device, token).await.map(|caller| caller.grant.clone())
+    }
+
+    /// Checks a credential that a device hands in before it needs it, or to renew an earlier one.
+    pub async fn verify(
+        &self,
+        peer: &Peer,
+        device: &DeviceId,
+        token: &[u8],
+    ) -> Result<DeviceProof, RequestError> {
+        match self.prove(peer, device, token).await {
+            Ok(proof) => Ok(proof),
+            Err(failure) => {
+                if let Failure::Denied(denied) = &failure {
+                    self.note_problem(device, peer.address, &denied.to_string());
+                }
+                Err(self.refuse_request(peer, device, token, failure).await)
+            }
+        }
     }
 
     /// Carries out a request of a device. If its identity has changed, its credential is checked again, once.

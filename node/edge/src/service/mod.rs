@@ -9,6 +9,7 @@
 //! | [`identities`] | read-modify-write changes of identities |
 //! | [`authentication`] | checks and generates keys and thumbprints |
 //! | [`commands`] | checks the properties of a command |
+//! | [`feedback`] | shows how commands ended, in Azure's form |
 //! | [`import`] | brings the registry in line with identities in Azure's JSON |
 //! | [`pages`] | tokens for the pages of queries |
 //! | [`problem`], [`grpc_status`] | the reason of a refusal, which each protocol translates, and its form in gRPC |
@@ -21,6 +22,7 @@ pub mod authentication;
 pub mod authorization;
 pub mod commands;
 pub mod console_tokens;
+pub mod feedback;
 pub mod fleet_cache;
 pub mod grpc_status;
 pub mod identities;

@@ -11,6 +11,7 @@ use drover_core::documents::iso_time;
 use drover_core::ids::{CommandSequence, DeviceId, GenerationId};
 use drover_core::mailbox::Settlement;
 use drover_core::operations::Lock;
+use drover_edge::service::commands::message_id;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::request::Call;
@@ -96,7 +97,7 @@ async fn response(device: &DeviceId, fetched: Fetched) -> Result<Response, Probl
     let told = |name| content.system_property(name).map(str::to_owned);
     let all = [
         ("etag", Some(format!("\"{}\"", token_of(lock)))),
-        ("iothub-messageid", Some(command.id.to_string())),
+        ("iothub-messageid", Some(message_id(&command.id).into_owned())),
         ("iothub-to", Some(format!("/devices/{id}{module}/messages/devicebound"))),
         ("iothub-sequencenumber", Some(command.sequence.to_string())),
         ("iothub-enqueuedtime", Some(iso_time(command.queued))),

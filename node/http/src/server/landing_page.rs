@@ -24,6 +24,8 @@ const HOST_BYTES_MAX: usize = 253;
 pub struct Endpoints {
     /// MQTT over TLS, if it is on.
     pub mqtts: Option<u16>,
+    /// AMQP over TLS, if it is on.
+    pub amqps: Option<u16>,
     pub grpc: u16,
     /// The console, for browsers. `None`: this build has none.
     pub page: fn() -> Option<Response>,
@@ -112,6 +114,9 @@ fn parts(endpoints: Endpoints, host: &str, port: &str) -> Vec<Part> {
     ));
     addresses
         .push(("devices, MQTT over WebSocket", format!("wss://{host}:{port}/$iothub/websocket")));
+    if let Some(amqps) = endpoints.amqps {
+        addresses.push(("devices and back ends, AMQP", format!("{host}:{amqps}")));
+    }
     addresses.push((
         "back ends and the command line, gRPC",
         format!("https://{host}:{}", endpoints.grpc),
@@ -199,7 +204,8 @@ mod tests {
     async fn page(headers: &[(HeaderName, &'static str)]) -> (String, String) {
         let headers =
             headers.iter().map(|(name, value)| (name.clone(), value.parse().expect("a value")));
-        let endpoints = Endpoints { mqtts: Some(8883), grpc: 7443, page: || None };
+        let endpoints =
+            Endpoints { mqtts: Some(8883), amqps: Some(5671), grpc: 7443, page: || None };
         let response = answer(State(endpoints), headers.collect()).await;
         let kind = response.headers()[CONTENT_TYPE].to_str().expect("text").to_owned();
         let body = to_bytes(response.into_body(), 1 << 20).await.expect("a small page");
@@ -214,6 +220,7 @@ mod tests {
         assert!(page.contains("<h1>hub.example is a hub for devices"), "{page}");
         assert!(page.contains("mosquitto_pub -h hub.example -p 8883"), "{page}");
         assert!(page.contains("wss://hub.example:8443/$iothub/websocket"), "{page}");
+        assert!(page.contains("<code>hub.example:5671</code>"), "{page}");
         let placeholders = ["{answer}", "{about}", "{parts}"];
         assert!(!placeholders.iter().any(|left| page.contains(left)), "{page}");
         let resources = ["src=", "@import", "url(", "<script", "http://", "href=\"http"];

@@ -1,10 +1,10 @@
-//! Sends a command, with its properties in headers. Azure's SDKs need AMQP for this, but Azure IoT Explorer and scripts use HTTPS.
+//! Sends a command, with its properties in headers. Azure's SDKs use AMQP for this, but Azure IoT Explorer and scripts use HTTPS.
 
 use drover_cluster::hub::commands::SendCommand;
 use drover_core::access::Permission::ServiceConnect;
 use drover_core::documents::{iso_time, parse_time};
-use drover_core::mailbox::{Ack, Expiry};
-use drover_edge::service::commands::message;
+use drover_core::mailbox::Expiry;
+use drover_edge::service::commands::{ack, message};
 
 use super::request::{Call, invalid};
 use super::response::{self, Answer};
@@ -29,13 +29,7 @@ pub(super) fn operations() -> Vec<Operation> {
 async fn send(call: Call) -> Answer {
     let id = call.header("iothub-messageid").map(|id| id.parse()).transpose();
     let id = id.map_err(|problem| invalid(format!("iothub-messageid: {problem}")))?;
-    let ack = match call.header("iothub-ack").map(|ack| ack.to_ascii_lowercase()).as_deref() {
-        None | Some("none") => Ack::None,
-        Some("positive") => Ack::Positive,
-        Some("negative") => Ack::Negative,
-        Some("full") => Ack::Full,
-        Some(_) => return Err(invalid("iothub-ack: use none, positive, negative or full")),
-    };
+    let ack = ack(call.header("iothub-ack").as_deref())?;
     let no_time = || invalid("iothub-expiry: write a time such as 2030-01-02T03:04:05Z");
     let expires = call.header("iothub-expiry").map(|time| parse_time(&time).ok_or_else(no_time));
     let expires = expires.transpose()?;

@@ -6,11 +6,11 @@
 use drover_cluster::{Cluster, Error};
 use drover_core::access::Permission::ServiceConnect;
 use drover_core::change::Refusal;
-use drover_core::feedback::{FeedbackPage, StoredFeedback};
+use drover_core::feedback::FeedbackPage;
 use drover_core::ids::{Offset, ShardId};
-use drover_core::mailbox::Ending;
 use drover_core::operations::PurgeCommands;
 use drover_core::shard_operations::{CommitCursor, Log};
+use drover_edge::service::feedback::{BATCH, GROUP, shown, unread};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
@@ -18,10 +18,6 @@ use super::request::Call;
 use super::response::{self, Answer};
 use super::router::{Operation, operation};
 use crate::azure::problem::{LOCK_LOST, Problem};
-
-const GROUP: &str = "service-rest";
-/// Records of one answer, as in Azure IoT Hub.
-const BATCH: u32 = 64;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
@@ -75,13 +71,6 @@ async fn waiting(cluster: &Cluster, shard: ShardId) -> Result<FeedbackPage, Erro
     cluster.read_feedback(shard, from, BATCH, 0).await
 }
 
-/// From where to where a shard's feedback is not completed.
-async fn unread(cluster: &Cluster, shard: ShardId) -> Result<(Offset, Offset), Error> {
-    let state = cluster.stream_state(shard).await?;
-    let cursor = state.feedback_cursors.iter().find(|(group, _)| group == GROUP);
-    Ok((cursor.map_or(state.first_feedback, |(_, next)| *next), state.next_feedback))
-}
-
 /// The end of the batch that the path names, if it is not completed.
 async fn locked(call: &Call) -> Result<(ShardId, Offset), Problem> {
     let shards = call.cluster().meta().ok_or(Error::NotInitialized)?.shard_count;
@@ -99,22 +88,4 @@ fn lock_lost() -> Problem {
         LOCK_LOST,
         "this feedback is completed or unknown: use the ETag of the newest answer",
     )
-}
-
-fn shown(StoredFeedback { feedback, .. }: &StoredFeedback) -> Value {
-    let status = match feedback.ending {
-        Ending::Completed => "Success",
-        Ending::Rejected => "Rejected",
-        Ending::Expired => "Expired",
-        Ending::DeliveryCountExceeded => "DeliveryCountExceeded",
-        Ending::Purged | Ending::Cancelled | Ending::Superseded => "Purged",
-    };
-    json!({
-        "originalMessageId": feedback.command.to_string(),
-        "enqueuedTimeUtc": response::time(Some(feedback.at)),
-        "statusCode": status,
-        "description": feedback.ending.to_string(),
-        "deviceId": feedback.device.as_str(),
-        "deviceGenerationId": feedback.generation.to_string(),
-    })
 }

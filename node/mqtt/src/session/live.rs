@@ -10,16 +10,19 @@ use std::time::Duration;
 use drover_cluster::Error;
 use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_cluster::wire::message::Content;
-use drover_core::change::{Message, Refusal};
+use drover_core::change::Message;
 use drover_core::delivery::SentCommand;
 use drover_core::device::{Channel, Qos, Subscriptions};
-use drover_core::document::{Object, Value};
+use drover_core::document::Object;
 use drover_core::ids::{CommandSequence, DeviceId, SessionEpoch, Version};
 use drover_core::json;
 use drover_core::mailbox::Settlement;
-use drover_core::method::{Call, CallReport, METHOD_PAYLOAD_BYTES_MAX, MethodResponse};
-use drover_core::twin::{Section, Twin};
+use drover_core::method::{Call, CallReport};
+use drover_core::twin::Twin;
 use drover_edge::azure_error;
+use drover_edge::device::commands::is_settled;
+use drover_edge::device::methods::method_report;
+use drover_edge::device::twin::{INVALID_TWIN, TwinStatus, render_patch, render_twin, twin_status};
 use drover_edge::properties::{InvalidMessage, Properties};
 use mqtt_protocol_core::mqtt::packet::v3_1_1::Publish;
 use mqtt_protocol_core::mqtt::result_code::ConnectReturnCode;
@@ -36,7 +39,7 @@ use crate::codec::{Packet, Reply};
 use crate::config::Config;
 use crate::devicebound;
 use crate::login::Terms;
-use crate::status::{self, INVALID_TWIN, Remedy, TwinStatus};
+use crate::status::{self, Remedy};
 use crate::topics::{self, Publication};
 
 /// The longest time without a packet, whatever keep-alive the client proposed (Azure IoT Hub: MQTT support).
@@ -512,7 +515,7 @@ impl Live {
         {
             return Err(reason);
         }
-        self.fail_twin(request, status::twin_status(error), &error.to_string(), unix_ms);
+        self.fail_twin(request, twin_status(error), &error.to_string(), unix_ms);
         Ok(())
     }
 
@@ -587,7 +590,7 @@ impl Live {
             return None;
         };
         // Terminates, because each round removes a command.
-        while let Some(sent) = self.commands.next(now.unix_ms) {
+        while let Some(sent) = self.commands.unsent.next(now.unix_ms) {
             let (sequence, dup) = (sent.command.sequence, sent.command.deliveries > 1);
             let Some((topic, payload)) = rendered(&self.device, sent) else {
                 self.commands.drop_next();
@@ -606,7 +609,7 @@ impl Live {
             }
             return Some(Reply::Publish { topic, packet_id, dup, payload }.into());
         }
-        if let Some(wait) = self.commands.held_for(now.unix_ms) {
+        if let Some(wait) = self.commands.unsent.held_for(now.unix_ms) {
             self.expiry_look = self.expiry_look.min(now.instant + wait);
         }
         None
@@ -634,9 +637,7 @@ impl Live {
         }
         self.desired_sent = version;
         let topic = topics::desired_patch(version);
-        self.publish(Channel::DesiredPatches, topic, || {
-            json::render_object(&with_version(patch, version)).into_bytes()
-        });
+        self.publish(Channel::DesiredPatches, topic, || render_patch(patch, version));
         Ok(())
     }
 
@@ -714,29 +715,6 @@ impl Live {
     }
 }
 
-/// Whether a command needs no further report. It may have ended already, or been sent over another connection.
-fn is_settled(settled: &Result<(), Error>) -> bool {
-    match settled {
-        Ok(()) => true,
-        Err(Error::Refused(refusal)) => matches!(
-            refusal,
-            Refusal::CommandNotFound { .. }
-                | Refusal::CommandEnded { .. }
-                | Refusal::CommandNotLocked
-        ),
-        Err(_) => false,
-    }
-}
-
-/// The answer of a device to a method call. An empty payload means `null`.
-fn method_report(status: i32, payload: &[u8]) -> CallReport {
-    let payload = if payload.is_empty() { b"null" } else { payload };
-    if payload.len() > METHOD_PAYLOAD_BYTES_MAX || !json::is_json(payload) {
-        return CallReport::BadResponse;
-    }
-    CallReport::Answered(MethodResponse { status, payload: payload.to_vec().into() })
-}
-
 /// The topic and payload of a command. `None` if they do not fit into a packet.
 fn rendered(device: &DeviceId, sent: &SentCommand) -> Option<(String, Vec<u8>)> {
     let content = Content::decode(sent.message.clone()).ok()?;
@@ -766,21 +744,4 @@ fn next_look(expires_s: u64, now: Now) -> Instant {
 
 fn messages_of(batch: &[Telemetry]) -> Vec<Message> {
     batch.iter().map(|telemetry| telemetry.message.clone()).collect()
-}
-
-fn render_twin(twin: Twin) -> Vec<u8> {
-    let section =
-        |section: Section| Value::Object(with_version(section.properties, section.version));
-    let document = Object::from([
-        ("desired".to_owned(), section(twin.desired)),
-        ("reported".to_owned(), section(twin.reported)),
-    ]);
-    json::render_object(&document).into_bytes()
-}
-
-fn with_version(mut properties: Object, version: Version) -> Object {
-    // Versions count writes from 1, so they stay far below the end of i64.
-    let version = i64::try_from(version.get()).unwrap_or(i64::MAX);
-    properties.insert("$version".to_owned(), Value::Integer(version));
-    properties
 }

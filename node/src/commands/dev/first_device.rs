@@ -53,7 +53,7 @@ const LINK_LIFE: Duration = Duration::from_mins(10);
 /// A hub that has a cluster and an administrator.
 pub(super) struct NewHub {
     channel: Channel,
-    admin: ConnectionString,
+    pub(super) admin: ConnectionString,
 }
 
 impl NewHub {

@@ -5,9 +5,11 @@
 //! node is a child, too: the devices have this process for themselves.
 
 mod children;
+mod emulator;
 mod files;
 mod first_device;
 mod layout;
+mod ports;
 mod settings;
 mod welcome;
 
@@ -17,12 +19,15 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use drover_base::config::Sources;
 use drover_cli::{Failure, demo};
+use drover_core::device::Key;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use self::emulator::Environment;
 use self::first_device::{DEVICE, NewHub};
 use self::layout::Layout;
+use self::ports::Ports;
 use crate::{observability, run, store};
 
 #[derive(Debug, Args)]
@@ -37,13 +42,16 @@ pub(super) struct Arguments {
     /// Start without the simulated factory. Overrides an earlier --demo.
     #[arg(long, overrides_with_all = ["demo", "no_demo"])]
     no_demo: bool,
+    /// Stand in for Azure: use its ports, and write connection strings and the CA's path to emulator.env in the folder.
+    #[arg(long, conflicts_with = "ports")]
+    emulator: bool,
     /// Folder for certificates, configurations and data [default: drover-dev in the user's data folder].
     #[arg(long, value_name = "FOLDER")]
     data: Option<PathBuf>,
     /// Delete the hub's data and settings before starting.
     #[arg(long)]
     fresh: bool,
-    /// Use consecutive ports from this one on (seven a node) instead of the usual ones.
+    /// Use consecutive ports from this one on (eight a node) instead of the usual ones.
     #[arg(long, value_name = "PORT")]
     ports: Option<u16>,
     /// Write certificates and configurations, but start no node.
@@ -55,6 +63,9 @@ pub(super) struct Arguments {
     /// The log filter, such as info (log.filter) [default: warnings and errors].
     #[arg(long, value_name = "FILTER")]
     log_filter: Option<String>,
+    /// With --emulator: run this command with those variables when the hub is ready, then stop. Fails if it fails.
+    #[arg(last = true, requires = "emulator", conflicts_with = "prepare")]
+    command: Vec<String>,
 }
 
 pub(super) fn call(arguments: Arguments) -> Result<(), Failure> {
@@ -67,7 +78,9 @@ pub(super) fn call(arguments: Arguments) -> Result<(), Failure> {
     }
     let flags = arguments.log_filter.iter().map(|filter| ("log.filter".into(), filter[..].into()));
     let overrides = Sources { file: None, flags: flags.collect() };
-    let layout = Layout::open(&folder, arguments.nodes, arguments.ports, &overrides)?;
+    let usual = if arguments.emulator { Ports::Azure } else { Ports::Usual };
+    let ports = arguments.ports.map_or(usual, Ports::From);
+    let layout = Layout::open(&folder, arguments.nodes, ports, &overrides)?;
     observability::start_logging(&layout.nodes[0].config.log).map_err(Failure::Usage)?;
     layout.nodes.iter().try_for_each(|node| store::check_format(&node.config))?;
     if arguments.prepare {
@@ -84,7 +97,7 @@ pub(crate) async fn embed(
     overrides: &Sources,
     stop: CancellationToken,
 ) -> Result<(tokio::task::JoinHandle<()>, String)> {
-    let layout = Layout::open(folder, 1, Some(ports), overrides)?;
+    let layout = Layout::open(folder, 1, Ports::From(ports), overrides)?;
     let running = run_here(layout.nodes[0].config.clone(), stop);
     let node = tokio::spawn(async { running.await.expect("the node does not fail") });
     NewHub::set_up(&layout, 1).await?;
@@ -177,7 +190,7 @@ async fn greet(
 ) -> Result<(), Failure> {
     let set_up = async {
         let hub = NewHub::set_up(&layout, arguments.shards).await?;
-        hub.device(&layout, DEVICE).await?;
+        let device = hub.device(&layout, DEVICE).await?;
         // The first device stays free: the lines that a user pastes connect as it.
         let devices = if arguments.demo {
             hub.definitions().await?;
@@ -185,11 +198,33 @@ async fn greet(
         } else {
             Vec::new()
         };
-        anyhow::Ok((devices, hub.console(&layout)?))
+        anyhow::Ok((hub, device, devices))
     };
-    let Some(set_up) = stop.run_until_cancelled(set_up).await else { return Ok(()) };
-    let (devices, console) = set_up?;
-    welcome::print(&layout, console.as_deref())?;
+    let Some(set_up) = stop.run_until_cancelled(set_up).await else {
+        let Some(program) = arguments.command.first() else { return Ok(()) };
+        return Err(Failure::Failed(format!("the hub stopped before {program} had run")));
+    };
+    let (hub, device, devices) = set_up?;
+    let write = || Environment::write(&layout, &hub.admin, device);
+    let environment = arguments.emulator.then(write).transpose()?;
+    let in_front = async {
+        let Some(environment) = environment.filter(|_| !arguments.command.is_empty()) else {
+            let file = arguments.emulator.then(|| emulator::file(&layout));
+            return welcome::print(&layout, hub.console(&layout)?.as_deref(), file.as_deref());
+        };
+        let ended = environment.run(&arguments.command, &stop).await;
+        stop.cancel();
+        ended
+    };
+    tokio::try_join!(in_front, run_demo(devices, &layout, &stop))?;
+    Ok(())
+}
+
+async fn run_demo(
+    devices: Vec<(&'static demo::Part, Key)>,
+    layout: &Layout,
+    stop: &CancellationToken,
+) -> Result<()> {
     if !devices.is_empty() {
         // The images are uploaded while the devices connect, so they do not delay the start.
         let images = stop.run_until_cancelled(async {
@@ -197,7 +232,7 @@ async fn greet(
                 tracing::warn!("the demo has no firmware images: {failure}");
             }
         });
-        tokio::join!(demo::run(devices, demo_hub(&layout)?, stop.clone()), images);
+        tokio::join!(demo::run(devices, demo_hub(layout)?, stop.clone()), images);
     }
     Ok(())
 }

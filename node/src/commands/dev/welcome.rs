@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::path::Path;
 
 use anyhow::{Context, Result};
 use drover_base::config::Listen;
@@ -15,13 +16,19 @@ use crate::version::VERSION;
 const DEVICES_EXPECTED: u32 = 1_000;
 
 /// Prints no keys: terminal output ends up in logs and screenshots. The link to the console works once.
-pub(super) fn print(layout: &Layout, console: Option<&str>) -> Result<()> {
+pub(super) fn print(
+    layout: &Layout,
+    console: Option<&str>,
+    variables: Option<&Path>,
+) -> Result<()> {
     let mut text = String::from("\nDrover is ready.\n\n");
     for node in &layout.nodes {
         let listen = &node.config.listen;
         let listeners = [
             ("MQTT/TLS ", listen.mqtts, ""),
             ("MQTT ", listen.mqtt, ""),
+            ("AMQP/TLS ", listen.amqps, ""),
+            ("AMQP ", listen.amqp, ""),
             ("WebSocket ", listen.https, ""),
             ("gRPC ", Listen::At(listen.grpc), ""),
             ("SQL ", listen.sql, ""),
@@ -41,6 +48,10 @@ pub(super) fn print(layout: &Layout, console: Option<&str>) -> Result<()> {
     let device = layout.connection_file(DEVICE);
     line(&mut text, &format!("  device   {DEVICE}, connection string in {}", device.display()));
     line(&mut text, &commands(layout, &ca));
+    if let Some(file) = variables {
+        let file = quoted(&file.display().to_string());
+        line(&mut text, &format!("Give Azure's SDKs their connection strings:\n\n  . {file}"));
+    }
     if drover_edge::sql_engine::is_being_built() {
         line(
             &mut text,
@@ -93,13 +104,13 @@ Paste into another terminal:
 }
 
 /// The path of this program, so that the commands work whether it is installed or not.
-fn program() -> String {
+pub(super) fn program() -> String {
     let exe = std::env::current_exe().ok();
     exe.map_or_else(|| "drover".to_owned(), |path| path.display().to_string())
 }
 
 /// Quotes a path for a shell, if it needs quotes.
-fn quoted(path: &str) -> String {
+pub(super) fn quoted(path: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+".contains(c);
     if path.chars().all(is_plain) {
         return path.to_owned();

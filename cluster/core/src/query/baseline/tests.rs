@@ -4,8 +4,6 @@ use proptest::prelude::*;
 
 use super::*;
 
-const MINUTE_MS: u64 = 60_000;
-
 /// A baseline after days with a reading at each multiple of `every_ms`.
 fn after(days: u64, every_ms: u64, value: impl Fn(u64) -> f64) -> Baseline {
     let mut baseline = Baseline::default();
@@ -119,15 +117,145 @@ fn a_clock_that_jumps_is_forgotten() {
 }
 
 #[test]
-fn a_device_needs_less_than_200_bytes() {
-    assert!(size_of::<Baseline>() <= 200, "{}", size_of::<Baseline>());
+fn a_device_needs_at_most_240_bytes() {
+    assert!(size_of::<Baseline>() <= 240, "{}", size_of::<Baseline>());
+}
+
+/// Noise with a standard deviation of 0.5, which is always the same for a time.
+fn noise(at: u64) -> f64 {
+    let share = |part: u64| {
+        let mixed = (at + part).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mixed = (mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        f64::from((mixed >> 32) as u32) / f64::from(u32::MAX) - 0.5
+    };
+    (0..12).map(share).sum::<f64>() / 2.0
+}
+
+/// Continues with a reading each second: noise around `level(second)`. Returns the second and the text of each alarm.
+fn run(baseline: &mut Baseline, seconds: u32, level: impl Fn(f64) -> f64) -> Vec<(u32, String)> {
+    let mut alarms = Vec::new();
+    for second in 0..seconds {
+        let (at, was_unusual) = (baseline.at.plus_ms(1_000), baseline.finding.is_unusual());
+        baseline.take(FACTOR, at, level(f64::from(second)) + noise(at.get()));
+        if was_unusual != Some(true) {
+            alarms.extend(baseline.explain("x").map(|text| (second, text)));
+        }
+    }
+    alarms
+}
+
+/// A machine that has sent values around 50 each second.
+fn machine(seconds: u32) -> Baseline {
+    let mut baseline = Baseline::default();
+    run(&mut baseline, seconds, |_| 50.0);
+    baseline
+}
+
+#[test]
+fn a_machine_that_sends_each_second_is_judged_after_minutes() {
+    assert_eq!(machine(200).finding, Finding::Unknown);
+    let known = machine(201);
+    assert_eq!(known.finding, Finding::Usual);
+    for value in [45.0, 55.0] {
+        let text = next(&known, 1_000, value).explain("x").expect("it is a new extreme");
+        assert!(text.starts_with(&format!("x {value}; usual so far: 4")), "{text}");
+    }
+    let mut tolerant = known.clone();
+    tolerant.take(30.0, known.at.plus_ms(1_000), 55.0);
+    assert_eq!(tolerant.finding, Finding::Usual, "the factor widens the margin");
+}
+
+#[test]
+fn a_shift_within_the_noise_raises_one_alarm() {
+    let alarms = run(&mut machine(3_600), 150, |_| 49.4);
+    let [(_, text)] = &alarms[..] else { panic!("{alarms:?}") };
+    assert!(text.contains("; its average is below the usual 49."), "{text}");
+}
+
+#[test]
+fn a_value_that_runs_away_in_small_steps_is_found() {
+    let alarms = run(&mut machine(3_600), 300, |second| 50.0 + second / 300.0);
+    assert!(!alarms.is_empty());
+}
+
+#[test]
+fn a_second_anomaly_on_the_same_day_must_be_larger() {
+    let follow = |mut known: Baseline, hours| {
+        for _ in 0..hours {
+            known = next(&known, HOUR_MS, weather(known.at.get() + HOUR_MS));
+        }
+        let spike = next(&known, HOUR_MS, weather(known.at.get() + HOUR_MS) + 1.4);
+        (known.is_unusual(), spike.is_unusual())
+    };
+    let known = after(30, HOUR_MS, weather);
+    let restless = next(&known, HOUR_MS, 9.0);
+    assert_eq!(follow(known, 4), (false, true));
+    assert_eq!(follow(restless.clone(), 3), (false, false));
+    assert_eq!(follow(restless, 44 * 24 + 3), (false, true));
+}
+
+#[test]
+fn an_anomaly_does_not_end_just_below_the_limit() {
+    let known = machine(3_600);
+    let first = next(&known, 1_000, 60.0);
+    let below = f64::from(first.usual[1]) - 0.1;
+    assert_eq!([&known, &first].map(|it| next(it, 1_000, below).is_unusual()), [false, true]);
+    assert!(!next(&first, 1_000, 50.0).is_unusual());
+}
+
+#[test]
+fn a_steady_trend_becomes_usual() {
+    let battery = |at: u64| 4.0 - f64::from((at / MINUTE_MS) as u32) / 1e5;
+    assert_eq!(after(1, 5 * MINUTE_MS, battery).finding, Finding::Usual, "from the beginning");
+    let later = |at: u64| battery(at.max(4 * DAY_MS));
+    let findings = [5, 40].map(|days| after(days, 5 * MINUTE_MS, later).finding);
+    assert_eq!(findings, [Finding::Far, Finding::Usual]);
+}
+
+#[test]
+fn an_error_code_does_not_hide_the_next_fault() {
+    let mut known = next(&machine(3_600), 1_000, -127.0);
+    run(&mut known, 600, |_| 50.0);
+    assert_eq!(known.finding, Finding::Usual);
+    assert_eq!(next(&known, 1_000, 30.0).finding, Finding::Far);
+}
+
+#[test]
+fn a_former_extreme_is_forgotten_within_months() {
+    let value = |at: u64| if at == HOUR_MS { 90.0 } else { 50.0 + noise(at) };
+    let is_outlier = |days| {
+        let mut extremes = after(days, HOUR_MS, value).extremes.expect("it has readings");
+        extremes.take(&TUNING, FACTOR, 70.0, 0.0, 1.0);
+        extremes.outlier == Some(Outlier::Value)
+    };
+    assert_eq!([30, 200].map(is_outlier), [false, true]);
+}
+
+#[test]
+fn a_healthy_machine_that_sends_each_second_raises_no_alarm_in_two_weeks() {
+    let alarms = run(&mut Baseline::default(), 14 * 86_400, |_| 50.0);
+    assert!(alarms.is_empty(), "{alarms:?}");
+}
+
+#[test]
+fn a_state_of_an_earlier_build_keeps_its_bytes_and_its_hours() {
+    let earlier = Baseline { extremes: None, ..after(30, HOUR_MS, weather) };
+    let bytes = minicbor::to_vec(&earlier).expect("it fits into memory");
+    assert_eq!(bytes[0], 0x80 + 16, "an array of the first 16 fields");
+    let read: Baseline = minicbor::decode(&bytes).expect("encoded above");
+    assert_eq!(next(&read, HOUR_MS, 5.4).finding, Finding::Usual);
+    let hot = next(&read, HOUR_MS, 30.0);
+    assert_eq!(hot.finding, Finding::Far);
+    let longer = minicbor::to_vec(&hot).expect("it fits into memory");
+    assert!(longer.len() <= bytes.len() + 66, "the size of entries depends on it");
+    assert_eq!(minicbor::decode::<Baseline>(&longer).ok(), Some(hot));
 }
 
 proptest! {
     /// Whatever comes, all numbers stay finite. So the state is equal after it was stored and read.
     #[test]
     fn no_reading_makes_the_state_unusable(
-        readings in prop::collection::vec((0..3 * DAY_MS, prop_oneof![any::<f64>(), -9.0..9.0]), 0..200),
+        readings in prop::collection::vec((0..3 * DAY_MS, prop_oneof![any::<f64>(), -9.0..9.0]), 0..300),
     ) {
         let mut baseline = Baseline::default();
         let mut at = LogTime::new(0);
@@ -138,6 +266,8 @@ proptest! {
             let numbers = [lately, before, stay.today, stay.usual, jump.today, jump.usual, step, newest];
             let all = numbers.iter().chain(&baseline.centres).chain(&baseline.spreads).chain(&usual);
             prop_assert!(all.clone().all(|number| number.is_finite()), "{baseline:?}");
+            let extremes = format!("{:?}", baseline.extremes);
+            prop_assert!(!extremes.contains("NaN") && !extremes.contains("inf"), "{extremes}");
         }
     }
 }

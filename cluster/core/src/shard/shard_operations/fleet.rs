@@ -15,6 +15,10 @@ use crate::stream::Stream;
 impl ShardOperation for Box<Run> {
     type Answer = ();
 
+    fn level(&self) -> FeatureLevel {
+        self.level_needed()
+    }
+
     fn apply<'a>(
         &'a self,
         stream: &mut Stream,

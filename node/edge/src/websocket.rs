@@ -1,9 +1,9 @@
-//! MQTT over WebSocket (RFC 6455): the route on the HTTPS port, and an adapter from WebSocket messages to a stream of
-//! bytes.
+//! WebSocket (RFC 6455) for MQTT and AMQP: the route on the HTTPS port, and an adapter from WebSocket messages to a stream
+//! of bytes.
 //!
-//! After the upgrade the connection is an ordinary MQTT connection. A packet may span several messages, and a message
-//! may contain several packets. tungstenite handles frames, masks and pings. A message is buffered until it is
-//! complete. So before the device is authenticated, it may not be longer than the longest CONNECT.
+//! After the upgrade the connection is an ordinary one of its protocol. A packet may span several messages, and a message may
+//! contain several packets. tungstenite handles frames, masks and pings. A message is buffered until it is complete, so its
+//! limit is lower before the client is authenticated.
 
 use std::io;
 use std::pin::Pin;
@@ -18,9 +18,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use bytes::Bytes;
 use drover_cluster::admission::ConnectionPermit;
-use drover_edge::WEBSOCKET_PATH;
-use drover_edge::origin::is_from_here;
-use drover_edge::peer::Peer;
+use futures::future::BoxFuture;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -29,11 +27,22 @@ use tungstenite::protocol::frame::coding::CloseCode;
 use tungstenite::protocol::{CloseFrame, Role, WebSocketConfig, WebSocketContext};
 use tungstenite::{Error as WebSocketError, Message};
 
-use super::codec::{CONNECT_BYTES_MAX, PACKET_BYTES_MAX};
-use super::listener::Server;
+use crate::WEBSOCKET_PATH;
+use crate::origin::is_from_here;
+use crate::peer::Peer;
 
-/// The subprotocol that a client must request. Azure IoT Hub serves AMQP under the same path with another one.
-const SUBPROTOCOL: &str = "mqtt";
+/// A protocol that clients can ask for.
+#[derive(Clone)]
+pub struct Subprotocol {
+    /// Its name in `Sec-WebSocket-Protocol`.
+    pub name: &'static str,
+    /// The longest message before the client is authenticated, in bytes.
+    pub first_bytes_max: usize,
+    /// The longest message after that.
+    pub bytes_max: usize,
+    /// Runs a connection until it ends.
+    pub serve: Arc<dyn Fn(MessageStream, Peer) -> BoxFuture<'static, ()> + Send + Sync>,
+}
 
 /// Read buffer of an idle connection.
 const READ_BYTES: usize = 4 * 1024;
@@ -43,12 +52,12 @@ const SENT_BYTES_MAX: usize = 64 * 1024;
 const WAITING_BYTES_MAX: usize = 4 * SENT_BYTES_MAX;
 
 /// The listener sends every request for a WebSocket here, whatever its path.
-pub fn routes(server: Server) -> Router {
-    Router::new().route(WEBSOCKET_PATH, any(upgrade)).with_state(server)
+pub fn routes(offered: impl Into<Arc<[Subprotocol]>>) -> Router {
+    Router::new().route(WEBSOCKET_PATH, any(upgrade)).with_state(offered.into())
 }
 
 async fn upgrade(
-    State(server): State<Server>,
+    State(offered): State<Arc<[Subprotocol]>>,
     Extension(peer): Extension<Peer>,
     mut request: Request,
 ) -> Response {
@@ -61,14 +70,15 @@ async fn upgrade(
         Err(refusal) => return refusal,
     };
     // The SDK for C writes `MQTT`. The response must repeat the client's spelling (RFC 6455).
-    let requested = upgrade
-        .requested_protocols()
-        .find(|it| it.as_bytes().eq_ignore_ascii_case(SUBPROTOCOL.as_bytes()));
-    let Some(protocol) = requested.cloned() else {
-        return refuse(StatusCode::BAD_REQUEST, "send Sec-WebSocket-Protocol: mqtt");
+    let requested = upgrade.requested_protocols().find_map(|name| {
+        let is_meant = |it: &&Subprotocol| name.as_bytes().eq_ignore_ascii_case(it.name.as_bytes());
+        Some((name.clone(), offered.iter().find(is_meant)?.clone()))
+    });
+    let Some((name, protocol)) = requested else {
+        return refuse(StatusCode::BAD_REQUEST, "send Sec-WebSocket-Protocol: mqtt, or AMQPWSB10");
     };
-    upgrade.set_selected_protocol(protocol);
-    tokio::spawn(carry(upgrading, peer, server));
+    upgrade.set_selected_protocol(name);
+    tokio::spawn(carry(upgrading, peer, protocol));
     upgrade.on_upgrade(async |_| {})
 }
 
@@ -81,11 +91,11 @@ async fn negotiate(request: Request) -> Result<WebSocketUpgrade, Response> {
     upgrade.map_err(IntoResponse::into_response)
 }
 
-async fn carry(upgrading: OnUpgrade, peer: Peer, server: Server) {
+async fn carry(upgrading: OnUpgrade, peer: Peer, protocol: Subprotocol) {
     match upgrading.await {
         Ok(upgraded) => {
-            let messages = MessageStream::new(upgraded, Arc::clone(&peer.permit));
-            Box::pin(server.serve_stream(messages, peer)).await;
+            let messages = MessageStream::new(upgraded, Arc::clone(&peer.permit), &protocol);
+            (protocol.serve)(messages, peer).await;
         }
         Err(error) => debug!(address = %peer.address, %error, "a connection was not upgraded"),
     }
@@ -96,11 +106,12 @@ fn refuse(status: StatusCode, what_to_do: &'static str) -> Response {
 }
 
 /// The content of binary messages as a stream of bytes.
-struct MessageStream {
+pub struct MessageStream {
     stream: TokioIo<Upgraded>,
     frames: WebSocketContext,
     /// The connection's slot until the device is authenticated, then `None`.
     unauthenticated: Option<Arc<ConnectionPermit>>,
+    bytes_max: usize,
     /// The part of the last message that was not read yet.
     unread: Bytes,
     /// The last message was not written to the socket completely.
@@ -108,29 +119,29 @@ struct MessageStream {
 }
 
 impl MessageStream {
-    fn new(upgraded: Upgraded, permit: Arc<ConnectionPermit>) -> Self {
+    fn new(upgraded: Upgraded, permit: Arc<ConnectionPermit>, protocol: &Subprotocol) -> Self {
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BYTES)
             .write_buffer_size(0)
             .max_write_buffer_size(WAITING_BYTES_MAX)
-            .max_message_size(Some(CONNECT_BYTES_MAX))
-            .max_frame_size(Some(CONNECT_BYTES_MAX));
+            .max_message_size(Some(protocol.first_bytes_max))
+            .max_frame_size(Some(protocol.first_bytes_max));
         Self {
             stream: TokioIo::new(upgraded),
             frames: WebSocketContext::new(Role::Server, Some(config)),
             unauthenticated: Some(permit),
+            bytes_max: protocol.bytes_max,
             unread: Bytes::new(),
             is_blocked: false,
         }
     }
 
-    /// Raises the size limit once the device is authenticated. Nothing is read between CONNECT and CONNACK, so no
-    /// larger message can arrive too early.
+    /// Raises the size limit once the client is authenticated.
     fn welcome(&mut self) {
         if self.unauthenticated.take_if(|permit| permit.is_proven()).is_some() {
             self.frames.set_config(|config| {
-                config.max_message_size = Some(PACKET_BYTES_MAX);
-                config.max_frame_size = Some(PACKET_BYTES_MAX);
+                config.max_message_size = Some(self.bytes_max);
+                config.max_frame_size = Some(self.bytes_max);
             });
         }
     }

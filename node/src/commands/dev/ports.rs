@@ -1,0 +1,120 @@
+//! Chooses the ports of a development hub, and checks that they are free.
+
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+
+use anyhow::{Context, Result, bail};
+use drover_base::config::{Listen, Listeners};
+
+use super::emulator;
+use super::welcome::{program, quoted};
+
+/// Consecutive ports of one node, without that for AMQP.
+const PORTS: u16 = 7;
+/// Distance between the usual ports of two nodes.
+const USUAL_DISTANCE: u16 = 10;
+
+/// Which ports a hub uses. All are on loopback.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ports {
+    Usual,
+    /// The usual ones, but the first node serves HTTPS where Azure does.
+    Azure,
+    /// Consecutive ones from this one on.
+    From(u16),
+}
+
+impl Ports {
+    /// The listeners of one of `count` nodes. Nodes are numbered from 1.
+    pub(super) fn of(self, node: u16, count: u16) -> Result<Listeners> {
+        let index = node - 1;
+        let usual = [1883, 8883, 7443, 9600, 7070, 8443, 5433, 5671];
+        let mut ports = usual.map(|port| port + index * USUAL_DISTANCE);
+        if let Self::From(base) = self {
+            let too_high = || format!("--ports {base} is too high: use 65000 or less");
+            base.checked_add(count * (PORTS + 1)).with_context(too_high)?;
+            ports = [0, 1, 2, 3, 4, 5, 6, 0].map(|offset| base + index * PORTS + offset);
+            // AMQP comes after all nodes. The members of a hub that is older than this listener keep their addresses.
+            ports[usize::from(PORTS)] = base + count * PORTS + index;
+        }
+        let [mqtt, mqtts, grpc, http, peer, https, sql, amqps] = ports;
+        let https = if self == Self::Azure && node == 1 { emulator::HTTPS_PORT } else { https };
+        let at = |port| Listen::At(loopback(port));
+        Ok(Listeners {
+            peer: loopback(peer),
+            mqtts: at(mqtts),
+            mqtt: at(mqtt),
+            amqps: at(amqps),
+            amqp: Listen::Off,
+            https: at(https),
+            firmware: Listen::Off,
+            grpc: loopback(grpc),
+            sql: at(sql),
+            http: at(http),
+            proxies: Vec::new(),
+        })
+    }
+
+    /// Fails early if a port cannot be used, or if two listeners are configured with the same one.
+    pub(super) fn refuse_taken<'a>(self, nodes: impl Iterator<Item = &'a Listeners>) -> Result<()> {
+        let mut bound = Vec::new();
+        for Listeners { peer, mqtts, mqtt, amqps, amqp, https, grpc, sql, http, .. } in nodes {
+            let optional = [mqtt, mqtts, amqps, amqp, https, http, sql].map(|at| at.address());
+            for address in optional.into_iter().flatten().chain([*grpc, *peer]) {
+                let port = address.port();
+                if bound.iter().any(|(other, _)| *other == address) {
+                    bail!("two listeners use port {port}: give each its own port in its node.toml");
+                }
+                match TcpListener::bind(address) {
+                    Ok(listener) => bound.push((address, listener)),
+                    Err(problem) => {
+                        let advice = self.advice(port, problem.kind());
+                        bail!("port {port} cannot be used ({problem}): {advice}");
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn advice(self, port: u16, problem: ErrorKind) -> String {
+        let other_ports = match self {
+            Self::Azure if port == emulator::HTTPS_PORT => {
+                "set DROVER_LISTEN__HTTPS=127.0.0.1:8443, if your programs use only MQTT and AMQP"
+            }
+            Self::Azure => "leave out --emulator and choose other ports with --ports 20000",
+            Self::Usual | Self::From(_) => "choose other ports with --ports 20000",
+        };
+        if problem != ErrorKind::PermissionDenied {
+            return format!("stop what listens there (another drover dev?), or {other_ports}");
+        }
+        format!(
+            "it needs a privilege. Run one of\n  \
+             sudo setcap cap_net_bind_service=+ep {}\n  \
+             sudo sysctl net.ipv4.ip_unprivileged_port_start={port}\n\
+             or {other_ports}",
+            quoted(&program())
+        )
+    }
+}
+
+fn loopback(port: u16) -> SocketAddr {
+    SocketAddr::from((Ipv4Addr::LOCALHOST, port))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Args as _;
+
+    use super::*;
+
+    #[test]
+    fn the_help_says_how_many_ports_a_node_takes() {
+        let last = Ports::From(20_000).of(3, 3).expect("low enough");
+        assert_eq!(last.mqtt.address(), Some(loopback(20_014)));
+        assert_eq!(last.amqps.address(), Some(loopback(20_000 + 3 * 8 - 1)));
+        let mut dev = crate::commands::dev::Arguments::augment_args(clap::Command::new("dev"));
+        let help = dev.render_help().to_string();
+        assert!(help.contains("eight a node"), "{help}");
+    }
+}
