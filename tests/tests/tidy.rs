@@ -33,7 +33,15 @@ const PACKAGES: [&[&str]; 7] = [
     &["drover-base"],
     &["drover-cli", "drover-cluster"],
     &["drover-analytics", "drover-edge"],
-    &["drover-amqp", "drover-console", "drover-grpc", "drover-http", "drover-mqtt", "drover-sinks", "drover-sql"],
+    &[
+        "drover-amqp",
+        "drover-console",
+        "drover-grpc",
+        "drover-http",
+        "drover-mqtt",
+        "drover-sinks",
+        "drover-sql",
+    ],
     &["drover-node"],
     &["drover"],
 ];

@@ -130,7 +130,7 @@ impl Consumer<'_> {
     }
 
     async fn follow(&self, mut from: Offset) -> Result<(), Error> {
-        let (hub, shard) = (self.hub, self.shard);
+        let (hub, shard, hub_name) = (self.hub, self.shard, self.hub.config.hub_name());
         let mut end: Option<(Instant, Option<Mark>)> = None;
         // Retention may run between the attach and the first read. That is no gap for a consumer that has just begun.
         let mut has_begun = false;
@@ -156,7 +156,7 @@ impl Consumer<'_> {
                 if let Some(last) = last {
                     event::write_metrics(&mut message, last, hub.cluster.now());
                 }
-                event::write(&mut message, &event, hub.config.hub_name());
+                event::write(&mut message, &event, hub_name);
                 if self.link.send(&payload).await.is_none() {
                     return Ok(());
                 }

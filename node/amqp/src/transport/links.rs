@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::receive::{Incoming, Partial};
-use super::send::{DeliveryId, Rest, Settled};
+use super::send::{DeliveryId, Rest, Settled, Unsettled};
 use super::{Event, LINKS_MAX, SESSIONS_MIN, Transport, is_set, mandatory, number};
 use crate::codec::Value;
 use crate::codec::frame::{self, code};
@@ -87,8 +87,8 @@ pub(super) struct Session {
     /// How many more transfer frames the client takes.
     pub(super) window: u32,
     pub(super) next_delivery: u32,
-    /// Tracked deliveries without an outcome.
-    pub(super) unsettled: BTreeMap<u32, LinkId>,
+    /// Tracked deliveries that neither side has settled.
+    pub(super) unsettled: BTreeMap<u32, Unsettled>,
     /// The end of a message that did not fit into the window.
     pub(super) rest: Option<Box<Rest>>,
 }
@@ -252,7 +252,7 @@ impl Transport {
             _ = it.uint(handle).bool(closed);
         });
         if let Some(session) = self.sessions.get_mut(&channel) {
-            session.unsettled.retain(|_, link| *link != id);
+            session.unsettled.retain(|_, unsettled| unsettled.link != id);
             if session.rest.take_if(|rest| rest.head.handle == handle).is_some() {
                 self.unblock();
             }

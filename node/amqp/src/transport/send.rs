@@ -29,6 +29,13 @@ pub struct Settled {
     pub wants_confirmation: bool,
 }
 
+/// A tracked delivery.
+#[derive(Debug)]
+pub(super) struct Unsettled {
+    pub(super) link: LinkId,
+    has_outcome: bool,
+}
+
 /// The part of a message that waits for the session's window.
 #[derive(Debug)]
 pub(super) struct Rest {
@@ -136,7 +143,7 @@ impl Transport {
                 link.outcomes.push_back((DeliveryId(delivery), settled));
                 self.announce(id);
             } else {
-                session.unsettled.insert(delivery, id);
+                session.unsettled.insert(delivery, Unsettled { link: id, has_outcome: false });
             }
         }
         Some(DeliveryId(delivery))
@@ -163,15 +170,23 @@ impl Transport {
         let Some(session) = self.sessions.get_mut(&channel) else { return Ok(()) };
         let ranges =
             if first <= last { vec![first..=last] } else { vec![first..=u32::MAX, 0..=last] };
-        let mut tracked = Vec::new();
-        for range in ranges {
-            tracked.extend(session.unsettled.extract_if(range, |_, _| true));
-        }
         let settled = Settled { outcome, wants_confirmation: !is_set(settled) };
-        if tracked.is_empty() && settled.wants_confirmation {
+        let (mut is_tracked, mut new) = (false, Vec::new());
+        for range in ranges {
+            // A delivery stays until it is confirmed, so that a repeated outcome is not confirmed early.
+            let ended = session.unsettled.extract_if(range, |delivery, unsettled| {
+                is_tracked = true;
+                if !std::mem::replace(&mut unsettled.has_outcome, true) {
+                    new.push((*delivery, unsettled.link));
+                }
+                !settled.wants_confirmation
+            });
+            ended.for_each(drop);
+        }
+        if !is_tracked && settled.wants_confirmation {
             self.write_settled(channel, (first, last), Some(outcome));
         }
-        for (delivery, id) in tracked {
+        for (delivery, id) in new {
             self.links
                 .entry(id)
                 .and_modify(|it| it.outcomes.push_back((DeliveryId(delivery), settled)));

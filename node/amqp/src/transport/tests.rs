@@ -179,6 +179,7 @@ fn a_range_of_outcomes_may_wrap_around_and_each_counts_once() {
     let link = peer.attach(0, Terms::SendTracked);
     peer.flow((0, 10), (0, 3), false);
     let sent = [0; 3].map(|_| peer.transport.send(link, b"x").expect("credit"));
+    peer.read();
     for _ in 0..2 {
         peer.send(code::DISPOSITION, &[], |it| {
             it.bool(true)
@@ -192,6 +193,7 @@ fn a_range_of_outcomes_may_wrap_around_and_each_counts_once() {
     let outcomes: Vec<_> = std::iter::from_fn(|| peer.transport.take_outcome(link, None)).collect();
     let released = Settled { outcome: Outcome::Released, wants_confirmation: true };
     assert_eq!(outcomes, [(sent[0], released), (sent[1], released)]);
+    assert_eq!(peer.read(), [], "only the caller confirms an outcome, when it is durable");
 }
 
 #[test]
