@@ -1,9 +1,12 @@
 //! Opens the store in the data folder of a node.
 
+use std::fs::File;
+use std::path::Path;
 use std::sync::Arc;
 
 use drover_base::config::Config;
 use drover_cluster::storage::{self, RocksStorage, Storage};
+use rustix::fs::{FlockOperation, fcntl_lock};
 use tokio::task::spawn_blocking;
 
 use crate::error::Error;
@@ -12,6 +15,12 @@ use crate::error::Error;
 pub(crate) fn check_format(config: &Config) -> Result<(), Error> {
     let checked = storage::check_format(&config.node.data.join("store"));
     checked.map_err(|error| Error::Unsupported(error.to_string()))
+}
+
+/// Whether another process has the store of this data folder open. RocksDB then holds a lock on this file.
+pub(crate) fn is_in_use(data: &Path) -> bool {
+    let file = File::open(data.join("store/db/LOCK"));
+    file.is_ok_and(|file| fcntl_lock(&file, FlockOperation::NonBlockingLockShared).is_err())
 }
 
 /// Opening replays the log, which can take long, so it runs on a blocking thread.

@@ -124,6 +124,22 @@ async fn what_dev_makes_is_for_its_owner_only_and_what_it_prints_has_no_key() ->
 }
 
 #[tokio::test]
+async fn fresh_deletes_a_hub_only_when_it_has_stopped() -> Result<()> {
+    let parent = TempDir::new()?;
+    let (folder, port) = (parent.path().join("hub"), 32_520);
+    let device = || fs::read_to_string(folder.join("device-1.connection"));
+    let mut hub = dev(&folder, port, &[]).await?;
+    let first = device()?;
+    let refusal = dev(&folder, port, &["--fresh"]).await.err().context("it has started")?;
+    assert!(refusal.to_string().contains("a hub is running"), "{refusal}");
+    assert_eq!(device()?, first);
+    hub.process.kill().await?;
+    dev(&folder, port, &["--fresh"]).await?.process.kill().await?;
+    assert_ne!(device()?, first);
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_demo_reports_its_twin_on_three_nodes_and_data_survives_a_restart() -> Result<()> {
     let folder = TempDir::new()?;
     let data = folder.path().join("hub");

@@ -126,6 +126,11 @@ fn delete(folder: &Path) -> Result<()> {
     if !folder.join("ca.pem").exists() {
         bail!("{} was not made by drover dev: it is not deleted", folder.display());
     }
+    let entries =
+        std::fs::read_dir(folder).with_context(|| format!("cannot read {}", folder.display()))?;
+    if entries.flatten().any(|node| store::is_in_use(&node.path().join("data"))) {
+        bail!("a hub is running in {}: stop it first, or choose another folder", folder.display());
+    }
     std::fs::remove_dir_all(folder).with_context(|| format!("cannot delete {}", folder.display()))
 }
 
