@@ -4,6 +4,7 @@
 
 use drover_base::credentials::enrollment::Applicant;
 use drover_core::ids::DeviceId;
+use drover_edge::device;
 use percent_encoding::percent_decode_str;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,10 +82,7 @@ pub(crate) fn audience(name: &str) -> Option<Vec<DeviceId>> {
 
 /// The path of a device's link, as messages name it in `to`.
 pub(crate) fn path(device: &DeviceId, link: &str) -> String {
-    match device.names() {
-        (device, None) => format!("/devices/{device}/messages/{link}"),
-        (device, Some(module)) => format!("/devices/{device}/modules/{module}/messages/{link}"),
-    }
+    format!("/{}/messages/{link}", device::path(device))
 }
 
 fn segments(address: &str) -> Vec<&str> {

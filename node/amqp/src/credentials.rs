@@ -132,7 +132,7 @@ impl Credentials {
         self.devices.contains_key(device)
     }
 
-    /// Whether the connection serves nobody but one device.
+    /// Whether the connection has the credential of one device at most, and none of a policy.
     pub(crate) fn is_of_one_device(&self) -> bool {
         self.devices_seen <= 1 && self.policies.is_empty()
     }

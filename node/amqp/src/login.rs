@@ -113,9 +113,10 @@ pub(crate) fn put_policy(client: &Client, token: &str) -> Result<(), Error> {
 }
 
 /// The policy with which a back end attaches a link.
-pub(crate) fn caller(client: &Client, need: Need<'_>, permission: &str) -> Result<Caller, Error> {
+pub(crate) fn caller(client: &Client, need: Need<'_>) -> Result<Caller, Error> {
     let (trust, now_s) = (client.hub.cluster.trust(), client.hub.cluster.now_s());
     client.credentials(|known| known.caller(need, &trust, now_s)).ok_or_else(|| {
+        let permission = if matches!(need, Need::Service) { "service-connect" } else { "service-read" };
         let problem = format!("first send a token for this address to $cbs, of a policy with the permission {permission}");
         Condition::Unauthorized.because(problem)
     })

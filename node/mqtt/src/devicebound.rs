@@ -5,12 +5,11 @@ use drover_cluster::wire::message::Content;
 use drover_core::ids::DeviceId;
 use drover_core::mailbox::Command;
 use drover_edge::azure_error::timestamp;
+use drover_edge::device::path;
 use drover_edge::service::commands::message_id;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-
-use super::topics;
 
 /// The longest topic that MQTT allows.
 const TOPIC_BYTES_MAX: usize = 65_535;
@@ -31,7 +30,7 @@ const TOLD: [(&str, &str); 6] = [
 
 /// The topic of a command; `None` if its properties make it longer than MQTT allows.
 pub(super) fn topic(device: &DeviceId, command: &Command, content: &Content) -> Option<String> {
-    let path = topics::path(device);
+    let path = path(device);
     let mut topic = format!("{path}/messages/devicebound/%24.to=");
     topic.extend(escaped(&format!("/{path}/messages/devicebound")));
     topic.push_str("&%24.mid=");

@@ -61,14 +61,6 @@ fn below_own<'a>(topic: &'a str, device: &DeviceId) -> Option<&'a str> {
     }
 }
 
-/// The path of a device or module in topics and addresses.
-pub(super) fn path(device: &DeviceId) -> String {
-    match device.names() {
-        (device, None) => format!("devices/{device}"),
-        (device, Some(module)) => format!("devices/{device}/modules/{module}"),
-    }
-}
-
 fn own_channel(rest: &str) -> Option<Publication<'_>> {
     if let Some(query) = rest.strip_prefix("twin/GET/?") {
         let (request_id, _) = parse_query(query)?;

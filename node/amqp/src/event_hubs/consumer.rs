@@ -48,8 +48,8 @@ struct Consumer<'a> {
 
 pub(crate) async fn serve(link: Link, attach: Box<Attach>, group: String, partition: String) {
     let hub = &*link.client.hub;
-    let shard = caller(&link.client, Need::Management, "service-read")
-        .and_then(|_| shard(&hub.cluster, &partition));
+    let shard =
+        caller(&link.client, Need::Management).and_then(|_| shard(&hub.cluster, &partition));
     let shard = match shard {
         Ok(shard) => shard,
         Err(error) => return link.fail(&error),
@@ -62,11 +62,7 @@ pub(crate) async fn serve(link: Link, attach: Box<Attach>, group: String, partit
 impl Consumer<'_> {
     async fn run(&self, attach: &Attach) -> Result<(), Error> {
         let Self { link, hub, group, shard, .. } = *self;
-        let _permit = hub.readers.guard(&caller(
-            &link.client,
-            Need::Partition(group, shard),
-            "service-read",
-        )?)?;
+        let _permit = hub.readers.guard(&caller(&link.client, Need::Partition(group, shard))?)?;
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"$-._".contains(&byte);
         if !(1..=GROUP_BYTES_MAX).contains(&group.len()) || !group.bytes().all(is_legal) {
             let problem = format!(

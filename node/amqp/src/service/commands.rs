@@ -29,7 +29,7 @@ struct Wanted {
 
 pub(crate) async fn serve(link: Link) {
     let work = async {
-        caller(&link.client, Need::Service, "service-connect")?;
+        caller(&link.client, Need::Service)?;
         link.accept_messages();
         while let Some(transfers) = link.receive().await {
             send_all(&link, transfers).await;

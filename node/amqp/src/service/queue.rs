@@ -65,8 +65,7 @@ impl Queue {
     pub(crate) async fn serve(self, link: Link) {
         let hub = &*link.client.hub;
         let work = async {
-            let _permit =
-                hub.readers.guard(&caller(&link.client, Need::Service, "service-connect")?)?;
+            let _permit = hub.readers.guard(&caller(&link.client, Need::Service)?)?;
             let shards =
                 hub.cluster.meta().ok_or(drover_cluster::Error::NotInitialized)?.shard_count;
             link.accept(Terms::SendTracked);

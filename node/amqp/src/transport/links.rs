@@ -36,10 +36,6 @@ impl Attach {
         Value::read(&mut &*self.fields).unwrap_or_default().fields()
     }
 
-    pub fn name(&self) -> &str {
-        self.fields()[0].text().unwrap_or_default()
-    }
-
     /// Whether the client wants to receive messages.
     pub fn is_receiver(&self) -> bool {
         is_set(self.fields()[2])

@@ -11,6 +11,7 @@ use drover_core::documents::iso_time;
 use drover_core::ids::{CommandSequence, DeviceId, GenerationId};
 use drover_core::mailbox::Settlement;
 use drover_core::operations::Lock;
+use drover_edge::device;
 use drover_edge::service::commands::message_id;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -92,13 +93,11 @@ async fn response(device: &DeviceId, fetched: Fetched) -> Result<Response, Probl
     let Fetched { command, message, lock } = fetched;
     let broken = |_| Problem::new(UNAVAILABLE, "the command cannot be read: update this node");
     let content = Content::decode(message).map_err(broken)?;
-    let (id, module) = device.names();
-    let module = module.map(|module| format!("/modules/{module}")).unwrap_or_default();
     let told = |name| content.system_property(name).map(str::to_owned);
     let all = [
         ("etag", Some(format!("\"{}\"", token_of(lock)))),
         ("iothub-messageid", Some(message_id(&command.id).into_owned())),
-        ("iothub-to", Some(format!("/devices/{id}{module}/messages/devicebound"))),
+        ("iothub-to", Some(format!("/{}/messages/devicebound", device::path(device)))),
         ("iothub-sequencenumber", Some(command.sequence.to_string())),
         ("iothub-enqueuedtime", Some(iso_time(command.queued))),
         ("iothub-expiry", Some(iso_time(command.expires))),
