@@ -302,6 +302,22 @@ fn no_record_of_a_segment_is_written_after_another_has_taken_its_place() {
     }
 }
 
+#[test]
+fn a_reader_within_a_segment_sees_a_removal_that_continues_an_earlier_one() {
+    let send =
+        |later_ms| Step::Send { device: 0, bodies: vec![Content::default().encode()], later_ms };
+    let steps = [vec![send(1); 4], vec![send(500), Step::Seal { messages_max: 100 }]].concat();
+    let [mut replica, _] = futures::executor::block_on(both(steps));
+    // The first three offsets are the creations of the devices.
+    for before in [4, 5].map(Offset::new) {
+        let (from, devices) = (Offset::default(), [].into());
+        let thinning = Thinning { from, before, devices, sources: Sources::ALL };
+        let thin = Thin { cuts: replica.stream().cuts, thinning, bytes: 0 };
+        futures::executor::block_on(replica.apply(Change::Stream(thin.into())));
+        assert_eq!(replica.page(from, 1, Sources::ALL).messages[0].offset, before);
+    }
+}
+
 proptest! {
     #[test]
     fn buckets_from_columns_are_those_from_bodies(

@@ -159,9 +159,9 @@ impl<'a> Segment<'a> {
         self.storage.read_ahead().forget(self.cache_key());
     }
 
-    /// Every removal makes a new place.
+    /// A removal adds an entry to the list or extends one, so each changes the key.
     fn cache_key(&self) -> read_ahead::CacheKey {
-        (self.file_id(), self.record.removals.len())
+        (self.file_id(), self.record.removals.clone())
     }
 
     fn file_id(&self) -> FileId {

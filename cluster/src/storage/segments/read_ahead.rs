@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use drover_core::message::StoredMessage;
+use drover_proto::record;
 use parking_lot::Mutex;
 
 use super::super::Error;
@@ -16,8 +17,8 @@ use super::footers::{FileId, Footers};
 /// The memory of all segments that are kept, in bytes.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// A file, and its number of removals.
-pub(super) type CacheKey = (FileId, usize);
+/// A file, and what retention has removed from it.
+pub(super) type CacheKey = (FileId, Vec<record::Removal>);
 
 type Messages = Arc<Vec<StoredMessage>>;
 
