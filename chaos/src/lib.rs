@@ -11,8 +11,13 @@
     clippy::cast_possible_wrap,
     reason = "figures are read to three digits, and counts of a run are far below 2^52"
 )]
+#![cfg_attr(
+    not(feature = "sim"),
+    allow(dead_code, reason = "only the benchmark uses some helpers")
+)]
 
 pub mod amqp;
+#[cfg(feature = "sim")]
 pub mod bench;
 pub mod command;
 pub mod disk;

@@ -29,6 +29,8 @@ pub struct Config {
     pub zones: BTreeMap<NodeId, String>,
     /// Retention limits of streams. The leader of a shard plans by its own configuration.
     pub retention: Retention,
+    /// The part of the disk that all streams may take together, if `retention` has no limit by size. `None`: all of it.
+    pub disk_percent: Option<u32>,
     /// Stricter limits for single sources.
     pub source_limits: Vec<SourceLimit>,
     /// When old messages become segments.
@@ -53,7 +55,8 @@ impl Config {
             log_entries_kept: 10_000,
             limits: Limits::default(),
             zones: BTreeMap::new(),
-            retention: Retention { age_ms_max: Some(7 * 24 * 3_600_000), bytes_max: None },
+            retention: Retention { age_ms_max: Some(400 * 24 * 3_600_000), bytes_max: None },
+            disk_percent: None,
             source_limits: Vec::new(),
             sealing: Sealing::default(),
             background: None,

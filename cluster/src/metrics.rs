@@ -287,14 +287,18 @@ pub(crate) fn campaign_stopped() {
 pub(crate) fn alarm_changed(step: Step, alarm: &Alarm, at: LogTime) {
     counter!(ALARM_CHANGES, "step" => step.name()).increment(1);
     let result = match alarm.response {
-        Response::None => return,
+        Response::None | Response::Waiting | Response::Skipped => return,
         Response::Done => "done",
         Response::OverBudget => "over_budget",
         Response::Halted => "halted",
         Response::Refused(_) => "refused",
     };
     // The rule does not act again when a held alarm is raised.
-    if matches!(step, Step::Raised | Step::Held) && alarm.raised == at {
+    let has_acted = match alarm.late {
+        None => matches!(step, Step::Raised | Step::Held) && alarm.raised == at,
+        Some(late) => step == Step::Updated && late.acted == Some(at),
+    };
+    if has_acted {
         counter!(ALARM_ACTIONS, "result" => result).increment(1);
     }
 }

@@ -17,7 +17,8 @@ use crate::artifacts::Artifacts;
 use crate::clock::{Clock, ClusterClock};
 use crate::config::Config;
 use crate::controllers::{
-    announce, dispatch, drain, heartbeat, leader_balance, replica_moves, seal, upgrade, zones,
+    announce, dispatch, drain, heartbeat, leader_balance, replica_moves, scrub, seal, upgrade,
+    zones,
 };
 use crate::error::Error;
 use crate::hub::Cluster;
@@ -27,6 +28,7 @@ use crate::peers::{IncomingQueue, Peers};
 use crate::raft::groups::{Groups, GroupsConfig};
 use crate::sessions::deferrals::Deferrals;
 use crate::sessions::flow_control::FlowControl;
+use crate::sessions::layouts::Layouts;
 use crate::sessions::leases::Leases;
 use crate::sessions::live::LiveHub;
 use crate::sessions::liveness::Liveness;
@@ -105,6 +107,8 @@ impl Cluster {
             live,
             consumer_states: ConsumerStates::default(),
             leases: Leases::default(),
+            layouts: Layouts::default(),
+            occupancy: Mutex::default(),
             device_problems: DeviceProblems::default(),
             flow_control: FlowControl::default(),
             closing,
@@ -131,6 +135,7 @@ fn start_tasks(cluster: &Cluster) {
     cluster.spawn(heartbeat::run(shared()));
     cluster.spawn(heartbeat::measure_delay(shared()));
     cluster.spawn(seal::run(shared()));
+    cluster.spawn(scrub::run(shared()));
     cluster.spawn(drain::run(shared()));
     cluster.spawn(Arc::clone(&cluster.shared.artifacts).maintain());
     cluster.spawn(Arc::clone(&cluster.shared.artifacts).scrub_daily());

@@ -6,6 +6,7 @@ mod clock;
 mod commands;
 mod damage;
 mod emptied;
+mod history;
 mod leaders;
 mod live;
 mod log;

@@ -24,7 +24,7 @@ service:
   annotations: {}
 
 storage:
-  # Each shard keeps up to retention.bytes, 4 GiB by default.
+  # Messages take up to half of it (retention.disk_percent).
   size: 50Gi
   className: ""
 

@@ -4,7 +4,7 @@ import test from 'node:test';
 import { runnerImport } from 'vite';
 
 const load = async (name) => (await runnerImport(`./src/lib/${name}.ts`)).module;
-const [{ drawable, fit, grid }, { digits, display, indented, number }, { difference, notTaken }, { matching }, { readingsOf }] = await Promise.all(['scale', 'text', 'twin', 'query', 'readings'].map(load));
+const [{ drawable, fit, grid }, { digits, display, indented, number }, { difference, notTaken }, { matching }, { increase, latest }, { limits, namesIn }] = await Promise.all(['scale', 'text', 'twin', 'query', 'readings', 'condition'].map(load));
 
 const CASES = 5_000;
 const EDGES = [0, -0, 0.3, 1, 2 ** 53, 1e21, Number.MIN_VALUE, Number.MAX_VALUE, Infinity];
@@ -49,5 +49,18 @@ test('a message with many or deep values gives little work and little text', () 
   const deep = `${'['.repeat(500)}${Array(1000).fill(1)}${']'.repeat(500)}`;
   assert.equal(indented(deep), deep);
   assert.equal(indented('{"[[[[[[[[[[[[[[[[[\\"":1}').split('\n').length, 3);
-  assert.equal(readingsOf({ body: new TextEncoder().encode(`{"a":[${Array(8000).fill(1)}]}`) }).size, 1000);
+  assert.equal(latest({ readings: [] }, { readings: Array.from({ length: 8000 }, (_, i) => ({ name: `a[${i}]`, offset: 1n })) }).readings.length, 1000);
+});
+
+test('every name that the hub lists is found in a condition, with its limit', () => {
+  for (const name of ['t', 'größe', '[[Tank Level]]', '[[line.speed]]', 'a.[[b c]].d', '[[room 1]][2].v', '[[in]]', '[["Temp [C]"]]']) {
+    const condition = `${name} > 40 for '1m' AND avg(${name}, '5m') < 2 OR [[x y]] = 'z'`;
+    assert.deepEqual(namesIn(condition), [name, '[[x y]]']);
+    assert.deepEqual(limits(condition, name, 1).map(({ value }) => value), [40, 2]);
+  }
+});
+
+test('a counter that is reset keeps growing', () => {
+  const buckets = [[10, 10, 14, 14], [15, 1, 20, 3], [2, 2, 2, 2]].map(([first, least, greatest, last]) => ({ first, least, greatest, last }));
+  assert.equal(increase(buckets), 15);
 });

@@ -16,6 +16,7 @@ const scenarios = {
   ...require('./console/managing'),
   ...require('./console/pages'),
   ...require('./console/past'),
+  ...require('./console/times'),
 
   /** From the click to the device and back: a command, a method, a twin. */
   async acts(browser, given) {

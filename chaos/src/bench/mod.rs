@@ -86,12 +86,20 @@ pub enum Row {
     Jobs,
     /// Telemetry while older messages become segments.
     Sealing,
-    /// Bytes per sealed message: readings alone, with a timestamp, and with a message id too.
+    /// Bytes per sealed message: of 1,000 devices with three kinds of bodies, and of nine devices over four weeks.
     Storage,
     /// Questions about a week of readings, and what they cost the devices.
     Analysis,
     /// A week of one device among 100 million messages.
     History,
+    /// A week of one of 100 devices by hour in SQL, beside PostgreSQL.
+    Week,
+    /// The chart of a year, and that of a week.
+    Year,
+    /// Queries when 5 % of the devices deliver a day late, and when none does.
+    Late,
+    /// `drover import readings` for a week of 100 devices, beside PostgreSQL's COPY.
+    Import,
     /// Telemetry with 100 varied rules, including their time to catch up.
     Rules,
     /// Single rules: command latency, failover, tests on stored messages, memory.
@@ -145,7 +153,7 @@ pub struct Options {
     #[arg(long, default_value_t = 100, default_value_if("quick", "true", "10"))]
     #[arg(value_parser = value_parser!(u16).range(1..=100))]
     percent: u16,
-    /// Hours of stored messages in the rows `analysis` and `history`.
+    /// Hours of stored messages in the rows `analysis`, `history`, `week` and `import`.
     #[arg(long, default_value_t = 168, default_value_if("quick", "true", "3"))]
     #[arg(value_parser = value_parser!(u16).range(1..=168))]
     hours: u16,
@@ -207,6 +215,7 @@ impl Sitting {
         firmware::all(&mut sitting).await;
         sealing::all(&mut sitting).await;
         analysis::all(&mut sitting).await;
+        analysis::device_time::all(&mut sitting).await;
         rules::all(&mut sitting).await;
         console::all(&mut sitting).await;
         definitions::all(&mut sitting).await;

@@ -3,25 +3,31 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use tokio::time::sleep;
 
 use super::figures::System;
 use super::hub::{DEVICES, SHARDS};
 use super::{Row, Sitting};
 use crate::http::{self, metric};
-use crate::load::{Kind, closed};
+use crate::load::{Kind, Payload, closed};
 use crate::nodes::{NodeSetup, Nodes};
+use crate::peers::until_ok;
 
 pub(super) const WITHOUT: &str = "a second, nothing is sealed";
 pub(super) const BURST: &str = "a second, in a burst that postpones sealing";
-pub(super) const SUSTAINED: &str = "a second, while sealing is too far behind to pause";
+pub(super) const LASTING: &str = "lasting telemetry while sealing keeps up, to no sealing";
+const SUSTAINED: &str = "a second, while sealing is too far behind to pause";
 const BURST_SEALED: &str = "% sealed when the burst ends";
 const SUSTAINED_SEALED: &str = "% sealed when the load ends, sealing without pauses";
 
-pub(super) const SEALED_BYTES: &str = "drover_storage_sealed_bytes_total";
-pub(super) const SEALED_MESSAGES: &str = "drover_storage_sealed_messages_total";
+const SEALED_MESSAGES: &str = "drover_storage_sealed_messages_total";
 
 /// A node starts sealing ten seconds after its own start.
 const WARM_UP: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_mins(10);
+/// Serving metrics takes CPU time too.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+const NODES: usize = 3;
 
 pub(super) async fn all(sitting: &mut Sitting) {
     if sitting.options.wants(Row::Sealing) {
@@ -37,13 +43,18 @@ async fn compare(sitting: &mut Sitting) -> anyhow::Result<()> {
     // Segments have their usual size.
     let soon = ("DROVER_STORAGE__SEAL_AFTER".to_owned(), "1s".to_owned());
     let sealing = NodeSetup { environment: vec![soon], ..NodeSetup::default() };
-    let mut figures = [WITHOUT, BURST, BURST_SEALED, SUSTAINED, SUSTAINED_SEALED]
+    let mut figures = [WITHOUT, BURST, BURST_SEALED, SUSTAINED, SUSTAINED_SEALED, LASTING]
         .map(|metric| (metric, Vec::new()));
     for _ in 0..sitting.options.repeats() {
-        let (without, _) = load(NodeSetup::default(), duration).await?;
-        let burst = load(sealing.clone(), duration).await?;
-        let sustained = load(NodeSetup::default().sealing_soon(), duration).await?;
-        let values = [without, burst.0, burst.1, sustained.0, sustained.1];
+        let Loaded { per_second: without, messages, seconds, .. } =
+            load(NodeSetup::default(), duration).await?;
+        let Loaded { per_second: burst, percent_sealed: burst_sealed, .. } =
+            load(sealing.clone(), duration).await?;
+        let loaded = load(NodeSetup::default().sealing_soon(), duration).await?;
+        let lasting =
+            loaded.messages / (loaded.seconds + loaded.catch_up().await?) / (messages / seconds);
+        let values =
+            [without, burst, burst_sealed, loaded.per_second, loaded.percent_sealed, lasting];
         for ((_, runs), value) in figures.iter_mut().zip(values) {
             runs.push(value);
         }
@@ -54,12 +65,23 @@ async fn compare(sitting: &mut Sitting) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Loads a new cluster. Returns its messages per second, and the percentage of all messages that it sealed meanwhile.
-async fn load(setup: NodeSetup, duration: Duration) -> anyhow::Result<(f64, f64)> {
-    let mut nodes = Nodes::start_at(vec![setup; 3], SHARDS).await?;
+/// A cluster whose load has just ended.
+struct Loaded {
+    nodes: Nodes,
+    /// After the warm-up, in which nothing is sealed.
+    per_second: f64,
+    /// Including the warm-up.
+    seconds: f64,
+    messages: f64,
+    percent_sealed: f64,
+}
+
+async fn load(setup: NodeSetup, duration: Duration) -> anyhow::Result<Loaded> {
+    let mut nodes = Nodes::start_at(vec![setup; NODES], SHARDS).await?;
     let fleet = nodes.fleet(DEVICES);
     nodes.admin().create_devices(&fleet, 0..100).await?;
     let plan = |duration| closed::Plan {
+        payload: Payload::WithTime,
         warm_up: Duration::ZERO,
         ..closed::Plan::new(Kind::Telemetry, 100, 16, duration)
     };
@@ -67,11 +89,32 @@ async fn load(setup: NodeSetup, duration: Duration) -> anyhow::Result<(f64, f64)
     let report = closed::run(&fleet, &plan(duration)).await?;
     ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
     nodes.check_alive()?;
-    let sealed = counter(&nodes, SEALED_MESSAGES).await?;
-    Ok((report.per_second, 100.0 * sealed / (warm_up.acked + report.acked) as f64))
+    let messages = (warm_up.acked + report.acked) as f64;
+    let percent_sealed = 100.0 * counter(&nodes, 0, SEALED_MESSAGES).await? / messages;
+    let (per_second, seconds) = (report.per_second, (WARM_UP + duration).as_secs_f64());
+    Ok(Loaded { nodes, per_second, seconds, messages, percent_sealed })
 }
 
-/// A counter of the first node.
-pub(super) async fn counter(nodes: &Nodes, name: &str) -> anyhow::Result<f64> {
-    Ok(metric(&http::get(nodes.http()[0], "/metrics").await?, name).unwrap_or_default())
+impl Loaded {
+    /// The seconds that the nodes need to seal the rest. Sealing that falls behind would look cheap without them.
+    ///
+    /// The nodes also wait for the last segment's period to end, so this counts their CPU time. Each seals on one thread.
+    async fn catch_up(&self) -> anyhow::Result<f64> {
+        let before = self.nodes.usage()?.cpu;
+        for node in 0..NODES {
+            until_ok("all messages are sealed", PATIENCE, async || {
+                sleep(POLL_EVERY).await;
+                let sealed = counter(&self.nodes, node, SEALED_MESSAGES).await?;
+                ensure!(sealed >= self.messages, "{sealed} of {} are", self.messages);
+                Ok(())
+            })
+            .await?;
+        }
+        let threads = std::thread::available_parallelism()?.get().min(NODES);
+        Ok(self.nodes.usage()?.cpu.saturating_sub(before).as_secs_f64() / threads as f64)
+    }
+}
+
+pub(super) async fn counter(nodes: &Nodes, node: usize, name: &str) -> anyhow::Result<f64> {
+    Ok(metric(&http::get(nodes.http()[node], "/metrics").await?, name).unwrap_or_default())
 }

@@ -47,6 +47,7 @@ pub fn markdown(figures: &Figures) -> String {
         .chain(amqp_claims(figures))
         .chain(query_claims(figures))
         .chain(analysis_claims(figures))
+        .chain(device_time_claims(figures))
         .chain(rules_claims(figures))
         .chain(console_claims(figures))
         .chain(firmware_claims(figures))
@@ -228,7 +229,7 @@ fn cost_claims(figures: &Figures) -> [Claim; 11] {
 }
 
 /// Claims about fleet queries over 100,000 devices, and about many definitions.
-fn query_claims(figures: &Figures) -> [Claim; 8] {
+fn query_claims(figures: &Figures) -> [Claim; 6] {
     let get = |metric| figures.get(Row::Queries, System::Drover3, metric);
     let claim = |what, bound, unit, value| Claim { what, bar: Bar::AtMost(bound), unit, value };
     let cost = get("CPU us a change of an indexed tag")
@@ -240,12 +241,7 @@ fn query_claims(figures: &Figures) -> [Claim; 8] {
         .map(|(many, few)| many / few);
     let started = definitions("s to start a node, 10,000 definitions");
     let sealed = |metric| figures.get(Row::Sealing, System::Drover3, metric);
-    let sealing = |what, metric| {
-        let value =
-            sealed(metric).zip(sealed(sealing::WITHOUT)).map(|(with, without)| with / without);
-        Claim { what, bar: Bar::AtLeast(0.95), value, unit: " ×" }
-    };
-    let bytes = figures.get(Row::Storage, System::Drover1, analysis::SIZES[0].1);
+    let burst = sealed(sealing::BURST).zip(sealed(sealing::WITHOUT));
     let (tag, property) =
         ("by an indexed tag, 100 hits, p50 ms", "by a property without an index, p50 ms");
     [
@@ -254,9 +250,12 @@ fn query_claims(figures: &Figures) -> [Claim; 8] {
         claim("CPU of a twin change, with the index to without", 1.15, " ×", cost),
         claim("a change of a definition, among 10,000 to 100", 1.2, " ×", grown),
         claim("start of a node with 10,000 definitions", 0.5, " s", started),
-        claim("a sealed message with four readings, one replica", 12.0, " bytes", bytes),
-        sealing("a burst of telemetry that postpones sealing, to no sealing", sealing::BURST),
-        sealing("telemetry while sealing cannot pause, to no sealing", sealing::SUSTAINED),
+        Claim {
+            what: "a burst of telemetry that postpones sealing, to no sealing",
+            bar: Bar::AtLeast(0.95),
+            value: burst.map(|(with, without)| with / without),
+            unit: " ×",
+        },
     ]
 }
 
@@ -277,6 +276,64 @@ fn analysis_claims(figures: &Figures) -> [Claim; 3] {
             2.0,
             " ×",
             scanned,
+        ),
+    ]
+}
+
+/// Claims about readings with their own time, and about long history.
+fn device_time_claims(figures: &Figures) -> [Claim; 8] {
+    use System::{Drover1, Drover3, Postgres};
+    use analysis::{FLEET_SIZES, SMALL_HUB_SIZES, SQL_BUCKETS, device_time};
+    let ours = |row, metric| figures.get(row, Drover1, metric);
+    let size = |what, bound, metric| Claim {
+        what,
+        bar: Bar::AtMost(bound),
+        value: ours(Row::Storage, metric),
+        unit: " bytes",
+    };
+    let ratio = |what, bar, over: Option<f64>, under: Option<f64>| Claim {
+        what,
+        bar,
+        value: over.zip(under).map(|(over, under)| over / under),
+        unit: " ×",
+    };
+    let to_postgres = |what, bar, row, metric| {
+        ratio(what, bar, ours(row, metric), figures.get(row, Postgres, metric))
+    };
+    let [year, week] = device_time::CHARTS.map(|(metric, ..)| ours(Row::Year, metric));
+    let late = device_time::LATE.into_iter().filter_map(|metric| ours(Row::Late, metric));
+    [
+        size(
+            "a sealed message with four readings and a timestamp, one replica",
+            12.0,
+            FLEET_SIZES[0],
+        ),
+        size("the same of nine devices that send every ten minutes", 40.0, SMALL_HUB_SIZES[0]),
+        Claim {
+            what: sealing::LASTING,
+            bar: Bar::AtLeast(0.8),
+            value: figures.get(Row::Sealing, Drover3, sealing::LASTING),
+            unit: " ×",
+        },
+        to_postgres(
+            "SQL: a week of one of 100 devices, to PostgreSQL",
+            Bar::AtMost(1.0),
+            Row::Week,
+            SQL_BUCKETS,
+        ),
+        to_postgres("the same of one of 1,000", Bar::AtMost(1.0), Row::Analysis, SQL_BUCKETS),
+        ratio("the chart of a year, to that of a week", Bar::AtMost(2.0), year, week),
+        Claim {
+            what: "5 % of devices a day late, to none: the query that suffers most",
+            bar: Bar::AtMost(1.5),
+            value: late.reduce(f64::max),
+            unit: " ×",
+        },
+        to_postgres(
+            "import, to PostgreSQL's COPY",
+            Bar::AtLeast(1.0),
+            Row::Import,
+            device_time::IMPORTED,
         ),
     ]
 }

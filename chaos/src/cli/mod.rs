@@ -1,5 +1,6 @@
 //! The arguments of `chaos`, with one file for each subcommand.
 
+#[cfg(feature = "sim")]
 mod bench;
 mod kill;
 mod load;
@@ -25,6 +26,7 @@ enum Job {
     /// Drive a broker that is already running.
     Load(load::Load),
     /// Measure everything beside mosquitto, NATS and etcd, and print one table.
+    #[cfg(feature = "sim")]
     Bench(bench::Bench),
     /// Kill nodes of a cluster while devices send, and check what was kept.
     Kill(kill::Kill),
@@ -39,6 +41,7 @@ impl Command {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self.job {
             Job::Load(load) => load.run().await,
+            #[cfg(feature = "sim")]
             Job::Bench(bench) => bench.run().await,
             Job::Kill(kill) => kill.run().await,
             Job::Run(run) => run.run().await,

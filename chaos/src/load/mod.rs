@@ -16,7 +16,7 @@ pub mod https;
 pub mod idle;
 pub mod methods;
 pub mod open;
-mod payload;
+pub(crate) mod payload;
 pub mod recipients;
 pub mod report;
 mod request;

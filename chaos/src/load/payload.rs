@@ -1,12 +1,14 @@
 //! Generates message bodies for the load generator and the benchmarks.
 //!
-//! Each device is an outdoor sensor that reports once per simulated minute. Its temperature follows NOAA's series for Seattle.
+//! Each device is an outdoor sensor whose values advance by a minute with each body. Its temperature follows NOAA's series for Seattle.
 //! That series is smooth, so every value also gets sensor noise. Without noise the bodies would compress unrealistically well.
+//! Under load a body has the present time, so the hub takes it as the sample's time and never as late.
 
 use std::io::{self, Write as _};
 use std::sync::LazyLock;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use drover_core::ids::LogTime;
 use rand::distr::Alphanumeric;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -18,12 +20,12 @@ static SEATTLE: LazyLock<Vec<f64>> = LazyLock::new(|| {
     fahrenheit.map(|degrees| (degrees - 32.0) / 1.8 * 100.0).collect()
 });
 
-/// 2026-01-01T00:00:00Z.
-const START_MS: u64 = 1_767_225_600_000;
 /// A device overheats by 15 °C about twice a week, so that rules raise alarms.
 const FAULT_EVERY_MINUTES: usize = 5_000;
 const FAULT_MINUTES: usize = 20;
 const FAULT_HEAT: i32 = 1_500;
+const MEMBERS: [&str; 4] =
+    [r#"{"temperature":"#, r#","humidity":"#, r#","pressure":"#, r#","battery":"#];
 
 /// The content of a body. All bodies are JSON objects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -45,7 +47,6 @@ pub(crate) struct Sensor {
     random: SmallRng,
     /// Position in the temperature series.
     minute: usize,
-    clock_ms: u64,
     pressure_pa: i32,
     battery_mv: i32,
     body: Vec<u8>,
@@ -58,7 +59,6 @@ impl Sensor {
         Self {
             payload,
             minute: number * 7_919,
-            clock_ms: START_MS + random.random_range(0..60_000),
             pressure_pa: random.random_range(99_000..103_000),
             battery_mv: random.random_range(3_300..4_100),
             random,
@@ -67,23 +67,32 @@ impl Sensor {
     }
 
     pub(crate) fn next_body(&mut self) -> &[u8] {
+        self.next_body_at(now())
+    }
+
+    pub(crate) fn next_body_at(&mut self, time: LogTime) -> &[u8] {
         self.body.clear();
-        self.write().expect("writing to a vector");
+        self.write(time).expect("writing to a vector");
         &self.body
     }
 
-    fn write(&mut self) -> io::Result<()> {
+    /// The next readings as fields of CSV, each after a comma.
+    pub(crate) fn next_fields(&mut self) -> &[u8] {
+        self.body.clear();
+        self.write_readings([","; 4]).expect("writing to a vector");
+        &self.body
+    }
+
+    fn write(&mut self, time: LogTime) -> io::Result<()> {
         if let Payload::Random(bytes) = self.payload {
             let length = bytes.saturating_sub(r#"{"state":""}"#.len());
             self.body.extend(br#"{"state":""#);
             self.body.extend((&mut self.random).sample_iter(Alphanumeric).take(length));
             return self.body.write_all(br#""}"#);
         }
-        self.write_readings()?;
+        self.write_readings(MEMBERS)?;
         if self.payload != Payload::Readings {
-            self.clock_ms += self.random.random_range(59_750..=60_250);
-            let time = UNIX_EPOCH + Duration::from_millis(self.clock_ms);
-            write!(self.body, r#","time":"{}""#, humantime::format_rfc3339_millis(time))?;
+            write!(self.body, r#","time":"{}""#, rfc_3339(time))?;
         }
         if self.payload == Payload::WithTimeAndId {
             let (first, second, third, fourth, fifth): (u32, u16, u16, u16, u64) =
@@ -98,19 +107,20 @@ impl Sensor {
     }
 
     /// Formats integers, which is faster than formatting floats. All values are positive.
-    fn write_readings(&mut self) -> io::Result<()> {
+    fn write_readings(&mut self, prefixes: [&str; 4]) -> io::Result<()> {
         self.minute += 1;
         let [from, to] = [0, 1].map(|next| SEATTLE[(self.minute / 60 + next) % SEATTLE.len()]);
         let air = (from + (to - from) * (self.minute % 60) as f64 / 60.0) as i32;
         let heat = if self.minute % FAULT_EVERY_MINUTES < FAULT_MINUTES { FAULT_HEAT } else { 0 };
         let mut noise = |most: i32| self.random.random_range(-most..=most);
         self.pressure_pa = (self.pressure_pa + noise(3)).clamp(95_000, 105_000);
-        for (prefix, value, decimals) in [
-            (r#"{"temperature":"#, air + heat + noise(20), 2),
-            (r#","humidity":"#, 9_500 - 2 * air + noise(100), 2),
-            (r#","pressure":"#, self.pressure_pa + noise(12), 2),
-            (r#","battery":"#, self.battery_mv + noise(8), 3),
-        ] {
+        let values = [
+            (air + heat + noise(20), 2),
+            (9_500 - 2 * air + noise(100), 2),
+            (self.pressure_pa + noise(12), 2),
+            (self.battery_mv + noise(8), 3),
+        ];
+        for (prefix, (value, decimals)) in prefixes.into_iter().zip(values) {
             write!(self.body, "{prefix}{value}")?;
             self.body.insert(self.body.len() - decimals, b'.');
         }
@@ -118,10 +128,22 @@ impl Sensor {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "a device has a wall clock")]
+pub(crate) fn now() -> LogTime {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is after 1970");
+    LogTime::new(since_1970.as_millis() as u64)
+}
+
+pub(crate) fn rfc_3339(time: LogTime) -> humantime::Rfc3339Timestamp {
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time.get()))
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
+    use drover_core::readings::clock::LATE_MS;
+    use drover_core::readings::samples::{self, Envelope, TimeSource};
     use serde_json::Value;
 
     use super::*;
@@ -132,9 +154,7 @@ mod tests {
             let mut sensor = Sensor::new(Payload::default(), number);
             let hour: Vec<Value> =
                 (0..60).map(|_| serde_json::from_slice(sensor.next_body()).unwrap()).collect();
-            for (name, least) in
-                [("temperature", 15), ("humidity", 30), ("time", 60), ("messageId", 60)]
-            {
+            for (name, least) in [("temperature", 15), ("humidity", 30), ("messageId", 60)] {
                 let values: BTreeSet<_> = hour.iter().map(|body| body[name].to_string()).collect();
                 assert!(values.len() >= least, "{name}: {values:?}");
             }
@@ -144,5 +164,14 @@ mod tests {
             );
         }
         assert_eq!(Sensor::new(Payload::Random(200), 0).next_body().len(), 200);
+    }
+
+    #[test]
+    fn the_hub_takes_the_time_of_a_body_and_does_not_find_it_late() {
+        let body = Sensor::new(Payload::default(), 0).next_body().to_vec();
+        let received = now();
+        let samples = samples::of(&body, &Envelope { received, ..Envelope::default() });
+        assert_eq!(samples[0].source, TimeSource::Body);
+        assert!(received.since_ms(samples[0].time) < LATE_MS);
     }
 }

@@ -16,7 +16,7 @@ use crate::peers::until_ok;
 /// A backup waits for leaders, and starts a copy again if its leader fails. This is longer than all of that takes.
 const TIMEOUT: Duration = Duration::from_mins(3);
 
-/// Runs `drover cluster backup` against one node.
+/// Runs the command line against one node.
 #[derive(Debug, Clone)]
 pub struct Operator {
     program: PathBuf,
@@ -75,16 +75,27 @@ impl Operator {
         setup: &Path,
         arguments: &[&str],
     ) -> anyhow::Result<Result<(), String>> {
+        self.run(&["cluster", "backup", command], setup, arguments).await
+    }
+
+    /// Runs a command that takes a file or a folder. `Err` is the output of a failed command.
+    pub async fn run(
+        &self,
+        command: &[&str],
+        path: &Path,
+        arguments: &[&str],
+    ) -> anyhow::Result<Result<(), String>> {
         let mut drover = Command::new(&self.program);
-        drover.args(["cluster", "backup", command]).arg(setup).args(arguments);
+        drover.args(command).arg(path).args(arguments);
+        let command = command.join(" ");
         drover.args(&self.connection).stdin(Stdio::null()).kill_on_drop(true);
         let output = timeout(TIMEOUT, drover.output()).await;
-        let output = output.with_context(|| format!("{command} of a backup does not end"))??;
+        let output = output.with_context(|| format!("{command} does not end"))??;
         if output.status.success() {
             return Ok(Ok(()));
         }
         let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        ensure!(!said.is_empty(), "{command} of a backup failed and said nothing");
+        ensure!(!said.is_empty(), "{command} failed and said nothing");
         Ok(Err(said))
     }
 }

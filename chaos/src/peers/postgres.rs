@@ -12,7 +12,7 @@ use super::{Peer, START_TIMEOUT, until_ok};
 use crate::process::Process;
 use crate::{command, ports};
 
-/// Only reads are measured, and all data fits into its cache.
+/// All data fits into its cache. It also skips fsync, which favours its `COPY`.
 const SETTINGS: [&str; 5] = [
     "--listen_addresses=127.0.0.1",
     "--unix_socket_directories=",

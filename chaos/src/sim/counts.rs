@@ -182,6 +182,8 @@ counters! {
         stored_messages,
         /// Timestamps of stored messages, compared with the times of the run (I-40).
         times,
+        /// Days of rollups on the replicas, compared with the samples of the stored messages.
+        rollups,
         /// Streams without a hole, the same on all replicas (I-6).
         streams,
         /// Sections of twins whose history was searched for an order (I-10 to I-13).

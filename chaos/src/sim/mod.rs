@@ -7,6 +7,7 @@
 //! A seed always gives the same run, event by event. Static variables of some libraries would carry over from one run to the
 //! next, so [`seeds`] starts a process for each seed.
 
+mod batches;
 mod clock;
 mod counts;
 mod faults;
@@ -21,6 +22,7 @@ mod orders;
 mod panics;
 pub mod plan;
 pub mod restarts;
+mod samples;
 pub mod seeds;
 mod sockets;
 pub mod verdict;

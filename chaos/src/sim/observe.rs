@@ -218,7 +218,7 @@ impl Observer {
     }
 
     /// A hash of everything that a replica has applied. Replicas seal at their own pace, so their streams are compared as readers
-    /// see them.
+    /// see them. `samples` checks their rollups.
     fn state_hash(
         &mut self,
         replica: ReplicaId,
@@ -226,7 +226,9 @@ impl Observer {
         group: GroupId,
     ) -> Result<u64, storage::Error> {
         let mut records = Vec::new();
-        let is_of_stream = |table| matches!(table, Table::Stream | Table::History | Table::Segment);
+        let is_of_stream = |table| {
+            matches!(table, Table::Stream | Table::History | Table::Segment | Table::Rollup)
+        };
         for table in Table::APPLIED.into_iter().filter(|table| !is_of_stream(*table)) {
             records.extend(storage.scan(
                 table,

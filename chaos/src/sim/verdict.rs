@@ -24,10 +24,10 @@ use super::history::{AppendEnd, Inner, NEVER, Section};
 use super::ledgers::ledgers;
 use super::node::Machine;
 use super::observe::{self, Observer};
-use super::panics;
 use super::plan::Plan;
 use super::sockets::speaks_mqtt;
 use super::workload::content::is_high;
+use super::{batches, panics, samples};
 use crate::history::{DeviceHistory, StoredCopy, Transmission};
 use crate::promises::Violation;
 use crate::promises::linearizable::{Judgement, Timed, check};
@@ -70,10 +70,11 @@ pub(super) struct Evidence<'a> {
     pub(super) devices: &'a [DeviceId],
 }
 
-pub(super) fn judge(evidence: Evidence<'_>, simulated_ms: u64) -> Verdict {
+pub(super) fn judge(mut evidence: Evidence<'_>, simulated_ms: u64) -> Verdict {
+    let mut problems = std::mem::take(&mut evidence.history.violations);
+    let streams = streams(evidence.plan, evidence.machines, &mut problems);
+    let charts = samples::check(&mut evidence, &streams);
     let Evidence { plan, history, observer, machines, devices } = evidence;
-    let mut problems = std::mem::take(&mut history.violations);
-    let streams = streams(plan, machines, &mut problems);
     let histories = device_histories(plan, history, devices);
     let telemetry = p1_telemetry::check(&histories, &copies(&streams));
     history.counts.operations.messages_stored = telemetry.stored;
@@ -82,6 +83,7 @@ pub(super) fn judge(evidence: Evidence<'_>, simulated_ms: u64) -> Verdict {
     history.counts.checks.stored_messages = telemetry.stored;
     history.counts.checks.streams = streams.len() as u64;
     problems.extend(telemetry.violations);
+    problems.extend(charts);
     problems.extend(check_offsets(plan, history, &streams));
     problems.extend(check_fencing(history, &streams));
     problems.extend(check_epochs(&streams));
@@ -148,13 +150,13 @@ fn copies(streams: &BTreeMap<u32, Vec<StoredMessage>>) -> Streams {
     streams.iter().map(|(shard, stream)| (*shard, stream.iter().map(copy).collect())).collect()
 }
 
-fn copy_of(stored: &StoredMessage) -> Option<StoredCopy> {
+pub(super) fn copy_of(stored: &StoredMessage) -> Option<StoredCopy> {
     if stored.source != Source::Telemetry {
         return None;
     }
     let content = Content::decode(stored.message.clone()).ok()?;
     let text = std::str::from_utf8(&content.body).ok()?;
-    let mut words = text.split(' ');
+    let mut words = batches::from(text).split(' ');
     let (device, epoch) = (words.next()?, words.next()?.parse::<u32>().ok()?);
     let position = words.next()?.parse().ok()?;
     let sequence = words.next()?.parse().ok()?;

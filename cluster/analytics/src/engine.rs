@@ -51,7 +51,9 @@ pub(crate) struct Engine(Opaque<Shared>);
 
 struct Shared {
     /// DataFusion's configuration, which all sessions share.
-    state: Arc<SessionState>,
+    state: SessionState,
+    /// The same with one partition. To spread the rows of one device over threads costs more than it saves.
+    serial: SessionState,
     tables: tables::Tables,
     catalog: Catalog,
     threads: Handle,
@@ -64,7 +66,8 @@ impl Engine {
     pub(crate) fn new(store: &Store, threads: Handle, budget: Budget) -> Self {
         let tables = tables::all(store, &tables::CpuQuota::new(budget.cores));
         Self(Opaque::new(Arc::new(Shared {
-            state: Arc::new(initial_state()),
+            state: initial_state(PARTITIONS),
+            serial: initial_state(1),
             catalog: Catalog::new(&tables, binder::signatures()),
             tables,
             threads,
@@ -90,9 +93,9 @@ impl Engine {
     }
 }
 
-fn initial_state() -> SessionState {
+fn initial_state(partitions: usize) -> SessionState {
     let mut config =
-        SessionConfig::new().with_target_partitions(PARTITIONS).with_batch_size(BATCH_ROWS);
+        SessionConfig::new().with_target_partitions(partitions).with_batch_size(BATCH_ROWS);
     // The rows of a series or of VALUES stay in their order.
     config.options_mut().optimizer.enable_round_robin_repartition = false;
     SessionStateBuilder::new().with_config(config).build()
@@ -163,14 +166,14 @@ impl Session {
         let budget = *budget;
         let deadline = Instant::now() + budget.time;
         let (sender, batches) = mpsc::channel(BATCHES_MAX);
-        let (permits, state) = (Arc::clone(permits), Arc::clone(&self.engine.0.state));
+        let (permits, engine) = (Arc::clone(permits), self.engine.clone());
         let cancellation = Cancellation { deadline, token: CancellationToken::new() };
         let token = cancellation.token.clone().drop_guard();
         let task = threads.spawn(async move {
             let computing = async {
                 let permit = timeout_at(deadline, permits.acquire()).await;
                 let _permit = permit.map_err(|_| too_many(budget.queries))?;
-                compute((state, plan), budget, cancellation, &sender).await
+                compute(&engine.0, plan, cancellation, &sender).await
             };
             let computing = AssertUnwindSafe(watched(computing)).catch_unwind();
             let error = match timeout_at(deadline, computing).await {
@@ -195,13 +198,13 @@ impl Session {
 }
 
 async fn compute(
-    (state, plan): (Arc<SessionState>, Plan),
-    budget: Budget,
+    engine: &Shared,
+    plan: Plan,
     cancellation: Cancellation,
     batches: &mpsc::Sender<Result<RecordBatch>>,
 ) -> Result<()> {
-    let mut stream = start(&state, &plan.logical, cancellation, budget.memory).await?;
-    let mut rows = 0;
+    let mut stream = start(engine, &plan.logical, cancellation).await?;
+    let (budget, mut rows) = (engine.budget, 0);
     while let Some(batch) = stream.next().await {
         let batch = batch?;
         rows += batch.num_rows() as u64;
@@ -217,17 +220,17 @@ async fn compute(
 
 /// Queries never spill to disk. One that does not fit into its memory fails.
 async fn start(
-    state: &SessionState,
+    Shared { state, serial, budget, .. }: &Shared,
     plan: &LogicalPlan,
     cancellation: Cancellation,
-    memory: usize,
 ) -> Result<SendableRecordBatchStream> {
     let disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
     let resources = RuntimeEnvBuilder::new()
         .with_disk_manager_builder(disk)
-        .with_memory_pool(Arc::new(GreedyMemoryPool::new(memory)))
+        .with_memory_pool(Arc::new(GreedyMemoryPool::new(budget.memory)))
         .build_arc()?;
     let plan = rewrites::rewrite(tables::group_by_numbers(state.optimize(plan)?)?)?;
+    let state = if tables::reads_one_device(&plan)? { serial } else { state };
     let state = &*rewrites::with_top_rows(state, &plan)?;
     let plan = cancellation::plan(state, plan, cancellation).await?;
     let context = TaskContext::from(state).with_runtime(resources);

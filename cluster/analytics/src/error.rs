@@ -97,7 +97,7 @@ pub(crate) fn division_by_zero() -> Error {
 }
 
 pub(crate) fn unknown_table(name: &str) -> Error {
-    let known = "use devices, modules, messages, readings, events or commands";
+    let known = "use devices, modules, messages, readings, readings_hourly, latest, alarms, events or commands";
     Error::new(UNKNOWN_TABLE, format!("there is no table {name}: {known}"))
 }
 

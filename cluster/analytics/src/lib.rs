@@ -11,7 +11,7 @@
 //! | `parser` | parses statements, and refuses those that are too large to plan |
 //! | `plan`, `binder` | turns a query into a plan with PostgreSQL's meaning |
 //! | `values`, `functions` | PostgreSQL's types, functions and operators |
-//! | `tables` | the tables: devices and modules from the fleet query, the others from the streams of the shards |
+//! | `tables` | the tables: devices and modules from the fleet query, the others from the streams and rollups of the shards |
 //! | `catalog` | `pg_catalog` and `information_schema`, and the queries about them |
 //! | `settings` | the settings of a session |
 //! | `rewrites` | rewrites plans where DataFusion would differ from PostgreSQL |

@@ -21,6 +21,9 @@ use crate::ids::LogTime;
 pub const APART_MS_MAX: u64 = 10_000;
 /// A node that is alone accepts a jump of its clock after this time.
 pub const LASTING_MS: u64 = 30_000;
+/// A time that has held for this much running time is trusted. Otherwise a new node would delete nothing for as long as data is
+/// kept, which is years.
+const DOUBT_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// Beyond this limit the two jumps that are closest in time are merged.
 const JUMPS_MAX: usize = 256;
 
@@ -138,8 +141,9 @@ impl ClusterTime {
     }
 
     /// The time by which to judge whether data has this age. A forward jump of the clock does not make earlier messages older, so it
-    /// counts only once the jump itself is as old as that.
+    /// counts only once the jump itself is as old as that, or 30 days old.
     pub fn aged(&self, steady_ms: u64, age_ms: u64) -> LogTime {
+        let age_ms = age_ms.min(DOUBT_MS_MAX);
         let is_young = |(at, _): &&(u64, i64)| steady_ms.saturating_sub(*at) < age_ms;
         // A backward jump cancels only earlier forward jumps: messages may have been stamped while the time was behind.
         let add = |ahead: u64, (_, by): &(u64, i64)| ahead.saturating_add_signed(*by);
@@ -147,9 +151,10 @@ impl ClusterTime {
     }
 
     /// The time by which data of this age is deleted. A node does not know the jumps before its first start, so nothing is old
-    /// until the node has run for this long.
+    /// until the node has run for this long, or for 30 days.
     pub fn retention_time(&self, steady_ms: u64, age_ms: u64) -> LogTime {
-        if steady_ms < age_ms { LogTime::default() } else { self.aged(steady_ms, age_ms) }
+        let is_new = steady_ms < age_ms.min(DOUBT_MS_MAX);
+        if is_new { LogTime::default() } else { self.aged(steady_ms, age_ms) }
     }
 
     /// The median of the clocks, or this node's own clock if it is close to that. Of two medians, takes the one that changes the time
@@ -257,6 +262,19 @@ mod tests {
         let mut node = Node::start(3, RIGHT, &[RIGHT; 3]);
         assert_eq!(node.see(&[wrong(HOUR), wrong(HOUR), RIGHT]), HOUR);
         assert_eq!(node.see(&[RIGHT, wrong(HOUR), RIGHT]), 0);
+    }
+
+    #[test]
+    fn data_that_is_kept_for_years_is_deleted_by_a_time_that_has_held_for_30_days() {
+        let mut node = Node::start(3, RIGHT, &[RIGHT; 3]);
+        let age_ms = YEARS.unsigned_abs();
+        let by = |node: &Node, steady_ms| node.keeper.retention_time(steady_ms, age_ms);
+        assert_eq!(by(&node, DOUBT_MS_MAX - 1), LogTime::default());
+        assert_eq!(by(&node, DOUBT_MS_MAX), RIGHT.at(DOUBT_MS_MAX));
+        node.see(&[wrong(HOUR); 3]);
+        let trusted = node.steady_ms + DOUBT_MS_MAX;
+        assert_eq!(by(&node, trusted - 1), RIGHT.at(trusted - 1));
+        assert_eq!(by(&node, trusted), wrong(HOUR).at(trusted));
     }
 
     #[test]

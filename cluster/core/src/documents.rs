@@ -103,6 +103,19 @@ pub fn section(
     shown
 }
 
+/// The action of a rule on a device, as people read it. Empty if the rule only raises alarms.
+pub fn response(response: &Response) -> &str {
+    match response {
+        Response::None => "",
+        Response::Done => "done",
+        Response::OverBudget => "over budget",
+        Response::Halted => "halted",
+        Response::Refused(problem) => problem,
+        Response::Waiting => "waiting",
+        Response::Skipped => "skipped",
+    }
+}
+
 /// An alarm, as events and exports show it. Members without a value are left out.
 pub fn alarm(alarm: &Alarm) -> Object {
     let mut shown = members([
@@ -114,20 +127,16 @@ pub fn alarm(alarm: &Alarm) -> Object {
         ("causeOffset", Value::Integer(i64::try_from(alarm.cause.get()).unwrap_or(i64::MAX))),
     ]);
     let mut add = |name: &str, value: Value| shown.insert(name.to_owned(), value);
-    let response = match &alarm.response {
-        Response::None => None,
-        Response::Done => Some("done"),
-        Response::OverBudget => Some("over budget"),
-        Response::Halted => Some("halted"),
-        Response::Refused(problem) => Some(problem.as_str()),
-    };
+    if alarm.is_late() {
+        add("late", Value::Bool(true));
+    }
     let texts = [
         ("text", alarm.text.as_str()),
         ("advice", &alarm.advice),
         ("assignee", &alarm.assignee),
         ("heldBy", alarm.held_by().map_or("", DeviceId::as_str)),
         ("escalatedFrom", alarm.escalated_from().map_or("", Severity::name)),
-        ("response", response.unwrap_or_default()),
+        ("response", response(&alarm.response)),
     ];
     for (name, value) in texts.into_iter().filter(|(_, value)| !value.is_empty()) {
         add(name, text(value));

@@ -70,6 +70,7 @@ fn words() -> Vec<String> {
         let place = if is_query { "query" } else { &*stem };
         let place = match place {
             "gate" => Kind::Campaign.name(),
+            "device_type" => Kind::DeviceType.name(),
             "signing_key" => Kind::SigningKey.name(),
             other => other,
         };
@@ -77,10 +78,12 @@ fn words() -> Vec<String> {
         for word in code.split('"').filter(|piece| is_word(piece)) {
             let level = level_of(|addition| match addition {
                 Addition::Kind(kind) => [word, place].contains(&kind.name()),
+                // A file that is named after a key has what that key contains.
                 Addition::Key(kind, added) | Addition::Word(kind, added) => {
-                    added == word && is_here(kind)
+                    added == word && is_here(kind) || added == place
                 }
                 Addition::Function(added) | Addition::Name(added) => added == word && is_query,
+                Addition::QuotedName => false,
             });
             lines.push(format!("word {place} {word} @{level}"));
         }

@@ -439,6 +439,7 @@ fn any_stream() -> impl Strategy<Value = Stream> {
             cursors,
             at: LogTime::new(at),
             actions: None,
+            erased: None,
             device_count,
             disabled_count,
             retired,

@@ -153,6 +153,12 @@ refusals! {
         OverBudget { device: DeviceId, problem: String } => Invalid, "CONDITION_OVER_BUDGET", "for device {device}, {problem}";
         JobStepOutdated
             => Conflict, "JOB_STEP_OUTDATED", "the job has taken another step: plan again from its progress";
+        /// Of an import or an erasure.
+        HistoryChanged
+            => Conflict, "HISTORY_CHANGED", "other changes of the history came first: repeat the request";
+        ImportMustWait { shard: ShardId }
+            => Exhausted, "IMPORT_MUST_WAIT",
+            "shard {shard} is full until its newest messages are compressed: wait, or raise the retention limit";
         InvalidTwin { path: String, problem: String } => Invalid, "INVALID_TWIN", "{path}: {problem}";
         CursorBehind { group: String, current: Offset }
             => Precondition, "CURSOR_BEHIND",

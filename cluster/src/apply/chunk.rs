@@ -8,7 +8,7 @@ use drover_core::message::Item;
 use drover_proto::record;
 
 use crate::storage::keys::Shelf;
-use crate::storage::{Table, Write, keys};
+use crate::storage::{Table, Write, keys, late};
 use crate::wire::record::{
     authentication_kind, chunk_end, encode, places, source_from_record, source_to_record,
 };
@@ -57,6 +57,7 @@ impl ChunkBuilder {
         for item in items {
             let (source, encoded) = match item {
                 Item::Telemetry(message) => (record::Source::Telemetry, message.0),
+                Item::Import(message) => (record::Source::Imports, message.0),
                 Item::Event(event) => {
                     let encoded = encode(&event);
                     event_bytes += encoded.len() as u64;
@@ -86,17 +87,26 @@ impl ChunkBuilder {
         if self.chunk.runs.is_empty() {
             return None;
         }
+        let (at, mut late) = (LogTime::new(self.chunk.at_ms), None);
         for (first, run) in runs(&self.chunk) {
+            let measured = late::bounds(run, at);
+            if let Some(measured) = measured {
+                let (offsets, earliest_ms) = late.get_or_insert((first..first, u64::MAX));
+                offsets.end = first.plus(places(run));
+                *earliest_ms = measured.earliest_ms.min(*earliest_ms);
+            }
             let in_history = record::HistoryRun {
                 chunk: self.chunk.first_offset,
                 count: run.messages.len() as u64,
                 bytes: run.messages.iter().map(|message| message.len() as u64).sum(),
                 source: run.source,
+                measured,
                 ..record::HistoryRun::default()
             };
             let key = history_key(shard, &self.chunk, first, run);
             writes.push(Write::Put { table: Table::History, key, value: encoded(&in_history) });
         }
+        writes.extend(late.map(|(offsets, earliest_ms)| late::write(shard, offsets, earliest_ms)));
         writes.push(put(shard, &self.chunk));
         Some(self.chunk)
     }

@@ -5,8 +5,11 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use drover_core::definitions::{self, All, Change, Definition, Guard, Kind, Ranking, Trust};
+use drover_core::definitions::{
+    self, All, Change, Definition, DeviceType, Guard, Kind, Ranking, Trust,
+};
 use drover_core::ids::{DeviceId, Etag, LogTime};
 use drover_core::meta::MetaRefusal;
 use parking_lot::RwLock;
@@ -28,13 +31,14 @@ struct Shared {
     reserved: RwLock<BTreeSet<(DeviceId, String)>>,
     newest: watch::Sender<Etag>,
     trust: watch::Sender<Arc<Trust>>,
+    has_layouts: AtomicBool,
 }
 
 impl Default for Definitions {
     fn default() -> Self {
         let (newest, trust) = (watch::Sender::new(Etag::new(0)), watch::Sender::default());
-        let (by_name, reserved) = Default::default();
-        Self { shared: Arc::new(Shared { by_name, reserved, newest, trust }) }
+        let (by_name, reserved, has_layouts) = Default::default();
+        Self { shared: Arc::new(Shared { by_name, reserved, newest, trust, has_layouts }) }
     }
 }
 
@@ -61,6 +65,18 @@ impl Definitions {
     pub fn is_reserved(&self, device: &DeviceId) -> bool {
         let reserved = self.shared.reserved.read();
         reserved.range((device.clone(), String::new())..).next().is_some_and(|(id, _)| id == device)
+    }
+
+    /// Whether a device type has a layout.
+    pub(crate) fn has_layouts(&self) -> bool {
+        self.shared.has_layouts.load(Ordering::Relaxed)
+    }
+
+    fn note_layouts(&self) {
+        let types = self.all_of(Kind::DeviceType);
+        let has_layouts =
+            types.iter().filter_map(|it| it.device_type()).any(DeviceType::has_layout);
+        self.shared.has_layouts.store(has_layouts, Ordering::Relaxed);
     }
 
     /// The configurations in the order of their precedence.
@@ -100,6 +116,7 @@ impl Definitions {
         *self.shared.reserved.write() =
             all.values().filter_map(|definition| reservation(definition)).collect();
         *self.shared.by_name.write() = all;
+        self.note_layouts();
         self.shared.newest.send_replace(newest.unwrap_or(Etag::new(0)));
         Ok(())
     }
@@ -142,6 +159,9 @@ impl Definitions {
             self.shared.trust.send_replace(Arc::new(Trust::of(&all)));
         }
         drop(all);
+        if change.kind == Kind::DeviceType {
+            self.note_layouts();
+        }
         self.shared.newest.send_replace(etag);
         Ok(Ok(etag))
     }

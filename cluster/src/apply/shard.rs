@@ -16,10 +16,11 @@ use super::stream_tail::Publisher;
 use super::view::View;
 use super::working_set::WorkingSet;
 use super::{mailbox, mutant, thinning};
-use crate::storage::segments::{cut, seal};
+use crate::storage::segments::cut::{self, Cause};
+use crate::storage::segments::seal;
 use crate::storage::{
     self, Error, Order, ScanLimit, Storage, Table, Write, consumers, dead_letters, fleet, jobs,
-    keys, rules, state,
+    keys, rollups, rules, state,
 };
 use crate::wire::record;
 
@@ -142,7 +143,9 @@ impl ShardState {
         let (shard, writes) = (self.shard, &mut self.writes);
         match write {
             ShardWrite::DropMessages(before) => self.drop_before(before)?,
-            ShardWrite::Thin(thinning) => self.thin(thinning)?,
+            ShardWrite::Thin(thinning) => self.thin(thinning, Cause::Retention)?,
+            ShardWrite::Erase(thinning) => self.thin(thinning, Cause::Erasure)?,
+            ShardWrite::EraseRollups(device) => writes.push(rollups::erase(shard, device)),
             ShardWrite::DropFeedback(before) => writes.push(mailbox::drop_feedback(shard, before)),
             ShardWrite::Position(name, next) => writes.push(consumers::write(shard, name, next)),
             ShardWrite::DeadLetter(name, letter) => {
@@ -232,7 +235,7 @@ impl ShardState {
     }
 
     /// Drops the messages of some devices or sources and keeps their offsets.
-    fn thin(&mut self, thinning: &Thinning) -> Result<(), Error> {
+    fn thin(&mut self, thinning: &Thinning, cause: Cause) -> Result<(), Error> {
         let Thinning { from, before, .. } = thinning;
         let range = keys::chunk(self.shard, *from)..keys::chunk(self.shard, *before);
         let found = self.storage.scan(Table::Stream, range, Order::Ascending, ScanLimit::NONE)?;
@@ -240,7 +243,8 @@ impl ShardState {
         let former = storage::stream::chunk_before(&*self.storage, self.shard, *from)?;
         let chunks = chunks.collect::<Result<Vec<_>, _>>()?;
         for chunk in former.iter().chain(&chunks).filter(|chunk| chunk.segment.is_some()) {
-            self.writes.extend(cut::thin_segment(&*self.storage, self.shard, chunk, thinning)?);
+            let writes = cut::thin_segment(&*self.storage, self.shard, chunk, thinning, cause)?;
+            self.writes.extend(writes);
         }
         let chunks = chunks.into_iter().filter(|chunk| chunk.segment.is_none()).collect();
         self.writes.extend(thinning::thin(self.shard, former, chunks, thinning));

@@ -33,7 +33,7 @@ pub fn parquet(messages: Vec<Routed>) -> Result<Bytes, String> {
     let messages: Result<Vec<_>, _> = messages.into_iter().map(Routed::into_stored).collect();
     let mut messages = messages.map_err(|error| error.to_string())?;
     segments::seal::sort(&mut messages);
-    segments::file::write(&messages).map(|file| file.bytes).map_err(|error| error.to_string())
+    segments::file::archive(&messages).map_err(|error| error.to_string())
 }
 
 /// The receiver of a consumer's messages. Protocol and waiting for answers are its own matter.

@@ -2,7 +2,7 @@
 
 use drover_core::definitions::Enrichment;
 use drover_core::document::Value;
-use drover_core::message::{Source, StoredMessage};
+use drover_core::message::StoredMessage;
 use drover_core::query::fleet::Row;
 
 use crate::wire::Invalid;
@@ -56,7 +56,7 @@ impl Routed {
 
     /// The message as if the device had sent the added properties. Events stay as they are.
     pub(super) fn into_stored(self) -> Result<StoredMessage, Invalid> {
-        if self.added.is_empty() || self.stored.source != Source::Telemetry {
+        if self.added.is_empty() || !self.stored.source.has_samples() {
             return Ok(self.stored);
         }
         let message = self.content()?.encode();

@@ -9,6 +9,7 @@ pub(crate) mod drain;
 pub(crate) mod heartbeat;
 pub(crate) mod leader_balance;
 pub(crate) mod replica_moves;
+pub(crate) mod scrub;
 pub(crate) mod seal;
 pub(crate) mod upgrade;
 pub(crate) mod zones;

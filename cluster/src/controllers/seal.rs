@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::ids::{CutCount, LogTime, Offset, ShardId};
+use drover_core::readings::{self, rollup::DAY_MS};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
@@ -15,9 +16,10 @@ use crate::error::unreadable;
 use crate::metrics;
 use crate::raft::group::Group;
 use crate::shard::shared::Shared;
-use crate::storage::segments::rewrite;
-use crate::storage::segments::seal::{self, Encoded, Seal};
-use crate::storage::{Error, Storage, at_length, state};
+use crate::storage::segments::SealState;
+use crate::storage::segments::rewrite::{self, Next};
+use crate::storage::segments::seal::{self, Encoded};
+use crate::storage::{Error, Storage, at_length, rollups, state};
 
 /// A node is busy if it stores more items a second than this.
 const BUSY_RATE: u32 = 2_000;
@@ -34,11 +36,14 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         if !std::mem::take(&mut has_more) {
             sleep(shared.config.limits.retention_interval).await;
         }
+        // A snapshot could take a segment to a node whose build cannot read it.
+        if shared.meta().is_none_or(|meta| meta.levels.active < readings::LEVEL) {
+            continue;
+        }
         let replicas = shared.router.replicas();
         known.retain(|shard, _| replicas.contains_key(shard));
         for (shard, replica) in &*replicas {
-            let cuts = known.entry(*shard).or_default();
-            match look(&shared, *shard, &replica.group, cuts).await {
+            match look(&shared, *shard, &replica.group, known.entry(*shard).or_default()).await {
                 Ok(has_sealed) => has_more |= has_sealed,
                 Err(error) => {
                     warn!(%shard, %error, "the stream cannot be sealed");
@@ -49,38 +54,87 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
+/// The upkeep that a shard has had since the node started.
+#[derive(Debug, Default)]
+struct Done {
+    cuts: CutCount,
+    merge_round: Option<u64>,
+    rollups_day: Option<u64>,
+}
+
 /// Seals one segment, so that shards take turns, and answers whether it has. Then it frees the disk that removed messages take.
 /// That cannot wait for the end of the backlog, which a busy node never reaches.
 async fn look(
     shared: &Shared,
     shard: ShardId,
     group: &Group,
-    known: &mut CutCount,
+    done: &mut Done,
 ) -> Result<bool, Error> {
     let (storage, load) = (&*shared.storage, Load::from_now(shared));
     at_length(|| seal::clean(storage, shard))?;
     let mut is_put = false;
     if let Some(segment) = next(shared, shard).await? {
-        let last_at = segment.last_at;
+        let Encoded { last_at, messages, bytes, .. } = segment;
         is_put = put(group, shard, segment).await;
+        if is_put {
+            metrics::sealed(messages, bytes);
+        }
         // At once, because retention may remove the list of the segment's devices.
         at_length(|| seal::clean(storage, shard))?;
         give_way(shared, load, last_at).await;
     }
     let cuts = state::stream(storage, shard)?.cuts;
-    let mut from = (cuts != *known).then_some(Offset::default());
+    if cuts != done.cuts
+        && rewrite_all(shared, shard, group, move |storage, from| {
+            rewrite::next(storage, shard, from)
+        })
+        .await?
+    {
+        // Rewriting skips segments that have no rollups yet.
+        let sealed = SealState::of(storage, shard)?;
+        done.cuts = if sealed.rolled < sealed.until && is_put { done.cuts } else { cuts };
+    }
+    let sealing = shared.config.sealing;
+    let now = shared.clock.aged(sealing.after_ms);
+    let round = Some(sealing.merge_round(now));
+    let merge =
+        move |storage: &dyn Storage, from| rewrite::merge(storage, shard, &sealing, now, from);
+    if !is_put && round != done.merge_round && rewrite_all(shared, shard, group, merge).await? {
+        done.merge_round = round;
+    }
+    let before = shared.clock.retention_time(sealing.rollups_ms).minus_ms(sealing.rollups_ms);
+    if done.rollups_day.replace(before.get() / DAY_MS) != Some(before.get() / DAY_MS) {
+        let mut from = at_length(|| rollups::expire(storage, shard, before, None))?;
+        while from.is_some() {
+            tokio::task::yield_now().await;
+            from = at_length(|| rollups::expire(storage, shard, before, from))?;
+        }
+    }
+    Ok(is_put)
+}
+
+/// Writes the segments that `find` gives. `false`: one has come too late, and the next round begins again.
+async fn rewrite_all(
+    shared: &Shared,
+    shard: ShardId,
+    group: &Group,
+    find: impl Fn(&dyn Storage, Offset) -> Result<Next, Error> + Copy + Send + 'static,
+) -> Result<bool, Error> {
+    let mut from = Some(Offset::default());
     while let Some(offset) = from {
-        let (segment, next) =
-            in_background(shared, move |storage| rewritten(storage, shard, offset)).await?;
+        let encode = move |storage: &dyn Storage| {
+            let (seal, next) = find(storage, offset)?;
+            Ok::<_, Error>((seal.map(|seal| seal.encode(storage)).transpose()?, next))
+        };
+        let (segment, next) = in_background(shared, encode).await?;
         if let Some(segment) = segment
             && !put(group, shard, segment).await
         {
-            return Ok(is_put);
+            return Ok(false);
         }
         from = next;
     }
-    *known = cuts;
-    Ok(is_put)
+    Ok(true)
 }
 
 /// Measures how many items the node stores.
@@ -124,18 +178,9 @@ async fn next(shared: &Shared, shard: ShardId) -> Result<Option<Encoded>, Error>
     let sealing = shared.config.sealing;
     let now = shared.clock.aged(sealing.after_ms);
     let encode = move |storage: &dyn Storage| {
-        seal::next(storage, shard, &sealing, now)?.map(Seal::encode).transpose()
+        seal::next(storage, shard, &sealing, now)?.map(|seal| seal.encode(storage)).transpose()
     };
     in_background(shared, encode).await
-}
-
-fn rewritten(
-    storage: &dyn Storage,
-    shard: ShardId,
-    from: Offset,
-) -> Result<(Option<Encoded>, Option<Offset>), Error> {
-    let (seal, next) = rewrite::next(storage, shard, from)?;
-    Ok((seal.map(Seal::encode).transpose()?, next))
 }
 
 async fn in_background<T: Send + 'static>(
@@ -161,7 +206,6 @@ async fn put(group: &Group, shard: ShardId, segment: Encoded) -> bool {
             return false;
         }
     }
-    metrics::sealed(segment.messages, segment.bytes);
     true
 }
 

@@ -2,6 +2,7 @@
 //! versions differ. Devices are chosen by their present twins. Nothing is done.
 
 mod columns;
+mod names;
 mod replay;
 
 use drover_core::definitions::{Definition, Kind, Rule, Share};
@@ -9,9 +10,11 @@ use drover_core::document::Object;
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::rules::backtest::{Backtest, Backtester};
 
+pub use self::names::NameCheck;
 use self::replay::Replay;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::wire::{Invalid, zones};
 
 /// What two versions of a rule decide about the same messages.
 #[derive(Debug, Clone)]
@@ -80,15 +83,18 @@ impl Cluster {
     }
 
     async fn try_out(&self, rule: &Rule, share: Share, period: &Period) -> Result<Backtest, Error> {
-        let mut tester = Backtester::new(rule, share, period.since);
+        let mut tester = Backtester::new(rule, share, period.since, zones::local_time);
         for (shard, end) in &period.ends {
-            Replay::new(self, *shard, *end, rule, &mut tester).run(period.until).await?;
+            Replay::new(self, *shard, (*end, period.until), rule, &mut tester).run().await?;
         }
         Ok(tester.finish())
     }
 }
 
-fn rule(document: &Object) -> Result<Rule, Error> {
-    Rule::parse(document)
-        .map_err(|wrong| Error::Invalid { field: wrong.path, problem: wrong.problem })
+/// Reads a rule, and checks what the core cannot.
+pub(super) fn rule(document: &Object) -> Result<Rule, Error> {
+    let rule = Rule::parse(document)
+        .map_err(|wrong| Error::Invalid { field: wrong.path, problem: wrong.problem })?;
+    zones::check(&rule).map_err(|Invalid { field, problem }| Error::Invalid { field, problem })?;
+    Ok(rule)
 }

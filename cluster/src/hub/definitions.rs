@@ -154,6 +154,12 @@ impl Cluster {
     async fn change_definition(&self, change: Change) -> Result<(), Error> {
         // The leader validates it again. But this node knows the level only of a document that it can parse itself.
         change.validate()?;
+        if let (Kind::DeviceType, Some(document)) = (change.kind, &change.document) {
+            super::device_types::check_zone(document)?;
+        }
+        if let (Kind::Rule, Some(document)) = (change.kind, &change.document) {
+            super::backtest::rule(document)?;
+        }
         self.propose_definition(MetaChange::Define(change, Guard::default())).await
     }
 

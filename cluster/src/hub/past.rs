@@ -151,7 +151,7 @@ impl Cluster {
         if oldest.first == Offset::default() {
             return Ok(LogTime::default());
         }
-        let (now, retention) = (self.now(), &self.shared.config.retention);
+        let (now, retention) = (self.now(), self.shared.retention());
         let begin = oldest.messages.first().map_or(now, |oldest| oldest.at);
         // A quiet shard may have no item from long after the last cut. If it is too small to be cut for its size, only age has cut it.
         let items = self.stream_state(shard).await?.next.get().saturating_sub(oldest.first.get());
@@ -183,7 +183,7 @@ impl Cluster {
     /// A full shard deletes the oldest messages of heavy devices, events included. Then nothing is left from before `at`, and
     /// much from after it.
     async fn may_have_lost_events(&self, device: &DeviceId, at: LogTime) -> Result<bool, Error> {
-        let Some(bytes_max) = self.shared.config.retention.bytes_max else { return Ok(false) };
+        let Some(bytes_max) = self.shared.retention().bytes_max else { return Ok(false) };
         let before = LogTime::default()..at.next();
         if !self.history(device, before, None, 1, Sources::ALL).await?.is_empty() {
             return Ok(false);

@@ -2,20 +2,32 @@
 
 use std::ops::Range;
 
-use drover_core::ids::{DeviceId, LogTime, Offset};
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::message::Source;
 use drover_core::query::Path;
-use drover_core::readings::{self, Bucket, Grid, Reading};
+use drover_core::readings::{Bucket, Buckets, Grid, Reading};
 
 use crate::error::{Error, check_limit};
 use crate::hub::cluster::Cluster;
-use crate::reads::readings::{NewestReadings, ReadSeries};
-use crate::storage::readings::with_gaps;
+pub use crate::reads::readings::MeasuredPage;
+use crate::reads::readings::{MeasuredOffsets, NewestReadings, ReadMeasured, ReadSeries};
 
 /// Buckets of one request.
 const BUCKETS_MAX: u64 = 10_000;
 
+/// A place among the readings of one name: a time, and the offset of a message with a reading of that time.
+pub type Place = (LogTime, Offset);
+
+/// The buckets of a chart.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Summary {
+    pub buckets: Vec<Bucket>,
+    /// Retention has removed the messages that were received before this time. `None`: it has removed none in the period.
+    pub kept_from: Option<LogTime>,
+}
+
 impl Cluster {
-    /// The newest reading of each name that a device has sent in its last messages, sorted by name.
+    /// The reading of each name that a device has measured last, sorted by name.
     pub async fn newest_readings(&self, device: &DeviceId) -> Result<Vec<Reading>, Error> {
         self.read(self.shard_of(device)?, NewestReadings(device.clone())).await
     }
@@ -27,15 +39,18 @@ impl Cluster {
         device: &DeviceId,
         name: &str,
         times: Range<LogTime>,
-        after: Option<Offset>,
+        after: Option<Place>,
         limit: u32,
-    ) -> Result<(Vec<Reading>, Option<Offset>), Error> {
+    ) -> Result<(Vec<Reading>, Option<Place>), Error> {
         check_name(name)?;
         let limit = check_limit(limit)?;
         let (name, grid) = (name.to_owned(), None);
-        let read = ReadSeries { device: device.clone(), name, times, after, limit, grid };
+        let (start, after) = after.filter(|(time, _)| *time >= times.start).unzip();
+        let start = start.unwrap_or(times.start);
+        let (times, progress) = (start..times.end, None);
+        let read = ReadSeries { device: device.clone(), name, times, after, limit, grid, progress };
         let page = self.read(self.shard_of(device)?, read).await?;
-        Ok((page.readings, page.next))
+        Ok((page.readings, page.next.map(|next| (page.next_time.unwrap_or(start), next))))
     }
 
     /// Statistics of the readings of one name, in buckets of equal length that cover the time without gaps. At most
@@ -46,7 +61,7 @@ impl Cluster {
         name: &str,
         times: Range<LogTime>,
         grid: Grid,
-    ) -> Result<Vec<Bucket>, Error> {
+    ) -> Result<Summary, Error> {
         check_name(name)?;
         let length = times.end.get().saturating_sub(times.start.get());
         if length / grid.every_ms() > BUCKETS_MAX {
@@ -54,23 +69,50 @@ impl Cluster {
                 format!("there would be more than {BUCKETS_MAX} buckets: make them longer");
             return Err(Error::Invalid { field: "every".to_owned(), problem });
         }
-        let (mut buckets, mut after) = (Vec::new(), None);
+        let (mut buckets, mut kept_from) = (Buckets::default(), None);
+        let (name, shard) = (name.to_owned(), self.shard_of(device)?);
+        let mut read = ReadSeries {
+            device: device.clone(),
+            name,
+            times,
+            after: None,
+            limit: 0,
+            grid: Some(grid),
+            progress: None,
+        };
         loop {
-            let read = ReadSeries {
-                device: device.clone(),
-                name: name.to_owned(),
-                times: times.clone(),
-                after,
-                limit: 0,
-                grid: Some(grid),
-            };
-            let page = self.read(self.shard_of(device)?, read).await?;
-            readings::extend(&mut buckets, page.buckets);
-            after = page.next;
-            if after.is_none() {
-                return Ok(with_gaps(buckets, grid, times));
+            let page = self.read(shard, read.clone()).await?;
+            buckets.extend(page.buckets);
+            (read.after, read.progress, kept_from) =
+                (page.next, page.progress, kept_from.or(page.kept_from));
+            if read.after.is_none() {
+                return Ok(Summary { buckets: buckets.with_gaps(grid, &read.times), kept_from });
             }
         }
+    }
+
+    /// The offsets of a shard that may have samples from a period, ascending. They include all that was acknowledged before the call.
+    pub async fn measured_offsets(
+        &self,
+        shard: ShardId,
+        times: Range<LogTime>,
+    ) -> Result<Vec<Range<Offset>>, Error> {
+        self.read(shard, MeasuredOffsets(times)).await
+    }
+
+    /// The telemetry or the imports of a device that may have samples from a period, by offset, after `after` if given.
+    pub async fn measured_history(
+        &self,
+        device: &DeviceId,
+        source: Source,
+        times: Range<LogTime>,
+        after: Option<Offset>,
+    ) -> Result<MeasuredPage, Error> {
+        self.read(
+            self.shard_of(device)?,
+            ReadMeasured { device: device.clone(), source, times, after },
+        )
+        .await
     }
 }
 

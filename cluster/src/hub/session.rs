@@ -290,9 +290,12 @@ impl Cluster {
         device: &DeviceId,
         sender: Sender,
         rate_limit: Option<&RateLimit>,
-        messages: Vec<Message>,
+        mut messages: Vec<Message>,
     ) -> Result<Offset, Error> {
         check_rate(rate_limit, |it, now| it.take(&messages, now))?;
+        if self.shared.groups.has_layouts() {
+            messages = Box::pin(self.with_layout(shard, device, messages)).await?;
+        }
         let telemetry = Telemetry { sender, messages };
         Ok(self.with_permit(shard, || self.ask(device, telemetry)).await?.first)
     }

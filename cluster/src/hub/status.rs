@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::shard::shared::Shared;
 use crate::shard::summary::summary;
 use crate::wire::record::{self, Record};
-use crate::wire::request::{NodeSummary, Request, decode_response};
+use crate::wire::request::{NodeSummary, Occupancy, Request, decode_response};
 
 /// How long a node may take to answer. A slower one is shown as unreachable.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -93,6 +93,7 @@ fn shard_status(group: GroupId, summaries: &BTreeMap<NodeId, Option<NodeSummary>
         next_offset: best.next_offset,
         device_count: best.device_count,
         load: if best.leads { best.load } else { 0 },
+        occupancy: best.occupancy,
     }
 }
 
@@ -150,4 +151,5 @@ pub struct ShardStatus {
     pub device_count: u64,
     /// Write load of its leader, in bytes per second over the last seconds. Each entry counts a kilobyte more than its size.
     pub load: u64,
+    pub occupancy: Option<Occupancy>,
 }

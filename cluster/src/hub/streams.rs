@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
-use drover_core::message::{Sources, StoredMessage, StreamPage};
+use drover_core::message::{Source, Sources, StoredMessage, StreamPage};
 use drover_core::shard_operations::{DeleteCursor, Log};
 use drover_proto::engine::{Projection, SealedPart};
 
@@ -14,8 +14,8 @@ use crate::reads::streams::{GetStreamState, OffsetAt, ReadHistory, ReadStream};
 pub use crate::reads::streams::{ReadLimits, StreamState};
 use crate::sessions::live::LiveReader;
 use crate::shard::serve;
-use crate::storage::Storage;
 use crate::storage::segments::parts;
+use crate::storage::{Storage, state};
 
 impl Cluster {
     /// Items from an offset on, in order, without holes. A page may be empty; the stream has ended only if `next` does not move.
@@ -35,28 +35,52 @@ impl Cluster {
     }
 
     /// The sealed part of the stream that has the first offset, for readers of single columns. `None`: this node cannot give it as it
-    /// is stored, so read the messages.
+    /// is stored, so read the messages. With `measured`, it has only rows that may have samples from this period.
     pub fn sealed_part(
         &self,
         shard: ShardId,
         offsets: &Range<Offset>,
+        measured: Option<&Range<LogTime>>,
         columns: &Projection,
     ) -> Option<SealedPart> {
-        parts::at(self.local_store(shard)?, shard, offsets, columns).ok()?
+        parts::at(self.local_store(shard)?, shard, offsets, measured, columns).ok()?
     }
 
-    /// The same for the next telemetry of one device, after `after` if given. If there are no parts, read its history.
+    /// The same for the next rows of one device that may have samples from a period, after `after` if given. If there are no
+    /// parts, read [`Self::measured_history`].
     pub fn sealed_history(
         &self,
         device: &DeviceId,
-        times: &Range<LogTime>,
+        source: Source,
+        measured: &Range<LogTime>,
         after: Option<Offset>,
         columns: &Projection,
     ) -> Vec<SealedPart> {
         let read = |shard| {
-            parts::of_device(self.local_store(shard)?, shard, device, times, after, columns).ok()
+            parts::of_device(
+                self.local_store(shard)?,
+                shard,
+                device,
+                source,
+                measured,
+                after,
+                columns,
+            )
+            .ok()
         };
         self.shard_of(device).ok().and_then(read).unwrap_or_default()
+    }
+
+    /// Fails while this node's replica lacks an erasure that the leader has applied. Call it before reading from that replica.
+    pub async fn check_erased(&self, shard: ShardId) -> Result<(), Error> {
+        let store =
+            self.local_store(shard).filter(|_| serve::serving(&self.shared, shard).is_err());
+        let Some(store) = store else { return Ok(()) };
+        let erased = self.stream_state(shard).await?.erased;
+        if state::stream(store, shard).is_ok_and(|stream| stream.erased < erased) {
+            return Err(Error::Busy { what: format!("this node's backlog of shard {shard}") });
+        }
+        Ok(())
     }
 
     /// The number of items that were ever appended to the shards of this node's replicas.

@@ -20,6 +20,7 @@ use crate::hub::cluster::Cluster;
 use crate::hub::streams::{ReadLimits, StreamState};
 use crate::storage::segments;
 use crate::wire::consumer::ConsumerSummary;
+use crate::wire::zones;
 
 /// How far before the message to look for the beginning of its connection at first. Each further step is eight times as long.
 const LOOK_BACK_MS: u64 = 3_600_000;
@@ -163,7 +164,7 @@ impl Cluster {
                 (Err(Error::Refused(_)), _) | (_, Err(Error::Refused(_))) => return Ok(Vec::new()),
                 (Err(error), _) | (_, Err(error)) => return Err(error),
             };
-        let engine = Engine::new(rules, false);
+        let engine = Engine::new(rules, false, zones::local_time);
         let concerning = engine.concerning(Row { device: &device, twin: &twin });
         let reads =
             |rule: &&Definition| rule.rule().is_some_and(|rule| rule.source == message.source);
@@ -299,7 +300,7 @@ mod tests {
     use drover_core::query::routing::Condition;
 
     use super::*;
-    use crate::wire::conditions::with_message;
+    use crate::wire::conditions::{self, with_item};
     use crate::wire::message::Content as Body;
 
     fn route(condition: &str) -> Definition {
@@ -343,7 +344,10 @@ mod tests {
         let wide = StoredMessage { message: body.encode(), ..message() };
         let condition = Condition::parse("$body.t = 9").expect("a legal condition");
         assert_eq!(is_wanted(&condition, &wide, None), Ok(true));
-        assert_eq!(with_message(&wide, true, None, |seen| seen.body.is_some()), Some(false));
+        let is_read = with_item(&wide, conditions::Body::Samples, None, |seen| {
+            seen.message.body.is_some() || !seen.samples.is_empty()
+        });
+        assert_eq!(is_read, Some(false));
     }
 
     #[test]

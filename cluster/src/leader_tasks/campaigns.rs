@@ -16,8 +16,6 @@ use drover_core::mutants::{Mutation, is_planted};
 use drover_core::operations::MoveAction;
 use drover_core::shard_operations::MoveActions;
 use futures::future::BoxFuture;
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use rand::RngCore as _;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
@@ -29,6 +27,7 @@ use crate::hub::campaigns::with_state;
 use crate::hub::cluster::Cluster;
 use crate::metrics;
 use crate::reads::campaigns::ListCandidates;
+use crate::wire::zones;
 
 /// The shortest and the longest pause between passes. Within these, it is a twentieth of the soak time.
 const PAUSE_MIN: Duration = ACTIVE_INTERVAL;
@@ -218,11 +217,7 @@ impl Environment for Runner {
     }
 
     fn local_time(&self, zone: &str) -> Option<LocalTime> {
-        let now = Timestamp::from_millisecond(self.cluster.now().get().try_into().ok()?).ok()?;
-        let local = TimeZone::get(zone).ok()?.to_datetime(now);
-        let (hour, minute) = (local.hour().unsigned_abs(), local.minute().unsigned_abs());
-        let day = local.weekday().to_monday_zero_offset().unsigned_abs();
-        Some(LocalTime { day, minute: u16::from(hour) * 60 + u16::from(minute) })
+        zones::local_time(zone, self.cluster.now())
     }
 
     fn random(&self) -> u64 {

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::supervisor::{LeaderTask, Plan};
+use crate::clock::Clock as _;
 use crate::config::CommandSettings;
 use crate::hub::cluster::Cluster;
 use crate::leader_tasks::device_shares::DeviceShares;
@@ -21,7 +22,9 @@ use crate::leader_tasks::source_limits;
 use crate::shard::leader::ShardLeader;
 use crate::shard::shared::Shared;
 use crate::storage;
-use crate::storage::{mailbox, shares, state};
+use crate::storage::occupancy::{self, Measured};
+use crate::storage::{at_length, mailbox, shares, state};
+use crate::wire::request::Occupancy;
 
 /// Limit of steps in one round for one shard: a step drops up to about a megabyte, and other shards wait for their turn.
 const STEPS_MAX: usize = 1024;
@@ -121,24 +124,35 @@ async fn plan(
     chunks: usize,
 ) -> Result<Option<Cut>, storage::Error> {
     let storage = &*shared.storage;
-    let policy = shared.config.retention;
-    let stream = state::stream(storage, shard)?;
+    let policy @ Retention { age_ms_max, bytes_max } = shared.retention();
+    let Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day } =
+        at_length(|| occupancy::measure(storage, shard, shared.clock.now()))?;
+    let item_bytes = stream.bytes;
+    let occupancy = Occupancy {
+        stored_bytes,
+        bytes_per_day,
+        bytes_max,
+        age_ms_max,
+        unsealed_bytes,
+        item_bytes,
+    };
+    shared.occupancy.lock().insert(shard, occupancy);
     let mut heavy = BTreeSet::new();
     let known = device_shares.take();
-    if policy.is_exceeded(&stream) {
+    if policy.is_reached_by(stored_bytes) {
         let now = DeviceShares::up_to_date(known, storage, shard, &stream).await?;
         heavy = device_shares.insert(now).heavy(shard);
     }
     let oldest = shares::chunks(storage, shard, &stream, stream.first, chunks)?;
-    let now = shared.clock.retention_time(policy.age_ms_max.unwrap_or(0));
+    let now = shared.clock.retention_time(age_ms_max.unwrap_or(0));
     if heavy.is_empty() {
-        return Ok(policy.plan(&stream, oldest, now));
+        return Ok(policy.plan(&stream, stored_bytes, oldest, now));
     }
     let by_age = Retention { bytes_max: None, ..policy };
-    if let Some(cut) = by_age.plan(&stream, oldest, now) {
+    if let Some(cut) = by_age.plan(&stream, stored_bytes, oldest, now) {
         return Ok(Some(cut));
     }
     let Some(from) = shares::oldest_chunk(storage, shard, &heavy)? else { return Ok(None) };
     let theirs = shares::chunks(storage, shard, &stream, from, CHUNKS_AT_ONCE)?;
-    Ok(policy.plan_thinning(&stream, heavy, &theirs))
+    Ok(policy.plan_thinning(&stream, stored_bytes, heavy, &theirs))
 }

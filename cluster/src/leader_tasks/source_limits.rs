@@ -10,9 +10,10 @@ use drover_core::stream::Stream;
 use tokio::task::yield_now;
 use tracing::debug;
 
+use crate::clock::Clock as _;
 use crate::shard::leader::ShardLeader;
 use crate::shard::shared::Shared;
-use crate::storage::{Error, at_length, shares, state};
+use crate::storage::{Error, at_length, occupancy, shares, state};
 
 const CHUNKS_AT_ONCE: usize = 1024;
 /// Limit of steps in one round for one source: other shards wait for their turn.
@@ -42,13 +43,17 @@ async fn retain_source(
     limit: &SourceLimit,
     known: &mut SourceShares,
 ) -> Result<(), Error> {
-    let (shared, shard) = (&leader.shared, leader.shard);
+    let (shared, shard, mut limit) = (&leader.shared, leader.shard, *limit);
+    if limit.retention.bytes_max.is_some() {
+        let whole = at_length(|| occupancy::measure(&*shared.storage, shard, shared.clock.now()))?;
+        limit = limit.uncompressed(&whole.stream, whole.stored_bytes);
+    }
     for _ in 0..STEPS_MAX {
         let stream = state::stream(&*shared.storage, shard)?;
         if limit.retention.bytes_max.is_some() {
             known.count(shared, shard, &stream).await?;
         }
-        let Some(cut) = at_length(|| known.plan(shared, shard, &stream, limit))? else { break };
+        let Some(cut) = at_length(|| known.plan(shared, shard, &stream, &limit))? else { break };
         if let Some(change) = cut.change {
             if let Err(error) = leader.commit(change).await {
                 debug!(%shard, %error, "old messages cannot be deleted yet");

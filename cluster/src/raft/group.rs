@@ -34,6 +34,9 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a hand-over waits for entries in flight. If the disk hangs, it begins without them.
 const SETTLE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How often a purge of the log is checked.
+const PURGE_POLL: Duration = Duration::from_millis(100);
+
 /// A handle of a running group. Cheap to clone.
 #[derive(Clone)]
 pub struct Group {
@@ -361,6 +364,23 @@ impl Group {
             self.condemn(error.to_string());
             Error::Unknown
         })
+    }
+
+    /// Deletes this replica's log up to an applied index, whatever the configuration keeps. Returns when that is done.
+    pub(crate) async fn purge_log(&self, index: u64) -> Result<(), Error> {
+        let (raft, stopped) = (&self.inner.raft, |fatal| self.stopped(&fatal));
+        let metrics = raft.metrics();
+        while self.progress().purged_index < index {
+            // openraft purges only entries of its last snapshot, which costs nothing here.
+            let built = metrics.borrow_watched().snapshot.as_ref().map(|id| id.index);
+            if built < Some(index) {
+                raft.trigger().snapshot().await.map_err(stopped)?;
+            } else {
+                raft.trigger().purge_log(index).await.map_err(stopped)?;
+            }
+            tokio::time::sleep(PURGE_POLL).await;
+        }
+        Ok(())
     }
 
     /// Stops this replica for good, because its data cannot be trusted: it no longer serves or votes, and the others go on.

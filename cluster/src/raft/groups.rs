@@ -209,6 +209,11 @@ impl Groups {
         self.inner.definitions.get().cloned().unwrap_or_default()
     }
 
+    /// Whether a device type has a layout. Every message asks this, so it takes no lock.
+    pub(crate) fn has_layouts(&self) -> bool {
+        self.inner.definitions.get().is_some_and(Definitions::has_layouts)
+    }
+
     /// The meta state as this node has applied it.
     pub fn meta(&self) -> watch::Receiver<Option<Arc<Meta>>> {
         let published = self.inner.meta.get().cloned();

@@ -106,6 +106,10 @@ impl Storage for Lease {
         self.storage.usage()
     }
 
+    fn scrub(&self, range: Range<Vec<u8>>, done: OnDurable) {
+        self.storage.scrub(range, done);
+    }
+
     fn read_ahead(&self) -> &ReadAhead {
         self.storage.read_ahead()
     }

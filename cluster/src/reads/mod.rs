@@ -6,12 +6,14 @@ pub(crate) mod alarms;
 pub(crate) mod campaigns;
 pub(crate) mod consumers;
 pub(crate) mod devices;
+pub(crate) mod history;
 mod jobs;
 pub(crate) mod leases;
 pub(crate) mod mailboxes;
 pub(crate) mod readings;
 pub(crate) mod registrations;
 pub(crate) mod streams;
+pub(crate) mod summaries;
 mod view;
 
 pub(crate) use view::{Page, Read};
@@ -73,6 +75,13 @@ reads! {
     21 => campaigns::ListCandidates,
     22 => leases::HoldLease,
     23 => leases::ReleaseLease,
+    24 => readings::MeasuredOffsets,
+    25 => readings::ReadMeasured,
+    30 => summaries::ReadSummary,
+    35 => history::FindStored,
+    36 => history::ListRemembered,
+    37 => history::PlanErasure,
+    38 => history::GetDeviceType,
 }
 
 /// Sends a read to the shard's leader, which may be this node, and retries until `deadline`.

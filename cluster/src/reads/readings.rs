@@ -2,15 +2,18 @@
 
 use std::ops::Range;
 
+use drover_core::encoding::Input;
 use drover_core::ids::{DeviceId, LogTime, Offset};
+use drover_core::message::{Source, StoredMessage};
 use drover_core::query::Path;
 use drover_core::readings::{Grid, Reading};
 use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
-use crate::storage::at_length;
-use crate::storage::readings::{self, Wanted};
-use crate::wire::readings::ReadingsPage;
+use crate::storage::buckets::Chart;
+use crate::storage::readings::Subject;
+use crate::storage::{at_length, late, measured};
+use crate::wire::readings::{Progress, ReadingsPage};
 
 /// The newest reading of each name.
 #[derive(Debug, Encode, Decode)]
@@ -21,12 +24,12 @@ impl Read for NewestReadings {
     type Answer = Vec<Reading>;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
-        Ok(at_length(|| readings::newest(view.store, view.shard, &self.0))?)
+        Ok(at_length(|| Subject::new(view.store, view.shard, &self.0)?.newest())?)
     }
 }
 
 /// The readings of one name.
-#[derive(Debug, Encode, Decode)]
+#[derive(Debug, Clone, Encode, Decode)]
 pub(crate) struct ReadSeries {
     #[n(0)]
     pub(crate) device: DeviceId,
@@ -41,16 +44,74 @@ pub(crate) struct ReadSeries {
     /// Returns buckets of this length instead of single readings.
     #[n(5)]
     pub(crate) grid: Option<Grid>,
+    #[n(6)]
+    pub(crate) progress: Option<Progress>,
 }
 
 impl Read for ReadSeries {
     type Answer = ReadingsPage;
 
     fn run(&self, view: &ShardView<'_>) -> Result<ReadingsPage, ReadError> {
-        let Self { ref device, ref name, ref times, after, limit, grid } = *self;
+        let Self { ref device, ref name, ref times, after, limit, grid, progress } = *self;
         let path = &Path::parse(name).map_err(|wrong| ReadError::invalid("name", wrong))?.segments;
-        let wanted =
-            Wanted { name, path, times: times.clone(), after, grid, limit: limit as usize };
-        Ok(at_length(|| readings::series(view.store, view.shard, device, wanted))?)
+        let subject = Subject::new(view.store, view.shard, device)?;
+        Ok(at_length(|| match grid {
+            Some(grid) => {
+                subject.buckets(&Chart { path, times: times.clone(), grid }, after, progress)
+            }
+            None => subject.list(name, path, times, after, limit as usize),
+        })?)
+    }
+}
+
+/// The offsets that may have samples from a period.
+#[derive(Debug, Encode, Decode)]
+#[cbor(transparent)]
+pub(crate) struct MeasuredOffsets(#[n(0)] pub(crate) Range<LogTime>);
+
+impl Read for MeasuredOffsets {
+    type Answer = Vec<Range<Offset>>;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
+        Ok(at_length(|| late::offsets(view.store, view.shard, &self.0))?)
+    }
+}
+
+/// The messages of a device that may have samples from a period.
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct ReadMeasured {
+    #[n(0)]
+    pub(crate) device: DeviceId,
+    #[n(1)]
+    pub(crate) source: Source,
+    #[n(2)]
+    pub(crate) times: Range<LogTime>,
+    #[n(3)]
+    pub(crate) after: Option<Offset>,
+}
+
+#[derive(Debug, Encode, Decode)]
+#[cbor(context_bound = "Input")]
+pub struct MeasuredPage {
+    #[n(0)]
+    pub messages: Vec<StoredMessage>,
+    /// The offset after which the next page begins; `None` after the last page.
+    #[n(1)]
+    pub next: Option<Offset>,
+}
+
+impl Read for ReadMeasured {
+    type Answer = MeasuredPage;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<MeasuredPage, ReadError> {
+        let from = self.after.map(Offset::next).unwrap_or_default();
+        let wanted = measured::Wanted {
+            device: &self.device,
+            source: self.source,
+            times: self.times.clone(),
+            from,
+        };
+        let (messages, next) = at_length(|| measured::page(view.store, view.shard, &wanted))?;
+        Ok(MeasuredPage { messages, next })
     }
 }

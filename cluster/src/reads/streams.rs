@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage, StreamPage};
 use drover_core::shard::Stream;
 use minicbor::{Decode, Encode};
@@ -81,6 +81,9 @@ pub struct StreamState {
     /// The times that the log has passed twice, after a wrong clock. Their stamps do not rise with the offsets.
     #[n(8)]
     pub repeated: Range<LogTime>,
+    /// The cut that was the last erasure.
+    #[n(9)]
+    pub erased: Option<CutCount>,
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -90,7 +93,7 @@ impl Read for GetStreamState {
     type Answer = StreamState;
 
     fn run(&self, view: &ShardView<'_>) -> Result<StreamState, ReadError> {
-        let Stream { first, next, cursors, device_count, feedback, regressions, .. } =
+        let Stream { first, next, cursors, device_count, feedback, regressions, erased, .. } =
             state::stream(view.store, view.shard)?;
         Ok(StreamState {
             shard: view.shard,
@@ -102,6 +105,7 @@ impl Read for GetStreamState {
             next_feedback: feedback.next,
             feedback_cursors: feedback.cursors.into_iter().collect(),
             repeated: regressions.repeated(),
+            erased,
         })
     }
 }

@@ -5,6 +5,7 @@
 pub(crate) mod addresses;
 pub(crate) mod deferrals;
 pub(crate) mod flow_control;
+pub(crate) mod layouts;
 pub(crate) mod leases;
 pub(crate) mod live;
 pub(crate) mod liveness;

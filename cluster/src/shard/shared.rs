@@ -1,11 +1,12 @@
 //! Shared by all requests on this node. Set up once at the start.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drover_core::ids::{DeviceId, GroupId, LogTime, NodeId, ShardId};
 use drover_core::level::FeatureLevel;
 use drover_core::meta::Meta;
+use drover_core::shard::retention::Retention;
 use rand::Rng;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -20,6 +21,7 @@ use crate::raft::groups::Groups;
 use crate::sessions::addresses::Moments;
 use crate::sessions::deferrals::Deferrals;
 use crate::sessions::flow_control::FlowControl;
+use crate::sessions::layouts::Layouts;
 use crate::sessions::leases::Leases;
 use crate::sessions::live::LiveHub;
 use crate::sessions::liveness::Liveness;
@@ -30,7 +32,10 @@ use crate::shard::consumer_states::ConsumerStates;
 use crate::shard::router::Router;
 use crate::storage::Storage;
 use crate::timer_delay::TimerDelay;
-use crate::wire::request::{Failure, Response};
+use crate::wire::request::{Failure, Occupancy, Response};
+
+/// However small the disk is, a shard may keep this much.
+const DISK_SHARE_BYTES_MIN: u64 = 256 << 20;
 
 /// Shared by all requests on this node.
 #[derive(Debug)]
@@ -52,6 +57,9 @@ pub(crate) struct Shared {
     pub(crate) consumer_states: ConsumerStates,
     /// The readers of consumer groups in the shards that this node leads.
     pub(crate) leases: Leases,
+    pub(crate) layouts: Layouts,
+    /// The size of each shard, as retention has last measured it while this node led the shard.
+    pub(crate) occupancy: parking_lot::Mutex<BTreeMap<ShardId, Occupancy>>,
     /// Why this node has refused devices.
     pub(crate) device_problems: DeviceProblems,
     /// Limits requests of devices to each shard.
@@ -76,6 +84,18 @@ impl Shared {
         }
         let meta = self.meta().ok_or(Failure::NotInitialized)?;
         meta.allows(needed).map_err(|refusal| Failure::RefusedByMeta(refusal.into()))
+    }
+
+    /// The retention limits of a shard. The replicas of this node share their part of the disk equally.
+    pub(crate) fn retention(&self) -> Retention {
+        let Config { retention, disk_percent, node, .. } = self.config;
+        let share = || {
+            let percent = u64::from(disk_percent?);
+            let replicas = self.meta()?.placement.values().filter(|it| it.contains(&node)).count();
+            let bytes = self.storage.usage().ok()?.total_bytes / 100 * percent;
+            Some((bytes / replicas.max(1) as u64).max(DISK_SHARE_BYTES_MIN))
+        };
+        Retention { bytes_max: retention.bytes_max.or_else(share), ..retention }
     }
 
     /// The sum of the ends of this node's streams. It falls when a replica leaves.

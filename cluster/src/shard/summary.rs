@@ -57,6 +57,10 @@ fn group_summary(shared: &Shared, id: GroupId, group: &Group) -> GroupSummary {
             .ok(),
     }
     .unwrap_or_default();
+    let occupancy = match id {
+        GroupId::Shard(shard) if leads => shared.occupancy.lock().get(&shard).copied(),
+        GroupId::Shard(_) | GroupId::Meta => None,
+    };
     let matched: BTreeMap<_, _> = progress.matched.into_iter().collect();
     let replica = |node: NodeId| (node, matched.get(&node).copied());
     GroupSummary {
@@ -71,5 +75,6 @@ fn group_summary(shared: &Shared, id: GroupId, group: &Group) -> GroupSummary {
         next_offset: stream.next,
         device_count: stream.device_count,
         load: group.load(),
+        occupancy,
     }
 }

@@ -25,7 +25,7 @@ use super::tuning::{self, Settings};
 use super::usage::FreeSpace;
 use super::{
     Batch, Error, Export, Fence, Import, OnDurable, Order, ReadAhead, Record, ScanLimit, Storage,
-    Table, Usage, Write, export, import,
+    Table, Usage, Write, export, import, scrub,
 };
 
 /// A node's store.
@@ -147,7 +147,7 @@ impl Storage for RocksStorage {
         self.database.failure.check()?;
         let usage = self.free_space.usage()?;
         if usage.is_full() {
-            let Usage { free_bytes, reserve_bytes } = usage;
+            let Usage { free_bytes, reserve_bytes, .. } = usage;
             return Err(Error::Full { free_bytes, reserve_bytes });
         }
         let folder = import::folder(&self.settings.folder);
@@ -157,6 +157,10 @@ impl Storage for RocksStorage {
 
     fn usage(&self) -> Result<Usage, Error> {
         self.free_space.usage()
+    }
+
+    fn scrub(&self, range: Range<Vec<u8>>, done: OnDurable) {
+        scrub::start(Arc::clone(&self.database), range, done);
     }
 
     fn read_ahead(&self) -> &ReadAhead {

@@ -12,7 +12,7 @@ use drover_core::query::fleet::Row;
 use super::state::decoded;
 use super::stream::{self, PageLimit};
 use super::{Error, Storage, rules};
-use crate::wire::conditions::with_message;
+use crate::wire::conditions::{Body, with_item};
 use crate::wire::record;
 
 /// A read ends after the item that reaches this many bytes.
@@ -59,8 +59,8 @@ impl History for StoredHistory<'_> {
 
     fn messages(&self, times: Range<LogTime>, limit: usize, look: Look<'_>) -> Result<bool, Error> {
         let (items, has_more) = self.page(Source::Telemetry, times, limit)?;
-        for item in &items {
-            with_message(item, true, Some(self.row), |message| look(item.at, message));
+        for stored in &items {
+            with_item(stored, Body::Samples, Some(self.row), |item| look(stored.at, item));
         }
         Ok(has_more)
     }

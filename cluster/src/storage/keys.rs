@@ -13,6 +13,7 @@
 //! | `Group` | `0x05`, name of a consumer, `0x00`, offset | `DeadLetter` (shards) |
 //! | `Group` | `0xffffffff` in place of the prefix | the store's own id |
 //! | `Group` | the same, then `0x00` | `cluster_time::Checkpoint` |
+//! | `Group` | the same, then `0x01`, number of a shard | the shard, and `erasure::Scrubbed` |
 //! | `Device` | device id; `0x7f`, key of a module | `Device` |
 //! | `Twin` | as in `Device` | `Twin` |
 //! | `Registration` | device id | `Registration` of a device that another hub has |
@@ -32,8 +33,10 @@
 //! | `Index` | hash of a tag and its value, device id | empty: the device has this tag |
 //! | `Segment` | first offset, version, number | a piece of the file |
 //! | `Segment` | first offset, version, `0xffffffff` | `record.v1.SegmentRuns` |
-//! | `Segment` | `0xffffffffffffffff`, `0x00` | the stream is sealed up to this offset, 8 bytes |
-//! | `Segment` | `0xffffffffffffffff`, `0x01` | the history is, too, 8 bytes |
+//! | `Segment` | `0xffffffffffffffff`, `0x00` | `SealState`, three numbers of 8 bytes |
+//! | `Segment` | `0xffffffffffffffff`, `0x01` | the history is sealed up to this offset, 8 bytes |
+//! | `Segment` | `0xffffffffffffffff`, `0x02`, offset | offsets of a chunk that may be late, and a bound for their times |
+//! | `Rollup` | device id, `0x00`, day since 1970, generation | `rollup::Day` |
 //!
 //! Numbers are big-endian, so that keys sort as the numbers do. No device id contains a zero byte, so a device's keys never mix
 //! with those of a device whose id begins with its own. "Device id" includes modules: the key of a module is device id, `/`,
@@ -71,6 +74,15 @@ pub fn store_id() -> Vec<u8> {
 /// The key of the clock's checkpoint, which belongs to no group.
 pub fn clock() -> Vec<u8> {
     [store_id(), vec![0]].concat()
+}
+
+/// The key of this node's note about erasures in a shard, which belongs to no group.
+pub fn scrubbed(shard: ShardId) -> Vec<u8> {
+    [&all_scrubbed().start[..], &shard.number().to_be_bytes()].concat()
+}
+
+pub fn all_scrubbed() -> Range<Vec<u8>> {
+    [store_id(), vec![1]].concat()..[store_id(), vec![2]].concat()
 }
 
 pub fn applied(group: GroupId) -> Vec<u8> {

@@ -10,6 +10,7 @@
 //!
 //! RocksDB and a simulated disk implement it. Both pass one conformance suite.
 
+pub mod buckets;
 pub(crate) mod clock;
 mod commit;
 #[cfg(test)]
@@ -19,6 +20,8 @@ pub mod consumers;
 mod damage;
 mod db;
 pub(crate) mod dead_letters;
+pub mod duplicates;
+pub mod erasure;
 mod export;
 mod failure;
 mod fence;
@@ -28,10 +31,16 @@ mod identity;
 mod import;
 pub mod jobs;
 pub mod keys;
+pub mod late;
 pub mod mailbox;
+pub mod measured;
+pub mod occupancy;
 pub mod readings;
 pub mod registrations;
+pub mod rollups;
 pub mod rules;
+mod scan;
+mod scrub;
 pub mod segments;
 pub mod shares;
 pub mod simulated;
@@ -184,6 +193,7 @@ pub trait Import: Send {
 /// Free space on the disk, and the reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
+    pub total_bytes: u64,
     pub free_bytes: u64,
     /// Below this, new data is refused, so that necessary writes still have room.
     pub reserve_bytes: u64,
@@ -227,6 +237,12 @@ pub trait Storage: fmt::Debug + Send + Sync + 'static {
     fn import(&self, group: GroupId) -> Result<Box<dyn Import>, Error>;
 
     fn usage(&self) -> Result<Usage, Error>;
+
+    /// Calls `done` when the store's files no longer contain the records of this range that were deleted or replaced before. That
+    /// may take minutes. The default is for a store that keeps none.
+    fn scrub(&self, _range: Range<Vec<u8>>, done: OnDurable) {
+        done(Ok(()));
+    }
 
     /// Messages of segments that readers will ask for next.
     fn read_ahead(&self) -> &ReadAhead;

@@ -1,180 +1,268 @@
-//! Finds readings of one device in the JSON bodies of its messages. Buckets of sealed messages come from columns.
+//! Finds the readings of one device by the time of their samples: the newest ones, and those of one name one by one.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use drover_core::document::Value;
-use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
-use drover_core::message::{Sources, StoredMessage};
+use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
+use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::Segment;
-use drover_core::readings::{self, Bucket, Grid, Reading};
+use drover_core::readings::clock::LATE_MS;
+use drover_core::readings::samples::Sample;
+use drover_core::readings::{self, Clock, Reading};
 
-use super::segments::history::{Rows, Sealed};
+use super::keys::Shelf;
+use super::measured::{Opened, Run, Runs, Wanted};
 use super::segments::numbers::Found;
-use super::stream::{self, PageLimit, View, between_cuts};
-use super::{Error, Storage};
-use crate::wire::json::parse_value;
-use crate::wire::message::Content;
+use super::stream::{self, PageLimit, View, between_cuts, earliest_stamp};
+use super::{Error, Order, ScanLimit, Storage, Table, keys, rollups, state};
+use crate::wire::message::samples;
 use crate::wire::readings::ReadingsPage;
 
-/// Limits of the messages that are searched for one page.
-const PAGE: PageLimit =
-    PageLimit { messages: 500, bytes: 1024 * 1024, sources: Sources::TELEMETRY };
-/// Limits of the messages that are searched for the newest readings.
+/// Limits of the messages that are searched for the newest readings. Late ones have the same limits again.
 const NEWEST: PageLimit =
-    PageLimit { messages: 1_000, bytes: 8 * 1024 * 1024, sources: Sources::TELEMETRY };
-/// Limits of the segments and their rows that are read for one page of buckets.
-const SEGMENTS_MAX: usize = 256;
-const ROWS_MAX: usize = 256 * 1024;
+    PageLimit { messages: 5_000, bytes: 4 * 1024 * 1024, sources: Sources::TELEMETRY };
+const NEWEST_RUNS: ScanLimit = ScanLimit::records(10_000);
+const NEWEST_DAYS: usize = 31;
 /// Limit of names in an answer with the newest readings.
 const NAMES_MAX: usize = 1_000;
+/// When a page has parsed this much, it ends at the time that it has reached.
+pub(super) const PARSED_BYTES_MAX: u64 = 2 * 1024 * 1024;
+pub(super) const SOURCES: [Source; 2] = [Source::Telemetry, Source::Imports];
+pub(super) const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
 
-/// Which readings to look for.
-#[derive(Debug)]
-pub struct Wanted<'a> {
-    pub name: &'a str,
-    /// `name`, parsed.
-    pub path: &'a [Segment],
-    pub times: Range<LogTime>,
-    pub after: Option<Offset>,
-    /// `None`: single readings, at most `limit`.
-    pub grid: Option<Grid>,
-    pub limit: usize,
+/// A device, without the former devices of its id.
+#[derive(Clone, Copy)]
+pub struct Subject<'a> {
+    pub(super) storage: &'a dyn Storage,
+    pub(super) shard: ShardId,
+    pub(super) device: &'a DeviceId,
+    /// `None`: the device is deleted, and all generations count.
+    pub(super) generation: Option<GenerationId>,
 }
 
-/// The readings of one name in the order of time, or buckets of them.
-pub fn series(
-    storage: &dyn Storage,
-    shard: ShardId,
-    device: &DeviceId,
-    wanted: Wanted<'_>,
-) -> Result<ReadingsPage, Error> {
-    if let Some(grid) = wanted.grid {
-        let read = |view: &View| sealed_buckets(storage, shard, view, device, &wanted, grid);
-        if let Some(page) = between_cuts(storage, shard, read)? {
-            return Ok(page);
-        }
+impl<'a> Subject<'a> {
+    pub fn new(
+        storage: &'a dyn Storage,
+        shard: ShardId,
+        device: &'a DeviceId,
+    ) -> Result<Self, Error> {
+        let generation = state::device(storage, shard, device)?.map(|device| device.generation);
+        Ok(Self { storage, shard, device, generation })
     }
-    let Wanted { name, path, times, after, grid, limit } = wanted;
-    let messages = stream::history(storage, shard, device, times, after, PAGE)?;
-    let is_full = PAGE.is_reached_by(&messages);
-    let mut page =
-        ReadingsPage { next: messages.last().map(|last| last.offset), ..Default::default() };
-    for stored in messages {
-        let Some(body) = body(&stored) else { continue };
-        let Some(value) = readings::find(&body, path) else { continue };
-        let (at, offset) = (stored.at, stored.offset);
-        if let Some(grid) = grid {
-            readings::collect(&mut page.buckets, grid, at, value);
-            continue;
-        }
-        page.readings.push(Reading { at, offset, name: name.to_owned(), value: value.clone() });
-        if page.readings.len() >= limit {
-            page.next = Some(offset);
-            return Ok(page);
-        }
-    }
-    page.next.take_if(|_| !is_full);
-    Ok(page)
-}
 
-/// A page of buckets from columns. `None`: the next readings are only in bodies.
-fn sealed_buckets(
-    storage: &dyn Storage,
-    shard: ShardId,
-    view: &View,
-    device: &DeviceId,
-    wanted: &Wanted<'_>,
-    grid: Grid,
-) -> Result<Option<ReadingsPage>, Error> {
-    let sealed = Sealed::telemetry(storage, shard, view, device, &wanted.times, wanted.after)?;
-    let Some(mut sealed) = sealed else { return Ok(None) };
-    let name = readings::written(wanted.path);
-    let (mut page, mut segments, mut rows) = (ReadingsPage::default(), 0, 0);
-    while segments < SEGMENTS_MAX
-        && rows < ROWS_MAX
-        && let Some(run) = sealed.next_rows()?
-        && let Some(buckets) = column_buckets(&run, &name, grid)?
-    {
-        readings::extend(&mut page.buckets, buckets);
-        page.next = Some(run.segment.last());
-        segments += 1;
-        rows += run.rows.len();
+    pub(super) fn has(&self, generation: GenerationId) -> bool {
+        self.generation.is_none_or(|own| own == generation)
     }
-    Ok(page.next.is_some().then_some(page))
-}
 
-/// `None`: no column has these readings.
-fn column_buckets(run: &Rows<'_>, name: &str, grid: Grid) -> Result<Option<Vec<Bucket>>, Error> {
-    if !run.segment.has_all(Sources::TELEMETRY) {
-        return Ok(None);
+    /// Whether all rows of a sealed run are known to be this device's.
+    pub(super) fn owns(&self, run: &Run) -> bool {
+        self.generation.is_none_or(|own| run.record.generation == Some(own.get()))
     }
-    let mut numbers = run.segment.numbers()?;
-    let column = match numbers.column(name) {
-        Found::Column(column) => column,
-        Found::Absent => return Ok(Some(Vec::new())),
-        Found::InBodies => return Ok(None),
-    };
-    let is_one_bucket = grid.start(run.first_at) == grid.start(run.last_at);
-    let times = if is_one_bucket {
-        vec![run.first_at; run.rows.len()]
-    } else {
-        numbers.times(&run.rows)?
-    };
-    let values = times.into_iter().zip(numbers.values(column, &run.rows)?);
-    let values: Vec<_> = values.filter_map(|(at, value)| Some((grid.start(at), value?))).collect();
-    let bucket = |values: &[(LogTime, f64)]| {
-        let value = |(_, number): &(LogTime, f64)| column.kind.value(*number);
-        let (first, last) = (values.first().map(value), values.last().map(value));
-        let mut bucket =
-            Bucket { count: values.len() as u64, first, last, ..Bucket::empty(values[0].0) };
-        for (_, number) in values {
-            bucket.numbers.add(*number);
-        }
-        bucket
-    };
-    Ok(Some(values.chunk_by(|one, next| one.0 == next.0).map(bucket).collect()))
-}
 
-/// The newest reading of each name, searched in the device's last messages only.
-pub fn newest(
-    storage: &dyn Storage,
-    shard: ShardId,
-    device: &DeviceId,
-) -> Result<Vec<Reading>, Error> {
-    let mut newest: BTreeMap<String, Reading> = BTreeMap::new();
-    for stored in stream::newest(storage, shard, device, NEWEST)? {
-        let Some(body) = body(&stored) else { continue };
-        readings::visit(&body, &mut |name, value| {
-            if newest.len() >= NAMES_MAX {
-                return ControlFlow::Break(());
+    pub(super) fn runs(
+        &self,
+        view: &'a View,
+        source: Source,
+        times: Range<LogTime>,
+        from: Offset,
+    ) -> Result<Runs<'a>, Error> {
+        Runs::new(
+            self.storage,
+            self.shard,
+            view,
+            Wanted { device: self.device, source, times, from },
+        )
+    }
+
+    /// Shows each sample of these messages.
+    pub(super) fn for_samples(
+        &self,
+        messages: &[StoredMessage],
+        mut look: impl FnMut(&StoredMessage, &Sample),
+    ) {
+        for stored in messages.iter().filter(|stored| self.has(stored.generation)) {
+            for sample in samples(stored) {
+                look(stored, &sample);
             }
-            if !newest.contains_key(name) {
-                let (at, offset) = (stored.at, stored.offset);
-                let reading = Reading { at, offset, name: name.to_owned(), value: value.clone() };
-                newest.insert(name.to_owned(), reading);
+        }
+    }
+
+    /// The readings of one name in a period, oldest first. At the start of the period, only those after the offset `after` count.
+    ///
+    /// A page ends after `limit` readings, but never between readings that have the same time and message.
+    pub fn list(
+        &self,
+        name: &str,
+        path: &[Segment],
+        times: &Range<LogTime>,
+        after: Option<Offset>,
+        limit: usize,
+    ) -> Result<ReadingsPage, Error> {
+        let (column, place) =
+            (readings::written(path), |reading: &Reading| (reading.at, reading.offset));
+        between_cuts(self.storage, self.shard, |view| {
+            let (mut page, mut end, mut bytes) = (ReadingsPage::default(), times.end, 0);
+            for source in SOURCES {
+                let mut runs = self.runs(view, source, times.start..end, Offset::default())?;
+                while let Some((run, opened)) = runs.next_opened()? {
+                    let earliest = LogTime::new(run.measured().earliest_ms);
+                    // The bounds of neighbouring runs overlap, so a page must reach well beyond its start.
+                    if bytes >= PARSED_BYTES_MAX && earliest > times.start.plus_ms(LATE_MS) {
+                        (end, runs.wanted.times.end) = (earliest, earliest);
+                        continue;
+                    }
+                    let messages = narrowed(
+                        opened,
+                        &column,
+                        &(times.start..end),
+                        self.owns(&run).then_some(limit),
+                    )?;
+                    bytes += messages.iter().map(|stored| stored.message.bytes()).sum::<u64>();
+                    self.for_samples(&messages, |stored, sample| {
+                        let is_next = (sample.time, Some(stored.offset)) > (times.start, after)
+                            && sample.time < end;
+                        let value = readings::find(&sample.values, path).filter(|_| is_next);
+                        page.readings
+                            .extend(value.map(|value| reading(stored, sample, name, value)));
+                    });
+                    page.readings.sort_by_key(place);
+                    if let Some(last) = page.readings.get(limit.max(1) - 1).map(place) {
+                        page.readings.retain(|reading| place(reading) <= last);
+                        end = end.min(last.0.next());
+                        runs.wanted.times.end = end;
+                    }
+                }
             }
-            ControlFlow::Continue(())
+            page.readings.retain(|reading| reading.at < end);
+            (page.next_time, page.next) =
+                match page.readings.last().filter(|_| page.readings.len() >= limit) {
+                    Some(last) => (Some(last.at), Some(last.offset)),
+                    None if end < times.end => (Some(end.minus_ms(1)), Some(Offset::new(u64::MAX))),
+                    None => (None, None),
+                };
+            Ok(page)
+        })
+    }
+
+    /// The reading of each name that was measured last, sorted by name.
+    pub fn newest(&self) -> Result<Vec<Reading>, Error> {
+        let Self { storage, shard, device, .. } = *self;
+        let messages = between_cuts(storage, shard, |view| {
+            let mut messages = self.unsealed(view)?;
+            let has_rollups = view.sealed.rolled >= view.sealed.until;
+            // The last message tells the state of the clock, which rollups do not know.
+            if !has_rollups || !messages.iter().any(|stored| stored.source == Source::Telemetry) {
+                let limit = if has_rollups { PageLimit { messages: 1, ..NEWEST } } else { NEWEST };
+                messages.extend(stream::newest(storage, shard, device, limit)?);
+            }
+            Ok(messages)
+        })?;
+        let mut newest: BTreeMap<String, Reading> = BTreeMap::new();
+        self.for_samples(&messages, |stored, sample| {
+            readings::visit(&sample.values, &mut |name, value| {
+                let is_later =
+                    |known: &Reading| (known.at, known.offset) <= (sample.time, stored.offset);
+                if newest.get(name).map_or(newest.len() < NAMES_MAX, is_later) {
+                    newest.insert(name.to_owned(), reading(stored, sample, name, value));
+                }
+                ControlFlow::Continue(())
+            });
         });
+        let days = rollups::some(storage, shard, device, &EVER, Order::Descending, NEWEST_DAYS)?;
+        for stored in days.iter().filter(|stored| self.has(stored.generation)) {
+            let next_day = stored.midnight.plus_ms(readings::rollup::DAY_MS);
+            for name in stored.day.names() {
+                let known = newest.get(name).map(|known| known.at);
+                if known.map_or(newest.len() < NAMES_MAX, |known| known < next_day)
+                    && let Some(hours) = stored.day.total(name)
+                    && let Some(day) =
+                        hours.buckets(stored.midnight, &EVER, |_| stored.midnight).pop()
+                    && let Some(((_, at), value)) = day.times.zip(day.last)
+                    && known < Some(at)
+                {
+                    let (name, offset) = (name.to_owned(), Offset::default());
+                    newest.insert(name.clone(), Reading { at, offset, name, value, clock: None });
+                }
+            }
+        }
+        Ok(newest.into_values().collect())
     }
-    Ok(newest.into_values().collect())
+
+    /// The last messages that are not sealed. A backlog does not crowd out the present, which may have come before it.
+    fn unsealed(&self, view: &View) -> Result<Vec<StoredMessage>, Error> {
+        let Self { storage, shard, device, .. } = *self;
+        let since = earliest_stamp(storage, shard, &view.stream, view.sealed.until)?;
+        let (mut messages, mut used) = (Vec::new(), BTreeMap::<_, (u64, u64)>::new());
+        for source in SOURCES {
+            // A stamp later than the log's time is wrong: it comes from before a regression.
+            let range = keys::history_between(
+                shard,
+                device,
+                Shelf::of(source),
+                since,
+                view.stream.at.next().max(since),
+            );
+            let runs = storage.scan(Table::History, range, Order::Descending, NEWEST_RUNS)?;
+            let mut runs = runs.into_iter().map(Run::of).collect::<Result<Vec<_>, _>>()?;
+            runs.retain(|run| run.source() == source);
+            runs.sort_by_key(|run| std::cmp::Reverse(run.measured().latest_ms));
+            for run in runs {
+                let (count, bytes) =
+                    used.entry((source, run.record.measured.is_some())).or_default();
+                if *count < NEWEST.messages as u64 && *bytes < NEWEST.bytes as u64 {
+                    (*count, *bytes) = (*count + run.record.count, *bytes + run.record.bytes);
+                    let opened = run.open(storage, shard, view, device, Offset::default())?;
+                    messages.extend(
+                        opened.map(Opened::messages).transpose()?.into_iter().flatten().rev(),
+                    );
+                }
+            }
+        }
+        Ok(messages)
+    }
 }
 
-/// `None` if the body is not JSON.
-fn body(stored: &StoredMessage) -> Option<Value> {
-    let content = Content::decode(stored.message.clone()).ok()?;
-    parse_value(content.json()?).ok()
+/// The messages of a run. Of a sealed one, only those around the first `limit` readings of a name in a period, if a column tells.
+fn narrowed(
+    opened: Opened<'_>,
+    name: &str,
+    times: &Range<LogTime>,
+    limit: Option<usize>,
+) -> Result<Vec<StoredMessage>, Error> {
+    let Opened::Rows(segment, rows) = &opened else { return opened.messages() };
+    let mut numbers = segment.numbers()?;
+    let (column, limit) = match (numbers.column(name), limit) {
+        (Found::Absent, _) => return Ok(Vec::new()),
+        (Found::Column(column), Some(limit)) if segment.has_all(Sources::SAMPLES) => {
+            (column, limit)
+        }
+        (Found::Column(_) | Found::InBodies, _) => return segment.rows(rows.clone()),
+    };
+    let all = numbers.times(rows)?.into_iter().zip(numbers.values(column, rows)?).enumerate();
+    let mut wanted: Vec<_> = all
+        .filter_map(|(row, (time, value))| {
+            (value.is_some() && times.contains(&time)).then_some((time, row))
+        })
+        .collect();
+    wanted.sort_unstable();
+    // Readings at the very start may have been on the page before.
+    let at_start = wanted.partition_point(|(time, _)| *time == times.start);
+    let wanted = wanted.iter().take(at_start + limit).map(|(_, row)| *row);
+    let Some((first, last)) = wanted.clone().min().zip(wanted.max()) else { return Ok(Vec::new()) };
+    let offsets = numbers.offsets(rows)?;
+    let first = offsets.partition_point(|offset| *offset < offsets[first]);
+    segment.rows(rows.start + first..rows.start + last + 1)
 }
 
-/// Fills the gaps between buckets with empty ones.
-pub fn with_gaps(buckets: Vec<Bucket>, grid: Grid, times: Range<LogTime>) -> Vec<Bucket> {
-    let mut buckets = buckets.into_iter().peekable();
-    let mut start = grid.start(times.start);
-    let mut whole = Vec::new();
-    while start < times.end {
-        let bucket = buckets.next_if(|bucket| bucket.start == start);
-        whole.push(bucket.unwrap_or_else(|| Bucket::empty(start)));
-        start = start.plus_ms(grid.every_ms());
+fn reading(stored: &StoredMessage, sample: &Sample, name: &str, value: &Value) -> Reading {
+    let clock = Clock { received: stored.at, source: sample.source, claimed: sample.claimed };
+    let clock = (stored.source == Source::Telemetry).then_some(clock);
+    Reading {
+        at: sample.time,
+        offset: stored.offset,
+        name: name.to_owned(),
+        value: value.clone(),
+        clock,
     }
-    whole
 }

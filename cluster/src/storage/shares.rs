@@ -10,6 +10,7 @@ use drover_proto::record;
 use prost::Message as _;
 
 use super::keys::Shelf;
+use super::occupancy::stored_part;
 use super::segments::{self, Segment};
 use super::state::decoded;
 use super::stream::between_cuts;
@@ -85,7 +86,10 @@ fn summary(
     for (_, source, bytes) in &found {
         *sources.entry(*source).or_default() += bytes;
     }
+    let bytes = sources.values().sum();
+    let weight = Segment::of(storage, shard, chunk).map(|segment| segment.weight()).transpose()?;
     Ok(ChunkSummary {
+        stored: weight.map_or(bytes, |weight| stored_part(weight, bytes)),
         first: first.max(from),
         end: wire::record::chunk_end(chunk),
         at: stream.regressions.appended(last_offset(chunk), last_at(chunk)),

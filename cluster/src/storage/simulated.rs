@@ -418,7 +418,8 @@ impl Storage for SimulatedStorage {
     }
 
     fn usage(&self) -> Result<Usage, Error> {
-        Ok(Usage { free_bytes: self.working()?.free_bytes, reserve_bytes: 1 })
+        let free_bytes = self.working()?.free_bytes;
+        Ok(Usage { total_bytes: u64::MAX, free_bytes, reserve_bytes: 1 })
     }
 
     fn read_ahead(&self) -> &ReadAhead {

@@ -489,7 +489,7 @@ fn history_place(device: &DeviceId, key: &[u8]) -> Result<(LogTime, Offset), Err
 }
 
 /// The messages of one run whose offsets are `first` or later.
-fn run_messages(
+pub(super) fn run_messages(
     storage: &dyn Storage,
     shard: ShardId,
     device: &DeviceId,

@@ -67,6 +67,8 @@ tables! {
     Job = 10, "job", Plain;
     /// Registrations of devices that other hubs have, by device id.
     Registration = 11, "registration", Plain;
+    /// The hourly statistics of readings, by device and day. Replicas add to them when they seal.
+    Rollup = 12, "rollup", Plain;
 }
 
 impl Table {

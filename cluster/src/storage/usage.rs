@@ -46,6 +46,7 @@ impl FreeSpace {
         })?;
         let share = || (disk.f_blocks * disk.f_frsize / RESERVE_SHARE).max(RESERVE_BYTES_MIN);
         Ok(Usage {
+            total_bytes: disk.f_blocks * disk.f_frsize,
             free_bytes: disk.f_bavail * disk.f_frsize,
             reserve_bytes: self.reserve_bytes.unwrap_or_else(share),
         })

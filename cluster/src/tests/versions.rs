@@ -157,8 +157,8 @@ async fn replay_and_compare(stored: &Arc<dyn Storage>, group: GroupId) {
     for table in Table::APPLIED {
         let [mut old, mut new] =
             [&**stored, &*replayed].map(|it| scan(it, table, keys::all(group)));
-        // Sealing does not pass through the log. It replaces chunks and their history.
-        if matches!(table, Table::Stream | Table::History | Table::Segment) {
+        // Sealing does not pass through the log. It replaces chunks and their history, and adds rollups.
+        if matches!(table, Table::Stream | Table::History | Table::Segment | Table::Rollup) {
             old.retain(|key, value| new.contains_key(key) && !is_segment(table, value));
             new.retain(|key, _| old.contains_key(key));
         }

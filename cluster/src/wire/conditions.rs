@@ -5,6 +5,7 @@ use drover_core::message::StoredMessage;
 use drover_core::query::Datum;
 use drover_core::query::fleet::Row;
 use drover_core::query::routing::{Message, System};
+use drover_core::rules::Item;
 
 use super::json::parse_value;
 use super::message::{Content, Property};
@@ -14,19 +15,40 @@ pub(crate) fn utf8_body(content: &Content) -> Option<Value> {
     parse_value(content.json()?).ok()
 }
 
+/// How a rule reads the body of an item.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Body {
+    Unread,
+    Samples,
+    /// All samples count at the time when they were received, because some builds of the cluster know no late alarms.
+    SamplesAsReceived,
+}
+
 /// Shows an item as rules see it. `None`: this build cannot read it.
 ///
 /// Rules read only UTF-8, so that they agree with back-tests, whose columns are made from such bodies.
-pub(crate) fn with_message<T>(
+pub(crate) fn with_item<T>(
     stored: &StoredMessage,
-    needs_body: bool,
+    body: Body,
     twin: Option<Row<'_>>,
-    look: impl FnOnce(&Message<'_>) -> T,
+    look: impl FnOnce(Item<'_, '_>) -> T,
 ) -> Option<T> {
-    show(stored, needs_body, utf8_body, twin, look)
+    let content = notifications::content(stored).ok()?;
+    let is_read = body != Body::Unread;
+    let mut samples = if is_read { content.samples(stored.at, stored.source) } else { Vec::new() };
+    samples.sort_by_key(|sample| sample.time);
+    if body == Body::SamplesAsReceived {
+        for sample in &mut samples {
+            sample.time = stored.at;
+        }
+    }
+    let whole = (is_read && samples.is_empty()).then(|| utf8_body(&content)).flatten();
+    Some(with_content(stored, &content, whole, twin, |message| {
+        look(Item { source: stored.source, message, samples: &samples })
+    }))
 }
 
-/// The same with another way to read the body.
+/// Shows an item as routes see it. `None`: this build cannot read it.
 pub(crate) fn show<T>(
     stored: &StoredMessage,
     needs_body: bool,
@@ -35,15 +57,25 @@ pub(crate) fn show<T>(
     look: impl FnOnce(&Message<'_>) -> T,
 ) -> Option<T> {
     let content = notifications::content(stored).ok()?;
-    let body = || read_body(&content);
+    let body = (needs_body && content.json().is_some()).then(|| read_body(&content)).flatten();
+    Some(with_content(stored, &content, body, twin, look))
+}
+
+fn with_content<T>(
+    stored: &StoredMessage,
+    content: &Content,
+    body: Option<Value>,
+    twin: Option<Row<'_>>,
+    look: impl FnOnce(&Message<'_>) -> T,
+) -> T {
     let property =
         |(name, value): &Property| (name.to_lowercase(), value.clone().unwrap_or_default());
-    Some(look(&Message {
+    look(&Message {
         properties: content.application.iter().map(property).collect(),
-        system: &|system| self::system(system, stored, &content),
-        body: (needs_body && content.json().is_some()).then(body).flatten(),
+        system: &|system| self::system(system, stored, content),
+        body,
         twin,
-    }))
+    })
 }
 
 fn system<'a>(system: System, stored: &'a StoredMessage, content: &'a Content) -> Datum<'a> {

@@ -5,6 +5,10 @@
 
 use bytes::Bytes;
 use drover_core::change::Message;
+use drover_core::ids::LogTime;
+use drover_core::message::{Source, StoredMessage};
+use drover_core::readings::layout::Layout;
+use drover_core::readings::samples::{self, Envelope, Sample};
 use drover_proto::record;
 use prost::Message as _;
 
@@ -46,6 +50,18 @@ impl Content {
         })
     }
 
+    /// The samples of a message that was received at this time, in the order of its body.
+    pub fn samples(&self, received: LogTime, source: Source) -> Vec<Sample> {
+        let envelope = Envelope {
+            received,
+            created: self.system_property("iothub-creation-time-utc"),
+            layout: self.system_property(Layout::PROPERTY),
+            is_import: source == Source::Imports,
+        };
+        let body = self.json().filter(|_| source.has_samples());
+        body.map(|body| samples::of(body, &envelope)).unwrap_or_default()
+    }
+
     /// The value of a system property that the sender has given.
     pub fn system_property(&self, name: &str) -> Option<&str> {
         let property = self.system.iter().find(|(given, _)| given == name);
@@ -63,6 +79,13 @@ impl Content {
             application: message.application.into_iter().map(property).collect(),
         })
     }
+}
+
+/// The samples of a stored item, in the order of its body. An event has none.
+pub fn samples(stored: &StoredMessage) -> Vec<Sample> {
+    let content = stored.source.has_samples().then(|| Content::decode(stored.message.clone()));
+    let content = content.and_then(Result::ok);
+    content.map(|content| content.samples(stored.at, stored.source)).unwrap_or_default()
 }
 
 /// Counts the properties of an encoded message without copying them.

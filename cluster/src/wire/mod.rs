@@ -13,6 +13,7 @@ pub mod problem;
 pub mod readings;
 pub mod record;
 pub mod request;
+pub(crate) mod zones;
 
 #[cfg(test)]
 pub(crate) mod testing;

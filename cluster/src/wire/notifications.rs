@@ -21,13 +21,13 @@ use super::record;
 
 /// The content of a stream item: telemetry as the device sent it, an event as a [`Notification`].
 pub fn content(stored: &StoredMessage) -> Result<Content, Invalid> {
-    if stored.source == Source::Telemetry {
+    if stored.source.has_samples() {
         return Content::decode(stored.message.clone());
     }
     Ok(Notification::read(stored)?.into_content(&stored.device, stored.at))
 }
 
-/// Azure IoT Hub's name for a source of messages. Azure has none for commands, alarms, uploads and firmware.
+/// Azure IoT Hub's name for a source of messages. Azure has none for commands, alarms, uploads, firmware and imports.
 pub fn source_name(source: Source) -> &'static str {
     match source {
         Source::Telemetry => "Telemetry",
@@ -38,6 +38,7 @@ pub fn source_name(source: Source) -> &'static str {
         Source::Alarms => "deviceAlarmEvents",
         Source::Uploads => "deviceUploadEvents",
         Source::Firmware => "deviceFirmwareEvents",
+        Source::Imports => "deviceImports",
     }
 }
 

@@ -1,6 +1,6 @@
 //! Readings between nodes.
 
-use drover_core::ids::Offset;
+use drover_core::ids::{LogTime, Offset};
 use drover_core::readings::{Bucket, Reading};
 use minicbor::{Decode, Encode};
 
@@ -14,4 +14,23 @@ pub struct ReadingsPage {
     /// The offset after which the next page begins; `None` after the last page.
     #[n(2)]
     pub next: Option<Offset>,
+    /// Of single readings: the time at which the next page begins.
+    #[n(3)]
+    pub next_time: Option<LogTime>,
+    /// Of buckets: how far the pages have come.
+    #[n(4)]
+    pub progress: Option<Progress>,
+    /// Of the first page of buckets: retention has removed the messages that were received before this time.
+    #[n(5)]
+    pub kept_from: Option<LogTime>,
+}
+
+/// Buckets are made in several passes over a device's history.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Progress {
+    #[n(0)]
+    pub pass: u8,
+    /// The first page had the whole hours of the messages before this offset, from rollups.
+    #[n(1)]
+    pub rolled: Option<Offset>,
 }

@@ -118,6 +118,40 @@ pub struct GroupSummary {
     /// The write load in bytes per second.
     #[n(10)]
     pub load: u64,
+    /// Only from a leader.
+    #[n(11)]
+    pub occupancy: Option<Occupancy>,
+}
+
+/// The disk that a shard's stream takes at its leader, and the limits there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Occupancy {
+    #[n(0)]
+    pub stored_bytes: u64,
+    /// `None`: there is too little to tell.
+    #[n(1)]
+    pub bytes_per_day: Option<u64>,
+    #[n(2)]
+    pub bytes_max: Option<u64>,
+    #[n(3)]
+    pub age_ms_max: Option<u64>,
+    /// The part of the stored bytes that is not compressed yet.
+    #[n(4)]
+    pub unsealed_bytes: u64,
+    /// The size of all items as they were sent, at that moment.
+    #[n(5)]
+    pub item_bytes: u64,
+}
+
+impl Occupancy {
+    /// Whether an import must wait for sealing, now that the stream has this many bytes of items. Otherwise retention would delete
+    /// much compressed history, or the import itself, to make room for bytes that soon shrink.
+    pub(crate) fn awaits_sealing(self, item_bytes: u64) -> bool {
+        let grown = item_bytes.saturating_sub(self.item_bytes);
+        self.bytes_max.is_some_and(|max| {
+            self.unsealed_bytes + grown > max / 10 && self.stored_bytes + grown > max / 10 * 9
+        })
+    }
 }
 
 impl Failure {

@@ -24,11 +24,11 @@ use drover_core::ids::{
 };
 use drover_core::message::Sources;
 use drover_core::operations::{
-    Configure, Connect, Create, Delete, Disconnect, EndConnection, PatchReported, Subscribe,
-    Supplement, Telemetry, Unsubscribe, Update, UpdateTwin,
+    Configure, Connect, Create, Delete, Disconnect, EndConnection, Import, ImportVersion,
+    PatchReported, Subscribe, Supplement, Telemetry, Unsubscribe, Update, UpdateTwin,
 };
 use drover_core::shard_operations::{
-    AddDeadLetter, CommitCursor, ConfigureTwins, DeleteCursor, ForgetJobs, Log, MoveActions,
+    AddDeadLetter, CommitCursor, ConfigureTwins, DeleteCursor, Erase, ForgetJobs, Log, MoveActions,
     RemoveDeadLetters, Retain, RetainFeedback, SavePosition, SeekCursor, Thin,
 };
 use drover_core::stream::{RulesProgress, Stream};
@@ -211,6 +211,15 @@ fn session_change() -> impl Strategy<Value = DeviceChange> {
     ]
 }
 
+fn import() -> impl Strategy<Value = Import> {
+    (any::<(u64, Option<u64>)>(), prop::collection::vec(message(), 0..3)).prop_map(
+        |((generation, imported), messages)| {
+            let (generation, imported) = (GenerationId::new(generation), imported.map(Offset::new));
+            Import { seen: ImportVersion { generation, imported }, messages }
+        },
+    )
+}
+
 fn twin_change() -> impl Strategy<Value = DeviceChange> {
     let mode = prop::sample::select(vec![TwinUpdate::Merge, TwinUpdate::Replace]);
     let section = || prop::option::of(object());
@@ -255,6 +264,11 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
             bytes
         }
         .into()),
+        (cuts(), thinning(), any::<(u64, bool)>()).prop_map(
+            |(cuts, thinning, (bytes, is_last))| {
+                Erase { cuts, thinning, bytes, is_last }.into()
+            }
+        ),
         offset().prop_map(|before| RetainFeedback { before }.into()),
         (".{0,4}", prop::option::of(offset())).prop_map(|(consumer, next)| SavePosition {
             consumer,
@@ -306,6 +320,7 @@ pub(crate) fn change() -> impl Strategy<Value = Change> {
         configure().prop_map(DeviceChange::Configure),
         firmware::step().prop_map(DeviceChange::from),
         Just(DeviceChange::from(EndConnection)),
+        import().prop_map(DeviceChange::from),
     ];
     prop_oneof![
         4 => (device_id(), of_device).prop_map(|(device, change)| Change::Device(device, change)),
@@ -350,6 +365,7 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
             mailbox,
             modules,
             uploads,
+            imported: (at % 2 == 0).then(|| Offset::new(at)),
             registration,
         }
     })
@@ -424,6 +440,7 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                 regressions,
                 rules,
                 actions: u32::try_from(cuts >> 31).ok(),
+                erased: (cuts % 2 == 0).then(|| CutCount::new(cuts / 2)),
             }
         },
     )

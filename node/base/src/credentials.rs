@@ -317,6 +317,7 @@ mod tests {
             mailbox: drover_core::mailbox::Head::default(),
             modules: BTreeSet::new(),
             uploads: drover_core::upload::Uploads::default(),
+            imported: None,
             registration: None,
         }
     }

@@ -128,7 +128,8 @@ fn list(alarms: &[Alarm], out: &mut Output<'_>) -> Result<(), Failure> {
         let Alarm { rule, assignee, text, .. } = alarm;
         let (device, raised) =
             (json::name(&alarm.device_id, &alarm.module_id), json::time_cell(alarm.raised));
-        table.row([&severity(alarm), &device, rule, &raised, state(alarm), assignee, text]);
+        let state = format!("{}{}", state(alarm), late(alarm));
+        table.row([&severity(alarm), &device, rule, &raised, &state, assignee, text]);
     })
 }
 
@@ -168,11 +169,16 @@ fn print(change: &AlarmChange, out: &mut Output<'_>) -> Result<(), Failure> {
         "acknowledged" => by(alarm.acknowledged.as_ref()),
         "commented" => alarm.comments.last().map(comment).unwrap_or_default(),
         "assigned" => format!(" to {}", alarm.assignee),
-        "raised" if !response.is_empty() => format!(", command: {response}"),
+        "raised" | "updated" if !response.is_empty() => format!(", command: {response}"),
         _ => String::new(),
     };
     let text = if text.is_empty() { String::new() } else { format!(" ({text})") };
-    out.line(&format!("{time} {:<8} {device} {rule}{text} {}{by}", severity(alarm), change.step))
+    let (severity, step, late) = (severity(alarm), &change.step, late(alarm));
+    out.line(&format!("{time} {severity:<8} {device} {rule}{text} {step}{late}{by}"))
+}
+
+fn late(alarm: &Alarm) -> &'static str {
+    if alarm.late { " (late)" } else { "" }
 }
 
 fn by(note: Option<&AlarmNote>) -> String {

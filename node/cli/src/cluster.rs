@@ -10,18 +10,20 @@ use drover_base::credentials::token::is_own_host;
 use drover_core::definitions::OWNER;
 use drover_proto::admin::{
     ClusterStatus, InitializeRequest, InitializeResponse, Member, MemberState, NodeStatus,
-    ReplicaStatus, ShardStatus,
+    ReplicaStatus, RetentionStatus, ShardStatus,
 };
 use serde_json::json;
 use tonic::Status;
 
 use super::client::{Client, HubArguments};
+use super::firmware::bar::size;
 use super::output::{Form, Output, Table, counted, printable};
 use super::zones::Zones;
 use super::{Failure, backup, drain, files, json, members, policies, replicas, upgrade};
 
 /// Pause between two updates of `status --watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+const DAYS_SHOWN_MAX: f64 = 36_525.0;
 
 #[derive(Debug, Subcommand)]
 #[expect(private_interfaces, reason = "other packages only parse a command and pass it back")]
@@ -240,6 +242,9 @@ fn show(status: &ClusterStatus, shards: bool, out: &mut Output<'_>) -> Result<()
             printable(&status.restoring)
         ))?;
     }
+    if let Some(retention) = &status.retention {
+        out.line(&history(retention))?;
+    }
     out.table(&nodes_table(&status.nodes))?;
     let zones = Zones::of(status);
     if shards {
@@ -255,6 +260,23 @@ fn show(status: &ClusterStatus, shards: bool, out: &mut Output<'_>) -> Result<()
         return Ok(());
     }
     members::show(status, out)
+}
+
+fn history(retention: &RetentionStatus) -> String {
+    let days = |days: f64| format!("{days:.*} days", usize::from(days < 10.0));
+    let room = match retention.bytes_max {
+        0 => String::new(),
+        bytes => format!(" of {}", size(bytes)),
+    };
+    let age = retention.days_max.map_or(String::new(), |max| format!(", kept for {}", days(max)));
+    let fit = match retention.days_that_fit {
+        Some(fit) if fit >= DAYS_SHOWN_MAX => {
+            "; more than 100 years fit at the present rate".into()
+        }
+        Some(fit) => format!("; about {} fit at the present rate", days(fit)),
+        None => String::new(),
+    };
+    format!("History: {}{room}{age}{fit}", size(retention.stored_bytes))
 }
 
 fn cluster_name(status: &ClusterStatus) -> String {

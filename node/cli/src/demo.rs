@@ -3,14 +3,16 @@
 //! Each device connects with a token, reads its twin, obeys the desired property `intervalSeconds`, reports what it has
 //! taken, sends readings at QoS 1, and answers commands and methods. If its connection is lost, it connects to the next
 //! node. [`factory`] says which devices there are and what they measure, [`rules`] when there is an alarm, and [`firmware`]
-//! how they are updated.
+//! how they are updated. [`history`] gives them their types and two weeks of earlier readings.
 
 mod board;
 mod factory;
 mod firmware;
+mod history;
 mod link;
 mod readings;
 mod rules;
+mod signals;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,6 +32,7 @@ use self::factory::Machine;
 pub use self::factory::{DEVICES, Part};
 use self::firmware::Offer;
 pub use self::firmware::upload_images;
+pub use self::history::import_history;
 use self::link::{Link, Received};
 pub use self::rules::rules;
 use drover_base::{clock, credentials};
@@ -80,7 +83,7 @@ impl Device {
             match stop.run_until_cancelled(session).await {
                 None => return,
                 Some(Ok(pause)) => {
-                    if stop.run_until_cancelled(sleep(pause)).await.is_none() {
+                    if stop.run_until_cancelled(machine.stay_away(pause)).await.is_none() {
                         return;
                     }
                 }
@@ -109,6 +112,10 @@ impl Device {
         link.subscribe(&topics.each_ref().map(String::as_str)).await?;
         link.publish("$iothub/twin/GET/?$rid=1", String::new()).await?;
         report(&mut link, machine).await?;
+        if !machine.backlog.is_empty() {
+            self.send(&mut link, json!(machine.backlog)).await?;
+            machine.backlog.clear();
+        }
         let mut readings_due = every(machine.interval_s);
         let mut ping_due = interval(PING_EVERY);
         ping_due.reset();
@@ -116,7 +123,7 @@ impl Device {
         let away = crash.or(part.away).map(|(online, offline)| (Instant::now() + online, offline));
         loop {
             tokio::select! {
-                _ = readings_due.tick() => self.send(&mut link, machine).await?,
+                _ = readings_due.tick() => self.send(&mut link, machine.measure()).await?,
                 _ = ping_due.tick() => link.ping().await?,
                 () = sleep_until(away.map_or_else(Instant::now, |(at, _)| at)), if away.is_some() => {
                     return Ok(away.map_or(Duration::ZERO, |(_, offline)| offline));
@@ -154,10 +161,9 @@ impl Device {
         Ok(true)
     }
 
-    async fn send(&self, link: &mut Link, machine: &mut Machine) -> Result<()> {
+    async fn send(&self, link: &mut Link, body: Value) -> Result<()> {
         let topic =
             format!("devices/{}/messages/events/$.ct=application%2Fjson&$.ce=utf-8", self.part.id);
-        let body = machine.measure();
         debug!(device = self.part.id, "a simulated device sends its readings");
         link.publish(&topic, body.to_string()).await
     }

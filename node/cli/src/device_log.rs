@@ -76,7 +76,11 @@ pub(super) async fn call(
 
 fn line(entry: &Message) -> String {
     let time = json::time_cell(entry.enqueued);
-    let text = if entry.source == "telemetry" { said(entry) } else { happened(entry) };
+    let text = match entry.source.as_str() {
+        "telemetry" => said(entry),
+        "imports" => format!("{} bytes of readings", entry.body.len()),
+        _ => happened(entry),
+    };
     format!("{time} {:<12} {text}", entry.source).trim_end().to_owned()
 }
 

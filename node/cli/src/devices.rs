@@ -58,6 +58,10 @@ pub(super) enum Command {
         #[command(flatten)]
         condition: Condition,
     },
+    /// Erase the messages, events, rollups and uploaded files of a device and its modules, also after it was deleted.
+    ///
+    /// Readers no longer get them, and each node removes them from its disk within a day. This cannot be undone.
+    Erase(Identity),
     /// Replace keys with new random ones, and end the device's connection.
     RotateKeys(RotateKeys),
     /// Register many devices from a file. Each one succeeds or fails on its own.
@@ -142,6 +146,7 @@ pub(super) async fn call(
             client()?.call(request).await?;
             Ok(())
         }
+        Command::Erase(identity) => super::erase::call(identity, &client()?, out).await,
         Command::RotateKeys(arguments) => rotate(arguments, &client()?, out).await,
         Command::BulkCreate(arguments) => super::bulk::create(arguments, &client()?, out).await,
         Command::Watch(watch) => super::watch::call(watch, &client()?, out).await,

@@ -100,7 +100,7 @@ impl Reopener {
 
 /// Whether the error is temporary: the hub cannot be reached, or cannot serve at the moment. Errors that the client
 /// itself found have no details. A connection that breaks during an answer is then reported as unknown or internal.
-fn passes(status: &Status) -> bool {
+pub(crate) fn passes(status: &Status) -> bool {
     let by_the_client = status.details().is_empty();
     status.code() == Code::Unavailable
         || by_the_client

@@ -19,7 +19,7 @@ pub enum Command {
     Console(console::Arguments),
     /// Manage devices and their credentials.
     Devices(With<devices::Command>),
-    /// Import devices from another hub.
+    /// Import devices from another hub, or readings from a file.
     Import(With<import::Command>),
     /// Find devices with Azure IoT Hub's query language.
     Query(query::Arguments),

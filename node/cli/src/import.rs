@@ -1,4 +1,11 @@
-//! `drover import azure`: brings the registry in line with a file that Azure IoT Hub has exported.
+//! `drover import`. This file has `azure`, which brings the registry in line with a file that Azure IoT Hub has exported.
+
+mod batches;
+mod parquet_file;
+mod readings;
+mod table;
+mod text_file;
+mod times;
 
 use std::cell::Cell;
 
@@ -28,6 +35,11 @@ pub(super) enum Command {
         #[arg(long)]
         new_keys: bool,
     },
+    /// Add readings of any age from a file: CSV, JSON lines or Parquet.
+    ///
+    /// A table has a column for each reading, or the columns name and value. Readings that a device already has at the same
+    /// time are skipped, so you can repeat the command. A broken line is reported, and all others are imported.
+    Readings(readings::Arguments),
 }
 
 struct Line<'a> {
@@ -50,7 +62,10 @@ pub(super) async fn call(
     connection: &HubArguments,
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
-    let Command::Azure { file, new_keys } = command;
+    let (file, new_keys) = match command {
+        Command::Azure { file, new_keys } => (file, new_keys),
+        Command::Readings(given) => return readings::call(given, &connection.client()?, out).await,
+    };
     let text = files::read_text(&file)?;
     let lines = read(&text, new_keys)?;
     let (client, counts) = (connection.client()?, Counts::default());

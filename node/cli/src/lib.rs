@@ -21,6 +21,7 @@ mod devices;
 mod drain;
 mod endpoints;
 mod enrollments;
+mod erase;
 mod failure;
 pub mod files;
 mod firmware;

@@ -1,18 +1,23 @@
 //! `drover readings`: what a device measures, now and over time.
 
+mod meaning;
+
 use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
 use clap::Args;
 use drover_base::clock;
-use drover_proto::admin::{Bucket, GetNewestReadingsRequest, SummarizeReadingsRequest};
+use drover_proto::admin::{
+    Bucket, DeviceClock, GetNewestReadingsRequest, SummarizeReadingsRequest,
+};
 use prost_types::Timestamp;
 
+use self::meaning::Meaning;
 use super::Failure;
 use super::client::{Client, HubArguments};
 use super::json;
 use super::output::{Form, Output, Table, counted};
-use super::plot::{self, number};
+use super::plot;
 use super::times::time;
 
 /// Buckets if the length of one is not given.
@@ -28,8 +33,8 @@ pub(super) struct Arguments {
     #[command(flatten)]
     pub(super) connection: HubArguments,
     id: String,
-    /// The path of the reading in the JSON body, such as temperature or weather.wind. Without it, the newest reading of each
-    /// name in the last 1,000 messages is shown.
+    /// The path of the reading in the JSON body, such as temperature or weather.wind. Without it, the latest reading of each
+    /// name is shown, and where its time comes from.
     name: Option<String>,
     /// The readings of a module of the device.
     #[arg(long, value_name = "MODULE", default_value = "", hide_default_value = true)]
@@ -40,7 +45,8 @@ pub(super) struct Arguments {
     /// Until this time. Without it, until now.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// The length of a bucket, such as 1h. Without it, there are about 64 buckets.
+    /// The length of a bucket, such as 1h. Without it, there are about 64 buckets. Buckets of whole hours come from
+    /// rollups, which outlive messages.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     every: Option<Duration>,
     /// Print a table, not a chart. This is the default if the output is not a terminal.
@@ -63,9 +69,40 @@ async fn newest(
 ) -> Result<(), Failure> {
     let (device_id, module_id) = (arguments.id.clone(), arguments.module.clone());
     let newest = client.call(GetNewestReadingsRequest { device_id, module_id }).await?;
-    out.list(&newest.readings, json::of, &["NAME", "VALUE", "TIME"], |reading, table| {
-        table.row([&reading.name, &reading.value, &json::time_cell(reading.time)]);
-    })
+    if out.form() == Form::Json {
+        return newest.readings.iter().try_for_each(|reading| out.json(&json::of(reading)));
+    }
+    let meanings = meaning::of(client, &arguments.id, &arguments.module).await;
+    let columns = if meanings.is_empty() { 3 } else { 5 };
+    let mut table = Table::new(&["NAME", "VALUE", "TIME", "UNIT", "LABEL"][..columns]);
+    for reading in &newest.readings {
+        let meaning = meanings.get(&reading.name).cloned().unwrap_or_default();
+        let (value, time) = (meaning.value(&reading.value), json::time_cell(reading.time));
+        table.row(&[&reading.name, &value, &time, &meaning.unit, &meaning.label][..columns]);
+    }
+    out.table(&table)?;
+    newest.clock.map_or(Ok(()), |clock| out.line(&clock_text(&clock)))
+}
+
+/// Where the times come from, and how far the device's clock is off.
+fn clock_text(DeviceClock { source, offset_ms }: &DeviceClock) -> String {
+    let source = match source.as_str() {
+        "device-type" => "the member that the device type names",
+        "body" => "the message body",
+        "creation-time" => "the property iothub-creation-time-utc",
+        _ => "the hub's clock",
+    };
+    let offset = offset_ms.map(|ms| {
+        let length = humantime::format_duration(Duration::from_secs(ms.unsigned_abs() / 1_000));
+        match ms {
+            ..=-2_000 => {
+                format!(" The device's clock is {length} behind, or its sample was delayed.")
+            }
+            2_000.. => format!(" The device's clock is {length} ahead."),
+            _ => " The device's clock agrees with the hub's.".to_owned(),
+        }
+    });
+    format!("Times come from {source}.{}", offset.unwrap_or_default())
 }
 
 async fn series(
@@ -86,10 +123,16 @@ async fn series(
         until: Some(until),
         every: prost_types::Duration::try_from(every).ok(),
     };
-    let buckets = client.call(request).await?.buckets;
+    let summary = client.call(request).await?;
+    let buckets = summary.buckets;
     if out.form() == Form::Json {
         return buckets.iter().try_for_each(|bucket| out.json(&json::of(bucket)));
     }
+    let mut meanings = meaning::of(client, &arguments.id, &arguments.module).await;
+    let meaning = meanings.remove(&name).unwrap_or_default();
+    let label = if meaning.label.is_empty() { &name } else { &meaning.label };
+    let unit =
+        if meaning.unit.is_empty() { String::new() } else { format!(" in {}", meaning.unit) };
     let means: Vec<_> = buckets.iter().map(|bucket| bucket.mean).collect();
     let is_chart = !arguments.table && stdout().is_terminal();
     match plot::draw(&means).filter(|_| is_chart) {
@@ -97,15 +140,28 @@ async fn series(
             chart.lines().try_for_each(|line| out.line(line))?;
             let count = buckets.iter().map(|bucket| bucket.count).sum();
             out.line(&format!(
-                "{name}, {} to {}: {}, a mean every {}",
+                "{label}{unit}, {} to {}: {}, a mean every {}",
                 json::time_text(&from),
                 json::time_text(&until),
                 counted(count, "reading"),
                 humantime::format_duration(every),
-            ))
+            ))?;
         }
-        None => out.table(&table(&buckets)),
+        None => out.table(&table(&buckets, &meaning))?,
     }
+    if meaning.counter {
+        out.line(&format!("Increase{unit}: {}", meaning.number(meaning::increase(&buckets))))?;
+    }
+    summary.messages_kept_from.map_or(Ok(()), |kept| out.line(&retention_text(&kept, every)))
+}
+
+fn retention_text(kept_from: &Timestamp, every: Duration) -> String {
+    let earlier = if every.as_millis().is_multiple_of(3_600_000) {
+        "Earlier buckets come from hourly rollups"
+    } else {
+        "Use --every 1h to see earlier readings"
+    };
+    format!("Retention has removed the messages before {}. {earlier}.", json::time_text(kept_from))
 }
 
 /// The shortest usual length with which the buckets are not too many.
@@ -115,19 +171,23 @@ fn length(from: &Timestamp, until: &Timestamp) -> Duration {
     Duration::from_secs(enough.unwrap_or(LENGTHS[LENGTHS.len() - 1]))
 }
 
-fn table(buckets: &[Bucket]) -> Table {
-    let mut table = Table::new(&["TIME", "COUNT", "MEAN", "LEAST", "GREATEST", "FIRST", "LAST"]);
+fn table(buckets: &[Bucket], meaning: &Meaning) -> Table {
+    let columns = if meaning.unit.is_empty() { 7 } else { 8 };
+    let header = ["TIME", "COUNT", "MEAN", "LEAST", "GREATEST", "FIRST", "LAST", "UNIT"];
+    let mut table = Table::new(&header[..columns]);
     for bucket in buckets {
-        let shown = |value: Option<f64>| value.map(number).unwrap_or_default();
-        table.row([
+        let shown = |value: Option<f64>| value.map(|it| meaning.number(it)).unwrap_or_default();
+        let cells = [
             json::time_cell(bucket.start),
             bucket.count.to_string(),
             shown(bucket.mean),
             shown(bucket.least),
             shown(bucket.greatest),
-            bucket.first.clone(),
-            bucket.last.clone(),
-        ]);
+            meaning.value(&bucket.first),
+            meaning.value(&bucket.last),
+            meaning.unit.clone(),
+        ];
+        table.row(&cells[..columns]);
     }
     table
 }

@@ -3,7 +3,7 @@
 mod backtest;
 
 use clap::{Args, Subcommand};
-use drover_proto::admin::Definition;
+use drover_proto::admin::{CheckRuleRequest, Definition};
 use serde_json::{Value, json};
 
 use self::backtest::{Canary, Test};
@@ -103,6 +103,21 @@ pub(super) struct Put {
     /// How long the alarm of a device waits for others of its group. The default is 30s.
     #[arg(long, value_name = "TIME", requires = "group_by")]
     group_wait: Option<String>,
+    /// How long the latest value of a reading counts, such as 10m [default: 1h].
+    #[arg(long, value_name = "TIME")]
+    stale_after: Option<String>,
+    /// Raise alarms only on these days, such as mon,tue,wed [default: all].
+    #[arg(long, value_name = "DAYS", value_delimiter = ',')]
+    days: Vec<String>,
+    /// Raise alarms only between these local times, such as 08:00-18:00 or 22:00-06:00.
+    #[arg(long, value_name = "FROM-UNTIL", value_parser = hours)]
+    hours: Option<(String, String)>,
+    /// The time zone of --days and --hours, such as Europe/Berlin [default: UTC].
+    #[arg(long, value_name = "ZONE")]
+    zone: Option<String>,
+    /// The tag that has the time zone of a device. Devices without it use --zone.
+    #[arg(long, value_name = "TAG")]
+    zone_tag: Option<String>,
     /// Enable this version for a share of the devices, such as 10%. The others keep the current version.
     #[arg(long, value_name = "SHARE", value_parser = percent)]
     canary: Option<u32>,
@@ -124,7 +139,29 @@ fn escalation(text: &str) -> Result<(String, String), String> {
     Ok((parts.0.to_owned(), parts.1.to_owned()))
 }
 
+fn hours(text: &str) -> Result<(String, String), String> {
+    let parts = text.split_once('-').ok_or("write two times, such as 08:00-18:00")?;
+    Ok((parts.0.to_owned(), parts.1.to_owned()))
+}
+
+/// An object with the members that are not null. `None` if it would be empty.
+fn given<const N: usize>(members: [(&str, Value); N]) -> Option<Value> {
+    let given: Vec<_> = members.into_iter().filter(|(_, value)| !value.is_null()).collect();
+    (!given.is_empty()).then(|| given.into_iter().collect())
+}
+
 impl Put {
+    fn schedule(&self) -> Option<Value> {
+        let (from, until) = self.hours.clone().unzip();
+        given([
+            ("days", json!(Some(&self.days).filter(|days| !days.is_empty()))),
+            ("from", json!(from)),
+            ("until", json!(until)),
+            ("zone", json!(self.zone)),
+            ("zoneTag", json!(self.zone_tag)),
+        ])
+    }
+
     /// `former`: the rule that is replaced. The new one is on for the same devices.
     fn document(&self, former: Option<&Definition>) -> Result<Printed, Failure> {
         let mut document = Printed::from(json!({ "when": self.when, "alarm": self.alarm }));
@@ -135,6 +172,7 @@ impl Put {
             ("text", &self.text),
             ("advice", &self.advice),
             ("atMost", &self.at_most),
+            ("staleAfter", &self.stale_after),
         ];
         for (key, text) in texts {
             if let Some(text) = text {
@@ -150,16 +188,15 @@ impl Put {
         if let Some((after, to)) = &self.escalate {
             document.set("escalation", json!({ "after": after, "to": to }));
         }
-        if let Some(by) = &self.group_by {
-            let given = [
-                ("by", json!(by)),
-                ("atLeast", json!(self.group_at_least)),
-                ("wait", json!(self.group_wait)),
-            ];
-            document.set(
-                "group",
-                given.into_iter().filter(|(_, value)| !value.is_null()).collect::<Value>(),
-            );
+        let group = given([
+            ("by", json!(self.group_by)),
+            ("atLeast", json!(self.group_at_least)),
+            ("wait", json!(self.group_wait)),
+        ]);
+        for (key, object) in [("group", group), ("schedule", self.schedule())] {
+            if let Some(object) = object {
+                document.set(key, object);
+            }
         }
         let was = former.map(definitions::document).unwrap_or_default();
         let was_on = former.filter(|_| is_enabled(&was));
@@ -199,7 +236,9 @@ pub(super) async fn call(
             let former = all.iter().find(|rule| rule.name == put.name);
             let document = serde_json::to_string(&put.document(former)?).unwrap_or_default();
             let rule = definitions::put(client, KIND, put.name, document, put.if_match).await?;
-            show(&rule, out)
+            show(&rule, out)?;
+            warn_of_names(client, rule.name, rule.document).await;
+            Ok(())
         }
         Command::List => list(&definitions::all(client, KIND).await?, out),
         Command::Show { name } => {
@@ -227,6 +266,14 @@ pub(super) async fn call(
             }
             Ok(())
         }
+    }
+}
+
+/// Warns of readings that the devices of a rule have not sent. Prints nothing if the caller may not ask, or a shard is down.
+async fn warn_of_names(client: &Client, name: String, document: String) {
+    let checked = client.call(CheckRuleRequest { name, document }).await.unwrap_or_default();
+    for unknown in checked.unknown_names {
+        eprintln!("warning: {}", unknown.warning);
     }
 }
 
@@ -298,6 +345,8 @@ fn show(rule: &Definition, out: &mut Output<'_>) -> Result<(), Failure> {
         ("SOURCE", "source"),
         ("WHEN", "when"),
         ("UNTIL", "until"),
+        ("STALE AFTER", "staleAfter"),
+        ("SCHEDULE", "schedule"),
         ("ALARM", "alarm"),
         ("TEXT", "text"),
         ("ADVICE", "advice"),

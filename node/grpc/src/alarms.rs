@@ -3,14 +3,15 @@
 use drover_cluster::hub::alarms::AlarmPage;
 use drover_cluster::sessions::LiveReader;
 use drover_core::definitions::Kind;
+use drover_core::document::Object;
 use drover_core::event::{Event, Happened};
 use drover_core::message::{Live, Source, Sources};
 use drover_edge::service::stream_guard::Guard;
 use drover_proto::admin::alarms_server::Alarms;
 use drover_proto::admin::{
-    CompareRuleRequest, CompareRuleResponse, HandleAlarmRequest, HandleAlarmResponse,
-    ListAlarmsRequest, ListAlarmsResponse, TestRuleRequest, TestRuleResponse, WatchAlarmsRequest,
-    WatchAlarmsResponse,
+    CheckRuleRequest, CheckRuleResponse, CompareRuleRequest, CompareRuleResponse,
+    HandleAlarmRequest, HandleAlarmResponse, ListAlarmsRequest, ListAlarmsResponse,
+    TestRuleRequest, TestRuleResponse, WatchAlarmsRequest, WatchAlarmsResponse,
 };
 use futures::StreamExt as _;
 use futures::stream;
@@ -95,13 +96,7 @@ impl Alarms for Service {
     async fn test_rule(&self, request: Request<TestRuleRequest>) -> Reply<TestRuleResponse> {
         let TestRuleRequest { name, document, since } = request.into_inner();
         let since = convert::required_time("since", since).map_err(status::of)?;
-        let given = documents::object("document", &document).map_err(status::of)?;
-        let document = if let Some(document) = given {
-            document
-        } else {
-            let rule = self.cluster.definition(Kind::Rule, &name).map_err(status::of)?;
-            rule.content.document().clone()
-        };
+        let document = self.given_rule(&name, &document)?;
         let _turn = TESTS.acquire().await;
         let test = self.cluster.backtest(&document, since).await.map_err(status::of)?;
         Ok(Response::new(alarms::backtest(test)))
@@ -117,6 +112,23 @@ impl Alarms for Service {
         let _turn = TESTS.acquire().await;
         let compared = self.cluster.compare_rule(&name, draft.as_ref(), since).await;
         Ok(Response::new(alarms::comparison(compared.map_err(status::of)?)))
+    }
+
+    async fn check_rule(&self, request: Request<CheckRuleRequest>) -> Reply<CheckRuleResponse> {
+        let CheckRuleRequest { name, document } = request.into_inner();
+        let checked = self.cluster.check_rule(&self.given_rule(&name, &document)?).await;
+        Ok(Response::new(alarms::name_check(checked.map_err(status::of)?)))
+    }
+}
+
+impl Service {
+    /// The rule in `document`, or else the one that is defined under `name`.
+    fn given_rule(&self, name: &str, document: &str) -> Result<Object, Status> {
+        if let Some(given) = documents::object("document", document).map_err(status::of)? {
+            return Ok(given);
+        }
+        let rule = self.cluster.definition(Kind::Rule, name).map_err(status::of)?;
+        Ok(rule.content.document().clone())
     }
 }
 

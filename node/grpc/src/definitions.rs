@@ -133,9 +133,10 @@ impl Definitions for Service {
     }
 }
 
-/// Only boards, rules and their halt are open to callers who do not manage the cluster.
+/// Only boards, device types, rules and their halt are open to callers who do not manage the cluster.
 fn check_right(caller: &Caller, kind: &str) -> Result<(), Status> {
-    let is_open = matches!(Kind::from_name(kind), Some(Kind::Board | Kind::Rule | Kind::Halt));
+    let open = [Kind::Board, Kind::DeviceType, Kind::Rule, Kind::Halt];
+    let is_open = Kind::from_name(kind).is_some_and(|kind| open.contains(&kind));
     if is_open || caller.may(Permission::ClusterAdmin) {
         return Ok(());
     }

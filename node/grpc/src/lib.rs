@@ -30,6 +30,7 @@ mod cursors;
 mod definitions;
 mod devices;
 mod firmware;
+mod history;
 mod jobs;
 mod listener;
 mod members;
@@ -42,6 +43,7 @@ mod permissions;
 mod queries;
 mod readings;
 mod registrations;
+mod sent_readings;
 mod service;
 mod sql;
 mod status_cache;
@@ -65,6 +67,7 @@ use drover_proto::admin::configurations_server::ConfigurationsServer;
 use drover_proto::admin::definitions_server::DefinitionsServer;
 use drover_proto::admin::devices_server::DevicesServer;
 use drover_proto::admin::firmware_images_server::FirmwareImagesServer;
+use drover_proto::admin::history_server::HistoryServer;
 use drover_proto::admin::jobs_server::JobsServer;
 use drover_proto::admin::members_server::MembersServer;
 use drover_proto::admin::messages_server::MessagesServer;
@@ -98,6 +101,7 @@ use crate::status_cache::Latest;
 use drover_edge::service::authorization::Authorizer;
 use drover_edge::service::fleet_cache::FleetCache;
 use drover_edge::service::stream_guard::Readers;
+use drover_edge::service::uploads::Uploads;
 use drover_edge::service::volume::Volume;
 use drover_edge::sql_engine::SqlEngine;
 
@@ -122,6 +126,8 @@ pub struct Api {
     /// The CAs that this node's configuration accepts for peers. A joining node gets them.
     pub peer_authorities: Vec<CertificateDer<'static>>,
     pub ports: Ports,
+    /// `None`: devices cannot upload files.
+    pub uploads: Option<Arc<dyn Uploads>>,
 }
 
 /// All services, and who may call them. Every port that serves them shares their limits. Cheap to clone.
@@ -222,7 +228,7 @@ fn authority(api: &Api) -> Arc<auth::Authority> {
 }
 
 fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
-    let Api { cluster, bus, sql_engine, peer_authorities, host_names, ports, .. } = api;
+    let Api { cluster, bus, sql_engine, peer_authorities, host_names, ports, uploads, .. } = api;
     let service = Arc::new(Service {
         readers: Readers::new(cluster.clone(), stop),
         fleet_cache: FleetCache::new(cluster.clone()),
@@ -234,6 +240,7 @@ fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
         peer_authorities,
         host_names,
         ports,
+        uploads,
     });
     let (it, max) = (|| Arc::clone(&service), limits.request_bytes_max);
     Routes::default()
@@ -247,6 +254,7 @@ fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
         .add_service(DefinitionsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(QueriesServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(ReadingsServer::from_arc(it()).max_decoding_message_size(max))
+        .add_service(HistoryServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(CampaignsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(JobsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(ConfigurationsServer::from_arc(it()).max_decoding_message_size(max))

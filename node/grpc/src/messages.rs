@@ -34,7 +34,7 @@ impl Service {
         let deadline = Instant::now() + wait.unwrap_or_default();
         loop {
             let page =
-                self.cluster.history(device, *from..*until, *after, *limit, *sources).await?;
+                self.cluster.own_history(device, *from..*until, *after, *limit, *sources).await?;
             if !page.is_empty() || Instant::now() >= deadline {
                 return Ok(page);
             }

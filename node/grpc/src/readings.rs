@@ -2,19 +2,20 @@
 
 use std::ops::Range;
 
+use drover_cluster::hub::readings::{Place, Summary};
 use drover_core::document::Value;
 use drover_core::ids::{LogTime, Offset};
 use drover_core::json::render_value;
 use drover_core::readings::{self, Grid};
 use drover_proto::admin::readings_server::Readings;
 use drover_proto::admin::{
-    Bucket, GetNewestReadingsRequest, GetNewestReadingsResponse, ListReadingsRequest,
+    Bucket, DeviceClock, GetNewestReadingsRequest, GetNewestReadingsResponse, ListReadingsRequest,
     ListReadingsResponse, Reading, SummarizeReadingsRequest, SummarizeReadingsResponse,
 };
 use prost_types::Timestamp;
 use tonic::{Request, Response};
 
-use super::convert::{self, messages};
+use super::convert;
 use super::service::{Reply, Service};
 use super::status::{self, Invalid};
 
@@ -27,8 +28,13 @@ impl Readings for Service {
         let GetNewestReadingsRequest { device_id, module_id } = request.into_inner();
         let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
         let readings = self.cluster.newest_readings(&device).await.map_err(status::of)?;
+        let with_clock = readings.iter().filter(|reading| reading.clock.is_some());
+        let clock = with_clock
+            .max_by_key(|reading| (reading.offset, reading.at))
+            .and_then(|last| last.clock)
+            .map(clock);
         let readings = readings.into_iter().map(reading).collect();
-        Ok(Response::new(GetNewestReadingsResponse { readings }))
+        Ok(Response::new(GetNewestReadingsResponse { readings, clock }))
     }
 
     async fn list_readings(
@@ -40,12 +46,14 @@ impl Readings for Service {
         let device = device.map_err(status::of)?;
         let times = times(request.from, request.until).map_err(status::of)?;
         let limit = convert::page_size(request.page_size).map_err(status::of)?;
-        let after = messages::history_token(&request.page_token).map_err(status::of)?;
+        let after = place(&request.page_token).map_err(status::of)?;
         let found = self.cluster.readings(&device, &request.name, times, after, limit).await;
         let (readings, next) = found.map_err(status::of)?;
         Ok(Response::new(ListReadingsResponse {
             readings: readings.into_iter().map(reading).collect(),
-            next_page_token: next.as_ref().map(Offset::to_string).unwrap_or_default(),
+            next_page_token: next
+                .map(|(time, offset)| format!("{time}.{offset}"))
+                .unwrap_or_default(),
         }))
     }
 
@@ -58,9 +66,12 @@ impl Readings for Service {
         let device = device.map_err(status::of)?;
         let times = times(request.from, request.until).map_err(status::of)?;
         let grid = grid(request.every).map_err(status::of)?;
-        let buckets = self.cluster.buckets(&device, &request.name, times, grid).await;
-        let buckets = buckets.map_err(status::of)?.into_iter().map(bucket).collect();
-        Ok(Response::new(SummarizeReadingsResponse { buckets }))
+        let summary = self.cluster.buckets(&device, &request.name, times, grid).await;
+        let Summary { buckets, kept_from } = summary.map_err(status::of)?;
+        Ok(Response::new(SummarizeReadingsResponse {
+            buckets: buckets.into_iter().map(bucket).collect(),
+            messages_kept_from: kept_from.map(convert::timestamp),
+        }))
     }
 }
 
@@ -80,7 +91,24 @@ fn reading(reading: readings::Reading) -> Reading {
         time: Some(convert::timestamp(reading.at)),
         value: render_value(&reading.value),
         offset: reading.offset.get(),
+        received: reading.clock.map(|clock| convert::timestamp(clock.received)),
     }
+}
+
+pub(super) fn clock(clock: readings::Clock) -> DeviceClock {
+    let offset =
+        |claimed: LogTime| claimed.get().cast_signed() - clock.received.get().cast_signed();
+    DeviceClock { source: clock.source.name().to_owned(), offset_ms: clock.claimed.map(offset) }
+}
+
+fn place(token: &str) -> Result<Option<Place>, Invalid> {
+    let place = || {
+        let (time, offset) = token.split_once('.')?;
+        Some((LogTime::new(time.parse().ok()?), Offset::new(offset.parse().ok()?)))
+    };
+    let wrong =
+        || Invalid::new("page_token", "use the next_page_token of the page before, unchanged");
+    (!token.is_empty()).then(|| place().ok_or_else(wrong)).transpose()
 }
 
 fn bucket(bucket: readings::Bucket) -> Bucket {

@@ -1,10 +1,13 @@
 //! The state that all services of the API share. Each service is a trait, which the file of its noun implements.
 
+use std::sync::Arc;
+
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::ShardCount;
 use drover_edge::service::fleet_cache::FleetCache;
 use drover_edge::service::grpc_status as status;
 use drover_edge::service::stream_guard::Readers;
+use drover_edge::service::uploads::Uploads;
 use drover_edge::service::volume::Volume;
 use drover_edge::sql_engine::SqlEngine;
 use futures::stream::BoxStream;
@@ -33,6 +36,7 @@ pub(crate) struct Service {
     /// The CAs that this node's configuration accepts for peers.
     pub(crate) peer_authorities: Vec<CertificateDer<'static>>,
     pub(crate) ports: Ports,
+    pub(crate) uploads: Option<Arc<dyn Uploads>>,
 }
 
 /// Other ports of this node, for clients that look for them. `None`: the listener is off.

@@ -26,6 +26,7 @@ use super::auth::caller;
 use super::convert::{self, devices, required_time};
 use super::definitions::definition;
 use super::devices::WATCHED;
+use super::sent_readings::Collector;
 use super::service::{Reply, Responses, Service};
 use super::status::{self, Invalid};
 use crate::bus::{Filter, Senders, Subscription};
@@ -85,6 +86,7 @@ fn buckets(request: &CountMessagesRequest) -> Result<Buckets, Invalid> {
 /// Something new from one of the feeds.
 enum News {
     Messages(drover_proto::admin::TailResponse),
+    Readings(drover_proto::admin::TailResponse),
     Senders(drover_proto::admin::TailResponse),
     Live(Live),
     Cluster(Arc<ClusterStatus>),
@@ -104,19 +106,35 @@ struct Follow {
     answered: Option<Instant>,
     /// The size of the alarms, matches and campaigns in the next response.
     change_bytes: usize,
+    /// The readings of the next response.
+    readings: Collector,
 }
 
 impl Service {
     async fn open_view(&self, request: FollowRequest) -> Result<Follow, Invalid> {
-        let FollowRequest { messages, senders, devices, cluster, alarms, query, campaigns } =
-            request;
-        if messages.len() > FILTERS_MAX {
-            return Err(Invalid::new("messages", format!("give at most {FILTERS_MAX} filters")));
+        let FollowRequest {
+            messages,
+            senders,
+            devices,
+            cluster,
+            alarms,
+            query,
+            campaigns,
+            readings,
+        } = request;
+        for (field, filters) in [("messages", &messages), ("readings", &readings)] {
+            if filters.len() > FILTERS_MAX {
+                return Err(Invalid::new(field, format!("give at most {FILTERS_MAX} filters")));
+            }
         }
         let mut news = SelectAll::new();
         for filter in messages {
             let subscription = self.bus.subscribe(Filter::try_from(filter)?).await;
             news.push(feed(subscription).map(News::Messages).boxed());
+        }
+        for filter in readings {
+            let subscription = self.bus.subscribe(Filter::try_from(filter)?).await;
+            news.push(feed(subscription).map(News::Readings).boxed());
         }
         if senders {
             let subscription = self.bus.subscribe(Filter::try_from(TailRequest::default())?).await;
@@ -146,7 +164,8 @@ impl Service {
         }
         // A view that follows nothing still learns that the node is there.
         news.push(stream::pending().boxed());
-        Ok(Follow { news, wanted, shown: None, answered: None, change_bytes: 0 })
+        let readings = Collector::default();
+        Ok(Follow { news, wanted, shown: None, answered: None, change_bytes: 0, readings })
     }
 }
 
@@ -188,6 +207,7 @@ impl Follow {
         }
         self.answered = Some(Instant::now());
         self.change_bytes = 0;
+        response.readings = std::mem::take(&mut self.readings).into_vec();
         limit(&mut response);
         Ok(Some(response))
     }
@@ -197,6 +217,12 @@ impl Follow {
             News::Messages(mut tail) => {
                 response.missed += tail.missed;
                 response.messages.append(&mut tail.messages);
+            }
+            News::Readings(tail) => {
+                response.missed += tail.missed;
+                for message in tail.messages {
+                    response.missed += u64::from(!self.readings.add(message));
+                }
             }
             News::Senders(tail) => {
                 let new = tail.messages.into_iter().map(|message| message.device_id);

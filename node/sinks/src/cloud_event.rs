@@ -89,6 +89,7 @@ fn event(hub: &str, routed: &Routed) -> Result<CloudEvent, String> {
         Source::Alarms => ("Drover.Devices.AlarmChanged", message(hub, routed)?),
         Source::Uploads => ("Drover.Devices.FileUploaded", message(hub, routed)?),
         Source::Firmware => ("Drover.Devices.FirmwareChanged", message(hub, routed)?),
+        Source::Imports => ("Drover.Devices.ReadingsImported", message(hub, routed)?),
         Source::Lifecycle | Source::Connections => state(hub, routed)?,
     };
     Ok(CloudEvent {
@@ -133,7 +134,8 @@ fn state(hub: &str, routed: &Routed) -> Result<(&'static str, Data), String> {
         | Source::Commands
         | Source::Alarms
         | Source::Uploads
-        | Source::Firmware => {
+        | Source::Firmware
+        | Source::Imports => {
             state.twin = raw()?;
         }
     }

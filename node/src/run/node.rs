@@ -21,8 +21,10 @@ use drover_core::mailbox;
 use drover_core::message::{Source, Sources};
 use drover_core::shard::retention::Retention;
 use drover_core::source_limits::SourceLimit;
+use drover_edge::service::uploads::Uploads;
 use drover_edge::websocket;
 use drover_grpc::bus::Bus;
+use drover_http::devices::files::Files;
 use drover_http::{devices, firmware, server, service};
 use ipnet::IpNet;
 use rustls::pki_types::CertificateDer;
@@ -91,6 +93,7 @@ impl RunningNode {
         };
         let back_ends =
             service::Server::start(&cluster, &host_names, config, &stop).map_err(Error::Failed)?;
+        let (requests, uploads) = https_routes(&cluster, &mqtt, config, &stop)?;
         let api = grpc::Api {
             cluster: cluster.clone(),
             bus: start_bus(&cluster),
@@ -100,11 +103,11 @@ impl RunningNode {
             secret: config.cluster.secret.clone(),
             peer_authorities: certificates.peer_authorities.clone(),
             ports: other_ports(config),
+            uploads,
         };
         let limits = grpc_limits(&config.limits, ports.api);
         let services = grpc::Services::new(api, limits, stop.clone());
         let pages = console::routes(sessions, grpc::browser(services.clone()), config.node.number);
-        let requests = https_routes(&cluster, &mqtt, config, &stop)?;
         let others =
             service::routes(back_ends, server::registrations(mqtt.authenticator()).merge(pages));
         let downloads = Threads::start(Purpose::Downloads)?;
@@ -281,14 +284,14 @@ fn other_ports(config: &Config) -> grpc::Ports {
     grpc::Ports { https: port(listen.https), mqtts: port(listen.mqtts), amqps: port(listen.amqps) }
 }
 
-/// What devices ask for over HTTPS.
+/// What devices ask for over HTTPS, and the store of their uploads if there is one.
 fn https_routes(
     cluster: &Cluster,
     mqtt: &mqtt::Server,
     config: &Config,
     stop: &CancellationToken,
-) -> Result<Router, Error> {
-    let files = devices::files::Files::open(&config.uploads).map_err(|problem| {
+) -> Result<(Router, Option<Arc<dyn Uploads>>), Error> {
+    let files = Files::open(&config.uploads).map_err(|problem| {
         Error::Failed(format!(
             "uploads.url is not a place for files: {problem}; use file:///folder, s3://bucket/folder, az://container/folder or \
              gs://bucket/folder"
@@ -300,11 +303,9 @@ fn https_routes(
         let sweeping = files.sweep(move || cluster.now().get());
         tokio::spawn(async move { stop.run_until_cancelled(sweeping).await });
     }
-    Ok(devices::routes(devices::Server {
-        cluster: cluster.clone(),
-        authenticator: mqtt.authenticator(),
-        files,
-    }))
+    let uploads = files.clone().map(|files| files as Arc<dyn Uploads>);
+    let (cluster, authenticator) = (cluster.clone(), mqtt.authenticator());
+    Ok((devices::routes(devices::Server { cluster, authenticator, files }), uploads))
 }
 
 fn landing_page(config: &Config) -> Router {
@@ -426,15 +427,30 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
         commands: command_config(&config.commands),
         retention: Retention {
             age_ms_max: Some(config.retention.age.as_millis()),
-            bytes_max: Some(config.retention.bytes.bytes()),
+            bytes_max: Some(config.retention.bytes.bytes()).filter(|bytes| *bytes > 0),
         },
+        disk_percent: Some(config.retention.disk_percent),
         source_limits: source_limits(config),
-        sealing: Sealing {
-            after_ms: config.storage.seal_after.as_millis(),
-            span_ms: config.storage.segment_span.as_millis(),
-            ..Sealing::default()
-        },
+        sealing: sealing(config),
         ..cluster_config::Config::new(config.node_id())
+    }
+}
+
+fn sealing(Config { retention, storage, .. }: &Config) -> Sealing {
+    let of_sources = retention.sources.values().filter_map(|limits| limits.age);
+    let age_ms = of_sources.map(Span::as_millis).fold(retention.age.as_millis(), u64::min);
+    // Sealing makes the rollups, so it must come before retention. Each of these periods divides a day.
+    let periods = [3_600, 900, 300, 60, 15].map(|seconds| seconds * 1_000);
+    let longest_ms = periods.into_iter().find(|ms| *ms <= age_ms / 4);
+    let wait_ms = storage.seal_after.as_millis().saturating_add(storage.segment_span.as_millis());
+    let longest_ms = longest_ms.filter(|_| wait_ms > age_ms / 2).unwrap_or(u64::MAX);
+    Sealing {
+        after_ms: storage.seal_after.as_millis().min(longest_ms),
+        span_ms: storage.segment_span.as_millis().min(longest_ms),
+        // Retention deletes whole segments, so a merged one must be short compared with the age.
+        merge_ms_max: age_ms / 8,
+        rollups_ms: retention.rollups_age.as_millis(),
+        ..Sealing::default()
     }
 }
 

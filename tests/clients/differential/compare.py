@@ -11,6 +11,8 @@ import psycopg
 Answer = namedtuple("Answer", "columns rows")
 Refusal = namedtuple("Refusal", "code text")
 
+# PostgreSQL lacks these functions of TimescaleDB. `time_series.sql` compares them with plain SQL.
+TIMESCALE = set("time_bucket time_bucket_gapfill locf interpolate first last time_weight average integral counter_agg delta rate num_resets".split())
 FLOAT8, TEXT = 701, 25
 # The hub has one type for text, varchar and name. 
 LIKE_TEXT = {19: TEXT, 1043: TEXT}

@@ -8,7 +8,7 @@ import re
 import sys
 from collections import Counter
 
-from compare import Answer, Refusal, counts, fail, failures, finish, hub, is_close, postgres, set_zone
+from compare import TIMESCALE, Answer, Refusal, counts, fail, failures, finish, hub, is_close, postgres, set_zone
 from values import INTEGERS, NUMBER_TEMPLATES, SPECIAL, SPELLINGS, TIME_TEMPLATES, VALUES
 
 chance = random.Random(int(sys.argv[2]))
@@ -235,7 +235,7 @@ def nested():
     compare([expression for expression in expressions if isinstance(postgres.ask(f"SELECT {expression}"), Answer)])
 
 
-offered = hub.ask("SELECT * FROM drover_functions()").rows
+offered = [row for row in hub.ask("SELECT * FROM drover_functions()").rows if row[0] not in TIMESCALE]
 functions(offered)
 casts()
 mixed_types(offered)

@@ -1,7 +1,14 @@
 -- Statements that the hub refuses, with their SQLSTATE and a part of the advice. If PostgreSQL refuses one too, it has the same code.
 SELECT round(value, 1) FROM readings -- 42883 -- round(numeric, integer)
 SELECT median(value) FROM readings -- 42883 -- percentile_cont(0.5)
-SELECT time_bucket('5 minutes', time) FROM readings -- 42883 -- date_bin
+SELECT time_bucket('1 month 1 day', time) FROM readings -- 22023 -- cannot mix
+SELECT time_bucket_gapfill('1 hour', time) FROM readings WHERE time > now() GROUP BY 1 -- 22023 -- a start and a finish
+SELECT time_bucket_gapfill('1 second', time, '2020-01-01', '2021-01-01') FROM readings GROUP BY 1 -- 54000 -- wider buckets
+SELECT time_bucket_gapfill('1 hour', time, time, now()) FROM readings GROUP BY 1 -- 0A000 -- use constants
+SELECT time_bucket('1 hour', time), locf(avg(value)) FROM readings GROUP BY 1 -- 42803 -- must list time_bucket_gapfill
+SELECT locf(value) FROM readings -- 42803 -- must list time_bucket_gapfill
+SELECT delta(time_weight('LOCF', time, value)) FROM readings -- 22023 -- the result of counter_agg
+SELECT time_weight('cubic', time, value) FROM readings -- 22023 -- 'Linear' or 'LOCF'
 SELECT arrow_cast(1, 'Int8') -- 42883 -- drover_functions()
 SELECT ln(2.0) -- 0A000 -- float8
 SELECT 'NaN'::numeric -- 0A000 -- float8

@@ -22,7 +22,8 @@ const CONDITIONS: [(&str, u64, bool); 10] = [
     ("sparse > 5 OR never > 1", 1, false),
     ("door.open = 1", 0, true),
     ("IS_NULL(sparse)", 6, false),
-    ("mixed > 5", 1, false),
+    // Each "9" raises an alarm. The 0, 2 and 4 between them clear it.
+    ("mixed > 5", 3, false),
     ("t > 8 AND $connectionDeviceId != ''", 3, false),
 ];
 

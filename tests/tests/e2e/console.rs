@@ -179,6 +179,25 @@ async fn a_rule_made_in_the_console_commands_the_device_until_commands_are_stopp
 }
 
 #[tokio::test]
+async fn the_console_shows_samples_at_their_own_times_with_the_labels_of_their_type() -> Result<()>
+{
+    needs!("chromium");
+    let nodes = Nodes::start(1).await?;
+    let key = nodes.admin(0)?.create_device("pump-1").await?;
+    let mut pump = Device::connect(nodes.mqtt(0), "pump-1", &key).await?;
+    put_rule(&nodes).await?;
+    let now_s = drover_base::clock::unix_s();
+    let sample = |age_s: u64, temperature: f64| json!({ "ts": now_s - age_s, "temperature": temperature, "Tank Level": "42.0" });
+    raise(&nodes, &mut pump, &sample(600, 21.5).to_string()).await?;
+    let mut person = person("times", &given(&nodes)?)?;
+    person.says("shown").await?;
+    pump.send(&sample(590, 22.5).to_string()).await?;
+    person.says("followed").await?;
+    pump.send(&json!([sample(3_000, 5.0), sample(2_400, 6.0)]).to_string()).await?;
+    person.says("done").await.map(drop)
+}
+
+#[tokio::test]
 async fn a_common_cause_is_one_row_that_names_its_devices_and_is_deescalated() -> Result<()> {
     needs!("chromium");
     let nodes = Nodes::start(1).await?;

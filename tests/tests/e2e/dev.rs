@@ -151,6 +151,15 @@ async fn the_demo_reports_its_twin_on_three_nodes_and_data_survives_a_restart() 
         |twin| twin.as_ref().is_ok_and(|twin| twin.contains("replayed thermometer")),
     )
     .await?;
+    // The last device of the factory gets its history last. Today's messages cannot fill a bucket of last week.
+    let week = "readings truck-9 temperature --since 8d --until 7d --every 1h";
+    let hours = drover_tests::until(
+        "the history to be imported",
+        async || paste(&said, "twins get", |line| line.replace("twins get device-1", week)).await,
+        |hours| hours.as_ref().is_ok_and(|hours| hours.matches("Z  4 ").count() >= 23),
+    )
+    .await?;
+    assert!(hours.contains("°C"), "{hours}");
     hub.process.kill().await?;
     let device = fs::read_to_string(data.join("device-1.connection"))?;
     // The nodes notice that their parent was killed and stop; only then are their ports free.

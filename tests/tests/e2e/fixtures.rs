@@ -115,6 +115,19 @@ async fn open(fixture: &Path) -> Result<()> {
     // Only here: a restored rule counts as a new one, and raises its alarm anew.
     let alarms = nodes.drover(0, &["alarms", "list", "--json"]).await?;
     ensure!(alarms.contains("on my way"), "{alarms}");
+    // Segments from before level 4 are written anew, and that makes their rollups.
+    if fixture.ends_with("level-3") {
+        let sealed = async || {
+            metric(&nodes.get(0, "/metrics").await.ok()?, "drover_storage_sealed_messages_total")
+        };
+        until("the old segment", sealed, |sealed| *sealed >= Some(SEALED_MESSAGES.into())).await;
+    }
+    let (from, until) = ("2026-01-01T00:00:00Z", "2026-01-01T01:00:00Z");
+    let chart =
+        ["readings", "pump", "flow", "--since", from, "--until", until, "--every", "1h", "--json"];
+    let chart: Value = serde_json::from_str(&nodes.drover(0, &chart).await?)?;
+    assert_eq!([&chart["count"], &chart["mean"]].map(Value::as_f64), [Some(100.0), Some(50.0)]);
+    assert_eq!(nodes.admin(0)?.messages_of("pump").await?[7].body, &br#"{"flow":7.5}"#[..]);
     Ok(())
 }
 

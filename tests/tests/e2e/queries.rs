@@ -77,6 +77,25 @@ async fn readings_are_shown_as_they_are_now_and_over_time() -> Result<()> {
             (&21.0.into(), &20.5.into(), &21.5.into())
         );
     }
+    let kind = r#"{"readings":{"[[run time]]":{"label":"Hours run","unit":"h","decimals":1,"counter":true}}}"#;
+    nodes.drover(0, &["definitions", "put", "device-type", "pump", kind]).await?;
+    nodes.drover(0, &["twins", "patch", "pump", "--tags", r#"{"deviceType":"pump"}"#]).await?;
+    let sample = |age_s, hours| serde_json::json!({ "ts": drover_base::clock::unix_s() - age_s, "t": 1, "run time": hours });
+    pump.send(
+        &serde_json::json!([sample(7_200, 5), sample(5_400, 7), sample(3_600, 1)]).to_string(),
+    )
+    .await?;
+    let table = nodes.drover(0, &["readings", "pump"]).await?;
+    for wanted in [
+        "[[run time]]  1.0 ",
+        "h     Hours run",
+        " 21.50 ",
+        "message body. The device's clock is 1h",
+    ] {
+        assert!(table.contains(wanted), "{wanted}: {table}");
+    }
+    let counter = nodes.drover(0, &["readings", "pump", "[[run time]]", "--since", "3h"]).await?;
+    assert!(counter.ends_with("Increase in h: 3.0\n"), "{counter}");
     let wrong = nodes.drover(0, &["readings", "pump", "a b"]).await.expect_err("two words");
     assert!(wrong.to_string().contains("name: character 3"), "{wrong}");
     Ok(())

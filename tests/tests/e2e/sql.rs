@@ -11,6 +11,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
+const TABLES: &str =
+    "alarms commands devices events latest messages modules readings readings_hourly";
+
 async fn policy(nodes: &Nodes, name: &str) -> Result<Policy> {
     let listed = nodes.admin(0)?.cluster.clone().list_policies(ListPoliciesRequest {}).await?;
     let mut policies = listed.into_inner().policies.into_iter();
@@ -105,7 +108,7 @@ async fn psql_shows_the_tables_and_reads_what_was_just_acknowledged_at_any_node(
 
     let tables = reader.ask(0, r"\dt").await?;
     let names: Vec<_> = tables.iter().filter_map(|line| line.split('|').nth(1)).collect();
-    assert_eq!(names, ["commands", "devices", "events", "messages", "modules", "readings"]);
+    assert_eq!(names.join(" "), TABLES);
     let columns = reader.ask(0, r"\d readings").await?.join("\n");
     for column in ["time|timestamp with time zone", "value|double precision", "name|text"] {
         assert!(columns.contains(column), "{column}: {columns}");
@@ -221,8 +224,7 @@ async fn a_dashboard_finds_tables_and_columns_and_groups_by_time() -> Result<()>
          WHERE quote_ident(table_schema) NOT IN ('information_schema', 'pg_catalog', '_timescaledb_cache', 'timescaledb_information') \
          ORDER BY CASE WHEN {ON_SEARCH_PATH} THEN 0 ELSE 1 END, 1"
     );
-    let names = ["commands", "devices", "events", "messages", "modules", "readings"];
-    assert_eq!(reader.ask(0, &tables).await?, names, "no name needs its schema");
+    assert_eq!(reader.ask(0, &tables).await?.join(" "), TABLES, "no name needs its schema");
     for table in ["readings", "public.readings"] {
         let parts = format!("parse_ident('{table}')");
         let columns = format!(
@@ -232,7 +234,7 @@ async fn a_dashboard_finds_tables_and_columns_and_groups_by_time() -> Result<()>
              ELSE quote_ident(table_name) = '{table}' AND {ON_SEARCH_PATH} END"
         );
         let columns = reader.ask(0, &columns).await?;
-        assert_eq!(columns.len(), 7, "{table}");
+        assert_eq!(columns.len(), 8, "{table}");
         assert_eq!(columns[0], "\"time\"|timestamp with time zone");
     }
 

@@ -1,39 +1,47 @@
 //! Measures the size of sealed messages and queries over them on one node, beside DuckDB and PostgreSQL.
 
+pub(super) mod device_time;
 mod history;
+mod others;
+mod store;
+mod traffic;
 
-use std::ops::RangeBounds;
-use std::path::Path;
+use std::ops::{Range, RangeBounds};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use drover_proto::admin::{GetNewestReadingsRequest, QuerySqlRequest, SummarizeReadingsRequest};
+use drover_core::ids::LogTime;
+use drover_core::readings::rollup::HOUR_MS;
+use drover_proto::admin::{QuerySqlRequest, SummarizeReadingsRequest};
 use prost_types::Timestamp;
-use serde::Deserialize;
-use tokio::process::Command;
 use tokio::time::Instant;
 
-use self::history::{HOUR_S, History, Plan};
+use self::history::History;
+use self::traffic::Traffic;
 use super::figures::{System, median};
+use super::hub::SHARDS;
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::{Kind, Payload, open};
 use crate::nodes::backend::Backend;
-use crate::peers::postgres;
 
 pub(super) const BUCKETS: &str = "all readings of one device by hour, p50 ms";
 pub(super) const MEANS: &str = "mean of a reading by device, ms";
 pub(super) const QUIET: &str = "p99 ms at 1,000 a second, without SQL";
 pub(super) const SCANNED: &str = "p99 ms at 1,000 a second, while SQL scans everything";
-const SQL_BUCKETS: &str = "all readings of one device by hour in SQL, p50 ms";
+pub(super) const SQL_BUCKETS: &str = "all readings of one device by hour in SQL, p50 ms";
 const BYTES: &str = "bytes of a message, with its index";
 const BODIES: &str = "scan of all bodies, ms";
 const MESSAGES: &str = "messages stored";
-pub(super) const SIZES: [(Payload, &str); 3] = [
-    (Payload::Readings, "bytes per sealed message: four readings"),
-    (Payload::WithTime, "bytes per sealed message: with a timestamp"),
-    (Payload::WithTimeAndId, "bytes per sealed message: with a timestamp and a message id"),
+/// The size of the messages, and that of their rollups.
+pub(super) const FLEET_SIZES: [&str; 2] =
+    ["bytes per sealed message: with a timestamp", "bytes of rollups per message: once a minute"];
+pub(super) const SMALL_HUB_SIZES: [&str; 2] = [
+    "bytes per sealed message: nine devices, every ten minutes",
+    "bytes of rollups per message: every ten minutes",
 ];
+const WITHOUT_TIME: &str = "bytes per sealed message: four readings";
+const WITH_ID: &str = "bytes per sealed message: with a timestamp and a message id";
 const SCAN: &str = "SELECT max(length(body)) FROM messages";
 
 /// Devices that send ten million messages in a week.
@@ -57,29 +65,35 @@ pub(super) async fn all(sitting: &mut Sitting) {
     }
 }
 
+/// The segments of the fleet are too young to be merged. Those of the small hub are as in a hub that has run for four weeks.
 async fn sizes(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let devices = sitting.options.scaled(DEVICES);
-    let mut filled = Vec::new();
-    for (payload, metric) in SIZES {
-        filled.push((History::send(Plan { devices, hours: 1, payload, window: 1 }).await?, metric));
-    }
-    for (mut history, metric) in filled {
-        history.until_sealed().await?;
-        sitting.add(Row::Storage, System::Drover1, metric, vec![history.bytes_per_message()]);
+    let fleet = Traffic::sealed(sitting.options.scaled(DEVICES), 3);
+    let small = Traffic { every_ms: 600_000, shards: SHARDS, ..Traffic::sealed(9, 28 * 24) };
+    for (traffic, metrics) in [
+        (fleet, &FLEET_SIZES[..]),
+        (small, &SMALL_HUB_SIZES),
+        (Traffic { payload: Payload::Readings, ..fleet }, &[WITHOUT_TIME]),
+        (Traffic { payload: Payload::WithTimeAndId, ..fleet }, &[WITH_ID]),
+    ] {
+        let folder = tempfile::tempdir()?;
+        let sizes = store::fill(folder.path(), traffic).await?;
+        for (metric, bytes) in metrics.iter().zip([sizes.messages, sizes.rollups]) {
+            let each = bytes as f64 / traffic.messages() as f64;
+            sitting.add(Row::Storage, System::Drover1, metric, vec![each]);
+        }
     }
     Ok(())
 }
 
 async fn measure(sitting: &mut Sitting, row: Row, devices: usize) -> anyhow::Result<()> {
-    let plan =
-        Plan { devices, hours: sitting.options.hours, payload: Payload::default(), window: 16 };
-    let mut history = History::send(plan).await?;
-    history.until_sealed().await?;
-    let backend = history.nodes.admin().backends().remove(0);
+    let hours = sitting.options.hours.into();
+    let traffic = Traffic { payload: Payload::default(), ..Traffic::sealed(devices, hours) };
+    let mut history = History::start(traffic).await?;
+    let backend = history.backend.clone();
     let drover = System::Drover1;
-    sitting.add(row, drover, MESSAGES, vec![history.messages() as f64]);
-    sitting.add(row, drover, BUCKETS, p50(&buckets(&backend, &history).await?));
-    sitting.add(row, drover, SQL_BUCKETS, p50(&sql_buckets(&backend, &history).await?));
+    sitting.add(row, drover, MESSAGES, vec![traffic.messages() as f64]);
+    sitting.add(row, drover, BUCKETS, p50(&buckets(&history).await?));
+    sitting.add(row, drover, SQL_BUCKETS, p50(&sql_buckets(&history).await?));
     let statement =
         format!("SELECT device, avg(value) FROM readings WHERE name = '{READING}' GROUP BY device");
     for (metric, statement, rows) in [(MEANS, &*statement, devices), (BODIES, SCAN, 1)] {
@@ -95,9 +109,14 @@ async fn measure(sitting: &mut Sitting, row: Row, devices: usize) -> anyhow::Res
     }
     if row == Row::Analysis {
         let archive = tempfile::tempdir()?;
-        history.export(&backend, archive.path()).await?;
+        history.export(archive.path()).await?;
         latency(sitting, &history.fleet, devices, &backend).await?;
-        others(sitting, archive.path(), history.messages()).await?;
+        let others = others::measure(sitting, traffic.csv()?.path(), Some(archive.path())).await?;
+        let mut add = |system, metric, values| sitting.add(row, system, metric, values);
+        add(System::DuckDb, MEANS, milliseconds(&others.duckdb_means));
+        add(System::Postgres, MEANS, milliseconds(&others.postgres_means));
+        add(System::Postgres, SQL_BUCKETS, p50(&others.postgres_weeks));
+        add(System::Postgres, BYTES, vec![others.postgres_bytes / traffic.messages() as f64]);
     }
     history.nodes.check_alive()
 }
@@ -112,47 +131,56 @@ fn p50(seconds: &[f64]) -> Vec<f64> {
 
 /// Devices from all over the fleet, so that a question does not find the pages of the one before.
 fn asked(history: &History) -> impl Iterator<Item = String> {
-    (0..QUESTIONS).map(|number| history.fleet.id(number * 7_919 % history.plan.devices))
+    (0..QUESTIONS).map(|number| history.fleet.id(number * 7_919 % history.traffic.devices))
 }
 
 /// The seconds for charts of single devices.
-async fn buckets(backend: &Backend, history: &History) -> anyhow::Result<Vec<f64>> {
-    let newest = GetNewestReadingsRequest { device_id: history.fleet.id(0), ..Default::default() };
-    let newest = backend.readings.clone().get_newest_readings(newest).await?.into_inner();
-    let newest = newest.readings.iter().filter_map(|reading| reading.time);
-    let end = newest.map(|time| time.seconds + HOUR_S).max().context("there are no readings")?;
-    let at = |seconds| Some(Timestamp { seconds, nanos: 0 });
+async fn buckets(history: &History) -> anyhow::Result<Vec<f64>> {
+    let (times, count) = (history.traffic.times(), history.traffic.rounds());
     let mut took = Vec::new();
-    for device_id in asked(history) {
-        let request = SummarizeReadingsRequest {
-            device_id,
-            name: READING.to_owned(),
-            // The time that it took to fill the node adds to its history.
-            from: at(end - (i64::from(history.plan.hours) + 3) * HOUR_S),
-            until: at(end),
-            every: Some(prost_types::Duration { seconds: HOUR_S, nanos: 0 }),
-            ..Default::default()
-        };
-        let began = Instant::now();
-        let answer = backend.readings.clone().summarize_readings(request).await?.into_inner();
-        took.push(began.elapsed().as_secs_f64());
-        let count: u64 = answer.buckets.iter().map(|bucket| bucket.count).sum();
-        ensure!(
-            count as usize == history.messages() / history.plan.devices,
-            "the device has {count} readings"
-        );
+    for device in asked(history) {
+        took.push(chart(&history.backend, device, &times, HOUR_MS, count).await?.as_secs_f64());
     }
     Ok(took)
 }
 
-async fn sql_buckets(backend: &Backend, history: &History) -> anyhow::Result<Vec<f64>> {
+/// Asks for the buckets of one reading, which must have `expected` values in all.
+async fn chart(
+    backend: &Backend,
+    device_id: String,
+    times: &Range<LogTime>,
+    every_ms: u64,
+    expected: u64,
+) -> anyhow::Result<Duration> {
+    let at = |time: LogTime| Some(Timestamp { seconds: (time.get() / 1_000) as i64, nanos: 0 });
+    let request = SummarizeReadingsRequest {
+        device_id,
+        name: READING.to_owned(),
+        from: at(times.start),
+        until: at(times.end),
+        every: Some(Duration::from_millis(every_ms).try_into()?),
+        ..Default::default()
+    };
+    let began = Instant::now();
+    let answer = backend.readings.clone().summarize_readings(request).await?.into_inner();
+    let took = began.elapsed();
+    let count: u64 = answer.buckets.iter().map(|bucket| bucket.count).sum();
+    ensure!(count == expected, "a chart has {count} readings instead of {expected}");
+    Ok(took)
+}
+
+async fn sql_buckets(history: &History) -> anyhow::Result<Vec<f64>> {
     let mut took = Vec::new();
     for device in asked(history) {
         let statement = format!(
             "SELECT date_bin('1 hour', time), count(value), avg(value), min(value), max(value) FROM readings \
              WHERE device = '{device}' AND name = '{READING}' AND time > now() - interval '8 days' GROUP BY 1 ORDER BY 1"
         );
-        took.push(ask(backend, &statement, usize::from(history.plan.hours)..).await?.as_secs_f64());
+        took.push(
+            ask(&history.backend, &statement, history.traffic.hours as usize..)
+                .await?
+                .as_secs_f64(),
+        );
     }
     Ok(took)
 }
@@ -171,36 +199,6 @@ async fn ask(
     }
     ensure!(expected.contains(&rows), "{statement}: {rows} rows");
     Ok(began.elapsed())
-}
-
-/// What `other_engines.py` prints.
-#[derive(Deserialize)]
-struct Others {
-    duckdb_means: Vec<f64>,
-    postgres_means: Vec<f64>,
-    postgres_weeks: Vec<f64>,
-    postgres_bytes: f64,
-}
-
-/// The same questions, asked from the Python environment of the tests.
-async fn others(sitting: &mut Sitting, archive: &Path, messages: usize) -> anyhow::Result<()> {
-    let postgres = postgres::start().await?;
-    let mut script = Command::new(".env/bin/python");
-    script.arg("tests/clients/other_engines.py").arg(archive);
-    script.args([
-        postgres.addresses[0].port().to_string(),
-        (MEANS_ASKED * sitting.options.repeats()).to_string(),
-    ]);
-    let output =
-        script.output().await.context("DuckDB is missing: run make bench in the checkout")?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let others: Others = serde_json::from_slice(&output.stdout)?;
-    let mut add = |system, metric, values| sitting.add(Row::Analysis, system, metric, values);
-    add(System::DuckDb, MEANS, milliseconds(&others.duckdb_means));
-    add(System::Postgres, MEANS, milliseconds(&others.postgres_means));
-    add(System::Postgres, SQL_BUCKETS, p50(&others.postgres_weeks));
-    add(System::Postgres, BYTES, vec![others.postgres_bytes / messages as f64]);
-    Ok(())
 }
 
 /// Acknowledgements while SQL reads everything again and again, and without it.

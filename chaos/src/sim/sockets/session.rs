@@ -21,6 +21,7 @@ use crate::history::commands::Delivery;
 use crate::mqtt::codec::{Packet, put_disconnect, put_puback, put_publish};
 use crate::mqtt::link::Link;
 use crate::promises::Violation;
+use crate::sim::batches;
 use crate::sim::history::{Append, AppendEnd, Begun, Phase};
 
 /// The most steps of a connection.
@@ -204,7 +205,7 @@ impl<'a> Session<'a> {
         let packet = position as u16 + 1;
         self.in_flight.push_back(InFlight { packet, sequence, place });
         let topic = format!("devices/{device}/messages/events/");
-        let text = format!("{device} {connection} {position} {sequence}");
+        let text = batches::body(&format!("{device} {connection} {position} {sequence}"), sequence);
         let begin = self.link.out.len();
         put_publish(&mut self.link.out, &topic, Some(packet), text.as_bytes());
         self.link.out[begin] |= flags;

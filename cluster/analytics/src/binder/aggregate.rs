@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use datafusion::functions_aggregate::{count, min_max, stddev, sum, variance};
+use datafusion::functions_aggregate::{count, first_last, min_max, stddev, sum, variance};
 use datafusion::logical_expr::expr::AggregateFunction;
-use datafusion::logical_expr::{AggregateUDF, Case, Expr, lit};
+use datafusion::logical_expr::{AggregateUDF, Case, Expr, SortExpr, lit};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr};
 
 use super::call::{CallSyntax, positional};
@@ -25,6 +25,8 @@ struct Rows {
     filter: Option<Expr>,
     order: Vec<Order>,
     window: Option<Window>,
+    /// The order for one of DataFusion's own aggregates.
+    sorts: Vec<SortExpr>,
 }
 
 impl Binder<'_> {
@@ -61,6 +63,7 @@ impl Binder<'_> {
                 filter,
                 order: this.order_by(written.order, None)?,
                 window,
+                sorts: Vec::new(),
             })
         })?;
         if let ("count", [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)]) =
@@ -98,6 +101,21 @@ impl Binder<'_> {
             _ => rows.order.clear(),
         }
         self.expand(instance, arguments, &rows)
+    }
+
+    /// `first` or `last` by DataFusion, which keeps one row of a group. `None`: only ours can compute this call.
+    fn edge(&mut self, name: &str, arguments: &[Typed], rows: &Rows) -> Result<Option<Typed>> {
+        let ("first" | "last", [value, time]) = (name, arguments) else { return Ok(None) };
+        let key = self.key(time.clone())?;
+        // DataFusion also computes the order for the rows that the filter drops.
+        if rows.window.is_some() || rows.filter.is_some() && can_fail(&key) {
+            return Ok(None);
+        }
+        let filter = rows.filter.iter().cloned().fold(key.clone().is_not_null(), Expr::and);
+        let sorts = vec![key.sort(name == "first", false)];
+        let rows = Rows { filter: Some(filter), sorts, ..Rows::default() };
+        let first = first_last::first_value_udaf();
+        Ok(Some(self.emit(first, vec![value.expr.clone()], value.of, &rows, false)))
     }
 
     /// In PostgreSQL, an aggregate of outer columns alone belongs to the outer query.
@@ -170,6 +188,9 @@ impl Binder<'_> {
         rows: &Rows,
     ) -> Result<Typed> {
         let (name, result, value) = (instance.function.name, instance.result, arguments[0].clone());
+        if let Some(edge) = self.edge(name, &arguments, rows)? {
+            return Ok(edge);
+        }
         if name == "avg" {
             let summand = if value.of == Type::Float4 {
                 self.cast(value.clone(), Type::Float8)?
@@ -250,7 +271,7 @@ impl Binder<'_> {
             arguments,
             is_distinct,
             filter,
-            Vec::new(),
+            rows.sorts.clone(),
             None,
         ));
         if let Some((known, _)) = self.level().aggregates.iter().find(|(_, known)| *known == call) {

@@ -20,7 +20,7 @@ use crate::values::{Reference, Type};
 pub(super) const LISTING: &str = "drover_functions";
 
 /// The functions that the binder computes itself: name, parameters, result, kind.
-const SPECIAL: [[&str; 4]; 8] = [
+const SPECIAL: [[&str; 4]; 11] = [
     ["coalesce", "anyelement, ...", "anyelement", "function"],
     ["greatest", "anyelement, ...", "anyelement", "function"],
     ["least", "anyelement, ...", "anyelement", "function"],
@@ -29,8 +29,15 @@ const SPECIAL: [[&str; 4]; 8] = [
     ["grouping", "any, ...", "integer", "special"],
     ["pg_typeof", "any", "regtype", "special"],
     ["row_to_json", "record", "json", "special"],
+    [
+        "time_bucket_gapfill",
+        "interval, timestamp with time zone, ...",
+        "timestamp with time zone",
+        "special",
+    ],
+    ["locf", "anyelement, ...", "anyelement", "special"],
+    ["interpolate", "anyelement", "anyelement", "special"],
 ];
-const INTERVAL_PARTS: [&str; 7] = ["years", "months", "weeks", "days", "hours", "mins", "secs"];
 
 /// Each overload that statements can call: name, parameters, result, kind.
 pub(crate) fn signatures() -> Vec<[String; 4]> {
@@ -144,12 +151,13 @@ impl Binder<'_> {
             return self.aggregate(call, &written);
         }
         let is_window = window::FUNCTIONS.iter().any(|[known, ..]| *known == name);
+        let is_filling = matches!(name, "time_bucket_gapfill" | "locf" | "interpolate");
         let has_clauses = written.is_distinct
             || !written.order.is_empty()
             || call.filter.is_some()
             || !call.within_group.is_empty();
         if (has_clauses || call.over.is_some() != is_window)
-            && (is_window || kind_of(name).is_some())
+            && (is_window || is_filling || kind_of(name).is_some())
         {
             let advice = if is_window {
                 "needs OVER (…), and nothing else"
@@ -163,6 +171,9 @@ impl Binder<'_> {
                 self.window_function(name, &positional(written.arguments)?, over)
             }
             _ if name == "make_interval" => self.make_interval(written.arguments),
+            _ if name == "time_bucket" => self.time_bucket(written.arguments),
+            _ if name == "time_bucket_gapfill" => self.gapfill(written.arguments),
+            _ if is_filling => self.fill(name, written.arguments),
             _ => self.plain_function(name, &positional(written.arguments)?),
         }
     }
@@ -260,32 +271,6 @@ impl Binder<'_> {
         };
         let value = self.cast(value, of)?;
         Ok(Typed::new(when(is_equal.expr, Typed::null(of)?.expr).otherwise(value.expr)?, of))
-    }
-
-    /// `make_interval(days => 3)`. Missing parts are zero.
-    fn make_interval(&mut self, written: &[FunctionArg]) -> Result<Typed> {
-        let mut parts = vec![Typed::constant(0_i64, Type::Int4)?; INTERVAL_PARTS.len()];
-        for (position, argument) in written.iter().enumerate() {
-            let (name, value) = match argument {
-                FunctionArg::Unnamed(value) => {
-                    (INTERVAL_PARTS.get(position).map(ToString::to_string), value)
-                }
-                FunctionArg::Named { name, arg, .. }
-                | FunctionArg::ExprNamed { name: ast::Expr::Identifier(name), arg, .. } => {
-                    (Some(names::folded(name)), arg)
-                }
-                FunctionArg::ExprNamed { arg, .. } => (None, arg),
-            };
-            let place = INTERVAL_PARTS.iter().position(|part| Some(*part) == name.as_deref());
-            let (Some(place), FunctionArgExpr::Expr(value)) = (place, value) else {
-                return Err(Error::new(
-                    UNKNOWN_FUNCTION,
-                    format!("the arguments of make_interval are {}", INTERVAL_PARTS.join(", ")),
-                ));
-            };
-            parts[place] = self.expression(value)?;
-        }
-        self.call("make_interval", parts)
     }
 
     /// The row of a table as a JSON object, if the argument names a table and no column.

@@ -8,6 +8,7 @@ use datafusion::functions_aggregate::expr_fn::{count, first_value};
 use datafusion::logical_expr::{Expr, lit};
 use sqlparser::ast;
 
+use super::gapfill::Filling;
 use super::relation::{Computed, Node, Relation};
 use super::scope::{self, Clause, Named};
 use super::select::of_result;
@@ -108,6 +109,7 @@ impl Binder<'_> {
         };
         let level = self.level();
         let later = level.aggregates.iter().filter_map(|(value, _)| value.expr.try_as_col());
+        let later = later.chain(level.fills.iter().map(|fill| &fill.column));
         let mut later = later.chain(level.windows.iter().map(|(column, _)| column));
         if later.any(|column| key.expr.column_refs().contains(column)) {
             let text = "GROUP BY cannot contain aggregates or window functions: use a subquery";
@@ -116,8 +118,27 @@ impl Binder<'_> {
         Ok(key)
     }
 
+    /// Groups the rows, applies `HAVING` and fills gaps. Afterwards `later` and all that is pending refer to the result.
+    pub(super) fn summarize(
+        &mut self,
+        rows: Relation,
+        sets: &Sets,
+        mut having: Option<Expr>,
+        mut later: Vec<&mut Expr>,
+    ) -> Result<Relation> {
+        let mut filling = self.filling(&rows, sets)?;
+        let filled = filling.iter_mut().flat_map(Filling::values).map(|value| &mut value.expr);
+        let values = later.iter_mut().map(|value| &mut **value).chain(&mut having).chain(filled);
+        let groups = self.aggregate_rows(rows, sets, values)?;
+        let groups = self.attach(groups, &having).filter(having.into_iter().collect());
+        match filling {
+            Some(filling) => self.fill_gaps(groups, filling, later),
+            None => Ok(groups),
+        }
+    }
+
     /// Computes the aggregates of this level, and makes `later` and all that is pending refer to the groups.
-    pub(super) fn aggregate_rows<'v>(
+    fn aggregate_rows<'v>(
         &mut self,
         relation: Relation,
         sets: &Sets,
@@ -197,7 +218,7 @@ impl Binder<'_> {
         Ok(relation)
     }
 
-    fn refer_to_groups<'v>(
+    pub(super) fn refer_to_groups<'v>(
         &mut self,
         later: impl Iterator<Item = &'v mut Expr>,
         replacements: &[(Expr, Expr)],

@@ -7,17 +7,20 @@
 //! |---|---|
 //! | [`query`] | `WITH`, set operations, `VALUES`, `LIMIT` |
 //! | [`select`], [`from`], [`group`] | one `SELECT`, its tables and joins, and its groups |
-//! | [`expression`], [`comparison`], [`call`], [`typed`] | expressions, and their casts |
+//! | [`expression`], [`comparison`], [`call`], [`arguments`], [`typed`] | expressions, and their casts |
 //! | [`aggregate`], [`window`], [`subquery`] | expressions that need more than one row |
 //! | [`scope`], [`names`], [`precedence`] | the names of columns; repairs of the parser's trees |
+//! | [`gapfill`] | rows for empty buckets of time |
 //! | [`grafana`] | a fast way for the expression that most dashboards group by |
 //! | [`relation`], [`lower`] | the result, and its translation for DataFusion |
 
 mod aggregate;
+mod arguments;
 mod call;
 mod comparison;
 mod expression;
 mod from;
+mod gapfill;
 mod grafana;
 mod group;
 mod lower;

@@ -5,6 +5,7 @@ use datafusion::logical_expr::Expr;
 use sqlparser::ast;
 
 use super::Binder;
+use super::gapfill::{Fill, Gapfill};
 use super::relation::Relation;
 use super::typed::{Order, Typed};
 use crate::error::{AMBIGUOUS_COLUMN, Error, Result, UNKNOWN_COLUMN, UNKNOWN_TABLE};
@@ -60,6 +61,8 @@ pub(super) struct Level {
     pub(super) aggregates: Vec<(Typed, Expr)>,
     /// The calls of `grouping`, with their arguments.
     pub(super) groupings: Vec<(Column, Vec<Expr>)>,
+    pub(super) gapfill: Option<Gapfill>,
+    pub(super) fills: Vec<Fill>,
     pub(super) windows: Vec<(Column, Expr)>,
     /// The lists of functions that return rows.
     pub(super) sets: Vec<(Column, Expr)>,

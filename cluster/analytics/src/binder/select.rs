@@ -1,4 +1,4 @@
-//! One `SELECT`, whose clauses are computed in PostgreSQL's order: `FROM`, `WHERE`, groups, `HAVING`, windows, the result, `DISTINCT`.
+//! One `SELECT`, whose clauses are computed in PostgreSQL's order: `FROM`, `WHERE`, groups, `HAVING`, gaps, windows, the result, `DISTINCT`.
 
 use datafusion::logical_expr::Expr;
 use sqlparser::ast::{self, BinaryOperator, Distinct, SelectItem, SelectItemQualifiedWildcardKind};
@@ -41,7 +41,7 @@ impl Binder<'_> {
             .having
             .as_ref()
             .map(|having| self.within(Clause::Group, |this| this.condition(having, "HAVING")));
-        let mut having = having.transpose()?;
+        let having = having.transpose()?;
         let is_distinct = select.distinct == Some(Distinct::Distinct);
         check_distinct(is_distinct, &on, &order, &columns)?;
 
@@ -51,15 +51,15 @@ impl Binder<'_> {
             let values = columns.iter_mut().map(|column| &mut column.value);
             let values =
                 values.chain(order.iter_mut().map(|order| &mut order.value)).chain(&mut on);
-            relation = self.aggregate_rows(
-                relation,
-                &sets,
-                values.map(|value| &mut value.expr).chain(&mut having),
-            )?;
-        } else if order.is_empty() && !is_distinct {
-            order.clone_from(&level.inherited);
+            let values = values.map(|value| &mut value.expr).collect();
+            relation = self.summarize(relation, &sets, having, values)?;
+        } else {
+            if order.is_empty() && !is_distinct {
+                order.clone_from(&level.inherited);
+            }
+            // Without groups, this refuses the functions that fill gaps.
+            self.filling(&relation, &[])?;
         }
-        relation = self.attach(relation, &having).filter(having.into_iter().collect());
         relation = self.windows_and_sets(relation);
 
         // A constant of the unknown type stays, because a UNION can still determine its type.

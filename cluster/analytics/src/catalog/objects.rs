@@ -26,13 +26,19 @@ const FIRST_TABLE: u32 = 16_400;
 const FIRST_VIEW: u32 = 12_000;
 const FIRST_FUNCTION: u32 = 8_000;
 
-const COMMENTS: [(&str, &str); 6] = [
+const COMMENTS: [(&str, &str); 9] = [
+    ("alarms", "A row for each time that a rule has raised an alarm"),
     ("commands", "A row for each command to a device"),
     ("devices", "A row for each device, with its twin"),
     ("events", "A row for each change of a twin, connection, creation, deletion and command"),
+    ("latest", "A row for each device and name, with the reading that was measured last"),
     ("messages", "A row for each telemetry message"),
     ("modules", "A row for each module, with its twin"),
-    ("readings", "A row for each number, boolean or short text in a JSON message"),
+    ("readings", "A row for each number, boolean or short text in a sample"),
+    (
+        "readings_hourly",
+        "A row for each device, name and hour, with the statistics of its readings",
+    ),
 ];
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! The functions, operators and aggregates that statements can use. Each behaves as in PostgreSQL (chapter 9).
+//! The functions, operators and aggregates that statements can use. Each behaves as in PostgreSQL (chapter 9), or as in `TimescaleDB`.
 //!
 //! A function that is registered here is offered, listed by `drover_functions()`, and compared with PostgreSQL by the differential test.
 //!
@@ -7,13 +7,16 @@
 //! | [`registry`] | functions, their calls, and the table of all of them |
 //! | [`resolve`](mod@resolve) | the choice among overloads |
 //! | [`udf`], [`accumulator`] | let DataFusion call them |
+//! | [`gaps`] | the empty buckets of `time_bucket_gapfill` |
 //! | the others | one family of functions each |
 
 mod accumulator;
 mod aggregates;
 mod arrays;
+mod buckets;
 mod catalog;
 mod formats;
+mod gaps;
 mod json;
 mod math;
 mod patterns;
@@ -21,12 +24,15 @@ mod registry;
 mod resolve;
 mod session;
 mod strings;
+mod time_series;
 mod times;
 mod udf;
 
 use std::sync::LazyLock;
 
 pub(crate) use accumulator::{Aggregate, Direction};
+pub(crate) use buckets::Grid;
+pub(crate) use gaps::Gaps;
 pub(crate) use registry::{Instance, Kind};
 pub(crate) use resolve::resolve;
 pub(crate) use udf::{LIST, can_fail};
@@ -40,6 +46,8 @@ static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     strings::register(all);
     patterns::register(all);
     times::register(all);
+    buckets::register(all);
+    time_series::register(all);
     formats::register(all);
     json::register(all);
     arrays::register(all);

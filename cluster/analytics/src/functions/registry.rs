@@ -8,6 +8,7 @@ use std::hash::{Hash, Hasher};
 use std::ops::Index;
 use std::sync::Arc;
 
+use super::buckets::{Grid, GridOf};
 use crate::catalog::Catalog;
 use crate::error::{Error, NOT_SUPPORTED, Result};
 use crate::values::{Context, Datum, Type};
@@ -44,6 +45,8 @@ pub(crate) struct Function {
     pub(crate) is_strict: bool,
     /// Its results describe Drover, so only some of them can be compared with PostgreSQL's.
     pub(crate) is_catalog: bool,
+    /// Set if it returns the bucket of its second argument. Then a whole column can share one grid.
+    pub(super) grid: Option<GridOf>,
     body: Box<Body>,
 }
 
@@ -117,6 +120,7 @@ impl Registry {
             is_variadic: false,
             is_strict: true,
             is_catalog: self.is_catalog,
+            grid: None,
             body,
         };
         self.functions.entry(name).or_default().push_mut(function)
@@ -173,9 +177,17 @@ impl Instance {
         if self.function.is_strict && values.iter().any(Datum::is_null) {
             return Ok(Datum::Null);
         }
+        self.result.fit((self.function.body)(&self.with(values))?)
+    }
+
+    /// The grid of a function that returns buckets. The second value is ignored.
+    pub(crate) fn grid(&self, values: &[Datum]) -> Result<Option<Grid>> {
+        self.function.grid.map_or(Ok(None), |grid| grid(&self.with(values)))
+    }
+
+    fn with<'a>(&'a self, values: &'a [Datum]) -> Call<'a> {
         let Self { types, context, catalog, .. } = self;
-        let call = Call { values, types, result: self.result, context, catalog };
-        self.result.fit((self.function.body)(&call)?)
+        Call { values, types, result: self.result, context, catalog }
     }
 }
 

@@ -9,20 +9,17 @@ use crate::error::{Error, Result, UNKNOWN_FUNCTION};
 use crate::values::{Category, Context, Type};
 
 /// Replacements for functions of other databases, and for those of PostgreSQL that are missing here.
-const REPLACEMENTS: [(&[&str], &str); 13] = [
+const REPLACEMENTS: [(&[&str], &str); 10] = [
     (
         &["median", "approx_median", "approx_percentile_cont"],
         "percentile_cont(0.5) WITHIN GROUP (ORDER BY value)",
     ),
-    (&["time_bucket"], "date_bin('5 minutes', time, '2001-01-01')"),
-    (&["first", "last"], "DISTINCT ON (device) … ORDER BY device, time DESC"),
     (&["ifnull", "nvl", "isnull"], "coalesce"),
     (&["strftime", "date_format"], "to_char"),
     (&["from_unixtime"], "to_timestamp"),
     (&["getdate", "current_time"], "now()"),
     (&["clock_timestamp"], "statement_timestamp()"),
     (&["regexp_matches"], "regexp_match for the first match, or regexp_split_to_table"),
-    (&["time_bucket_gapfill", "locf"], "generate_series(start, end, step) with a LEFT JOIN"),
     (
         &["jsonb_to_record", "jsonb_to_recordset", "json_to_record", "json_to_recordset"],
         "jsonb_array_elements and ->>",

@@ -18,10 +18,6 @@ pub(super) fn register(all: &mut Registry) {
     constructors(all);
     for of in [Timestamp, Timestamptz] {
         all.add("date_trunc", &[Text, of], of, |a| truncate(a, zone(a, 1)));
-        all.add("date_bin", &[INTERVAL, of, of], of, |a| {
-            bin(a[0].interval(), a[1].int(), a[2].int())
-        });
-        all.add("date_bin", &[INTERVAL, of], of, local_bin);
         all.add("age", &[of, of], INTERVAL, |a| age(a[0].int(), a[1].int(), zone(a, 0)));
         all.add("age", &[of], INTERVAL, |a| {
             let today = a.context.zone.to_local(a.context.now) / DAY * DAY;
@@ -180,31 +176,6 @@ fn truncate(a: &Call<'_>, zone: &Zone) -> Result<i64> {
             midnight(datetime::date(count / 12, count % 12 + 1, 1)?)
         }
     })
-}
-
-fn bin(stride: Interval, at: i64, origin: i64) -> Result<i64> {
-    match i64::try_from(stride.span()) {
-        Ok(span @ 1..) if stride.months == 0 => {
-            Ok(at.saturating_sub((at - origin).rem_euclid(span)))
-        }
-        _ => Err(Error::new(
-            NOT_SUPPORTED,
-            "a stride must be positive, without months or years: use date_trunc",
-        )),
-    }
-}
-
-/// Drover's form without an origin. Bins begin at midnight in the session's zone, and weeks on Monday.
-fn local_bin(a: &Call<'_>) -> Result<i64> {
-    let (zone, stride) = (zone(a, 1), a[0].interval());
-    let (at, origin) = (a[1].int(), MILLENNIUM + 366 * DAY);
-    let local = zone.to_local(at);
-    let start = bin(stride, local, origin)?;
-    if stride.span() > HOUR.into() && !zone.is_fixed() {
-        zone.to_instant(start)
-    } else {
-        Ok(at - (local - start))
-    }
 }
 
 fn series(a: &Call<'_>) -> Result<Datum> {

@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, LazyLock};
 
-use datafusion::arrow::array::{ArrayRef, ListArray};
+use datafusion::arrow::array::{ArrayRef, AsArray as _, ListArray};
 use datafusion::arrow::buffer::OffsetBuffer;
-use datafusion::arrow::datatypes::{DataType, Field};
+use datafusion::arrow::datatypes::{DataType, Field, TimestampMicrosecondType};
 use datafusion::common::tree_node::TreeNode as _;
 use datafusion::error::Result;
 use datafusion::logical_expr::{
@@ -69,6 +69,27 @@ impl Instance {
         Ok(())
     }
 
+    /// Computes the buckets of a column of times at once. `None`: this call has no constant grid.
+    fn buckets(&self, call: &ScalarFunctionArgs) -> Option<Result<ArrayRef>> {
+        let (Some(_), [_, ColumnarValue::Array(times), ..]) = (self.function.grid, &call.args[..])
+        else {
+            return None;
+        };
+        let constant = |(place, argument): (usize, &ColumnarValue)| match argument {
+            ColumnarValue::Scalar(value) => {
+                Some(self.types[place].read(&value.to_array().ok()?, 0))
+            }
+            ColumnarValue::Array(_) => (place == 1).then_some(Datum::Null),
+        };
+        let values = call.args.iter().enumerate().map(constant).collect::<Option<Vec<_>>>()?;
+        let grid = self.grid(&values).ok()??;
+        let times = times.as_primitive_opt::<TimestampMicrosecondType>()?;
+        Some(match times.try_unary::<_, TimestampMicrosecondType, _>(|at| grid.start(at)) {
+            Ok(starts) => Ok(Arc::new(starts.with_data_type(self.result.arrow()))),
+            Err(error) => Err(error.into()),
+        })
+    }
+
     fn lists(&self, call: &ScalarFunctionArgs) -> Result<ArrayRef> {
         let (mut items, mut lengths) = (Builder::new(self.result, call.number_rows), Vec::new());
         self.for_each_row(call, |rows| {
@@ -105,6 +126,9 @@ impl ScalarUDFImpl for Instance {
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         if self.function.name == LIST {
             return self.lists(&call).map(ColumnarValue::Array);
+        }
+        if let Some(buckets) = self.buckets(&call) {
+            return buckets.map(ColumnarValue::Array);
         }
         let mut results = Builder::new(self.value_type(), call.number_rows);
         self.for_each_row(&call, |result| results.push(result))?;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Fields, Schema, SchemaRef};
 use datafusion::error::Result;
+use drover_core::document::Value;
 use drover_core::ids::LogTime;
+use drover_core::readings;
 
 use crate::values::arrow::Builder;
 use crate::values::{Datum, Type, json};
@@ -21,6 +23,15 @@ impl From<LogTime> for Datum {
 
 pub(crate) fn integer(number: u64) -> Datum {
     i64::try_from(number).ok().into()
+}
+
+/// The column `value`. The sum turns a minus zero into a zero, as sealing does.
+pub(crate) fn reading_value(reading: &Value) -> Datum {
+    readings::number(reading).map(|number| number + 0.0).into()
+}
+
+pub(crate) fn reading_text(reading: &Value) -> Datum {
+    reading.as_text().into()
 }
 
 pub(crate) fn jsonb(text: &str) -> Datum {

@@ -1,7 +1,7 @@
 //! Predicate pushdown: derives the devices, names and times to read from a query's conditions.
 //!
-//! DataFusion checks conditions on devices and times again, so these bounds may let too much through, but never too little.
-//! The names of readings are exact.
+//! DataFusion checks conditions on times again, so these bounds may let too much through, but never too little. The names of
+//! readings are exact, and so are the devices of most tables.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -13,6 +13,8 @@ use drover_core::ids::{DeviceId, LogTime};
 use drover_core::query::Path;
 use drover_core::readings;
 
+pub(crate) const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
+
 /// The rows that can match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Bounds {
@@ -20,14 +22,15 @@ pub(crate) struct Bounds {
     pub(crate) devices: Option<BTreeSet<DeviceId>>,
     /// `None`: any name.
     pub(crate) names: Option<BTreeSet<String>>,
+    /// Of the column `time`, or of an alarm's `raised`.
     pub(crate) times: Range<LogTime>,
+    pub(crate) received: Range<LogTime>,
 }
 
 impl Bounds {
     /// The bounds of a conjunction of conditions.
     pub(crate) fn of(conditions: &[Expr]) -> Self {
-        let ever = LogTime::default()..LogTime::new(u64::MAX);
-        let mut bounds = Self { devices: None, names: None, times: ever };
+        let mut bounds = Self { devices: None, names: None, times: EVER, received: EVER };
         for condition in conditions {
             bounds.narrow(condition);
         }
@@ -49,11 +52,17 @@ impl Bounds {
             };
             self.names =
                 Some(common(self.names.take(), names.into_iter().filter(is_name).collect()));
-        } else if let Some(times) = times(condition) {
-            self.times.start = self.times.start.max(times.start);
-            self.times.end = self.times.end.min(times.end);
+        } else if let Some(times) = times(condition, "time").or_else(|| times(condition, "raised"))
+        {
+            self.times = overlap(&self.times, &times);
+        } else if let Some(times) = times(condition, "received") {
+            self.received = overlap(&self.received, &times);
         }
     }
+}
+
+fn overlap(one: &Range<LogTime>, other: &Range<LogTime>) -> Range<LogTime> {
+    one.start.max(other.start)..one.end.min(other.end)
 }
 
 fn common<T: Ord>(known: Option<BTreeSet<T>>, other: BTreeSet<T>) -> BTreeSet<T> {
@@ -63,14 +72,14 @@ fn common<T: Ord>(known: Option<BTreeSet<T>>, other: BTreeSet<T>) -> BTreeSet<T>
     }
 }
 
-/// Tells DataFusion which conditions the scan applies.
-pub(crate) fn pushdown(conditions: &[&Expr]) -> Vec<TableProviderFilterPushDown> {
+/// Tells DataFusion which conditions the scan applies. It applies those on the columns `exact` completely.
+pub(crate) fn pushdown(conditions: &[&Expr], exact: &[&str]) -> Vec<TableProviderFilterPushDown> {
     let nothing = Bounds::of(&[]);
     let use_of = |condition: &&Expr| {
         let is_useless = Bounds::of(std::slice::from_ref(*condition)) == nothing;
         if is_useless {
             TableProviderFilterPushDown::Unsupported
-        } else if texts(condition, "name").is_some() {
+        } else if exact.iter().any(|column| texts(condition, column).is_some()) {
             TableProviderFilterPushDown::Exact
         } else {
             TableProviderFilterPushDown::Inexact
@@ -108,20 +117,20 @@ fn text(expression: &Expr) -> Option<String> {
 }
 
 /// The times for which this condition can hold.
-fn times(condition: &Expr) -> Option<Range<LogTime>> {
+fn times(condition: &Expr, column: &str) -> Option<Range<LogTime>> {
     if let Expr::Between(Between { expr, negated: false, low, high }) = condition {
-        let is_time = is_column(expr, "time");
+        let is_time = is_column(expr, column);
         return is_time.then(|| Some(time(low)?..time(high)?.next())).flatten();
     }
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = condition else { return None };
-    let (op, at) = if is_column(left, "time") {
+    let (op, at) = if is_column(left, column) {
         (*op, time(right)?)
-    } else if is_column(right, "time") {
+    } else if is_column(right, column) {
         (op.swap()?, time(left)?)
     } else {
         return None;
     };
-    let (start, end) = (LogTime::default(), LogTime::new(u64::MAX));
+    let Range { start, end } = EVER;
     match op {
         Operator::Gt | Operator::GtEq => Some(at..end),
         Operator::Lt | Operator::LtEq => Some(start..at.next()),
@@ -189,6 +198,6 @@ mod tests {
         let (useful, other) = (col("device").eq(lit("a")), col("value").gt(lit(3)));
         let expected =
             [TableProviderFilterPushDown::Inexact, TableProviderFilterPushDown::Unsupported];
-        assert_eq!(pushdown(&[&useful, &other]), expected);
+        assert_eq!(pushdown(&[&useful, &other], &[]), expected);
     }
 }

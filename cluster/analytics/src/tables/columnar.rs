@@ -1,36 +1,38 @@
-//! Reads rows directly from the Parquet columns of a sealed part, without decoding its messages. Most queries about years of readings need only two or
-//! three of sixteen columns.
+//! Reads rows directly from the columns of a sealed part, without decoding its messages. Most queries about years of readings
+//! need only two or three of its columns.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray as _, BooleanArray, Int64Array, RecordBatch, RecordBatchOptions,
-    StringArray, new_null_array,
+    ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array, RecordBatch, RecordBatchOptions,
+    StringArray, TimestampMicrosecondArray, new_null_array,
 };
-use datafusion::arrow::compute::{and, cast, filter_record_batch, is_not_null};
-use datafusion::arrow::datatypes::{Int64Type, SchemaRef};
+use datafusion::arrow::buffer::BooleanBuffer;
+use datafusion::arrow::compute::{cast, filter_record_batch};
+use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::arrow::error::ArrowError;
-use datafusion::error::Result;
 use drover_cluster::storage::segments::ReadingColumns;
-use drover_cluster::storage::segments::parts::{OFFSET, SealedPart, selects};
-use drover_core::ids::{Offset, ShardId};
+use drover_cluster::storage::segments::file::Reader;
+use drover_cluster::storage::segments::parts::{OFFSET, RECEIVED, SealedPart};
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::Source;
+use drover_proto::engine::Projection;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
     ParquetRecordBatchReaderBuilder, RowSelection, RowSelectionPolicy,
 };
 use parquet::arrow::{ProjectionMask, parquet_to_arrow_schema};
 
-use drover_proto::engine::Projection;
-
 use super::device_numbers::{DEVICE, dictionary, with_devices_as};
 use super::items::{self, Attribute, Items};
 
 /// A batch should take a fraction of a millisecond, because a scan pauses only between batches.
 const ROWS_AT_ONCE: usize = 8 * 1024;
-const BODIES_AT_ONCE: usize = 1024;
+const SOURCE: &str = "source";
+
+type Result<T> = std::result::Result<T, ArrowError>;
 
 /// A read that the columns of a segment can serve.
 #[derive(Debug, Clone)]
@@ -42,6 +44,15 @@ pub(crate) struct ColumnarRead {
     names: Option<BTreeSet<String>>,
 }
 
+/// Which rows a part has.
+#[derive(Debug, Clone)]
+pub(crate) enum Origin {
+    /// Those of one device and source. All are wanted.
+    Device(DeviceId),
+    /// Those of all devices and sources. Only these offsets are wanted.
+    Stream(Range<Offset>),
+}
+
 impl ColumnarRead {
     /// `None`: the query needs whole messages.
     pub(crate) fn of(
@@ -51,11 +62,9 @@ impl ColumnarRead {
         names: Option<&BTreeSet<String>>,
     ) -> Option<Self> {
         let attributes: Vec<_> = columns.iter().map(|(_, _, attribute)| *attribute).collect();
-        let has_columns = |attribute: &Attribute| match attribute {
-            Attribute::Time | Attribute::Device | Attribute::Shard | Attribute::Offset => true,
-            Attribute::Body => items == Items::Messages,
-            Attribute::Name | Attribute::Value | Attribute::Text => items == Items::Readings,
-            _ => false,
+        let has_columns = |attribute: &Attribute| {
+            use Attribute::{Device, Measured, Name, Offset, Received, Shard, Text, Value};
+            matches!(attribute, Measured | Received | Device | Shard | Offset | Name | Value | Text)
         };
         let is_there = matches!(items, Items::Messages | Items::Readings);
         (is_there && attributes.iter().all(has_columns)).then(|| Self {
@@ -66,62 +75,77 @@ impl ColumnarRead {
         })
     }
 
-    /// The columns that the query reads.
-    pub(crate) fn projection(&self) -> Projection {
+    /// The columns that the query reads, of the whole stream or of one device.
+    pub(crate) fn projection(&self, device: Option<&DeviceId>) -> Projection {
         let is_readings = self.items == Items::Readings;
-        let columns = self.attributes.iter().filter_map(|attribute| column(*attribute));
+        let numbers = self.attributes.iter().filter_map(|attribute| match attribute {
+            Attribute::Measured => Some("time"),
+            Attribute::Received => Some(RECEIVED),
+            Attribute::Offset => Some(OFFSET),
+            _ => None,
+        });
+        let texts = self.texts().filter(|_| device.is_none());
+        let columns = numbers.chain(texts).chain((!is_readings).then_some("sample"));
         Projection {
-            columns: columns.chain((!is_readings).then_some(SOURCE)).map(str::to_owned).collect(),
+            columns: columns.map(str::to_owned).collect(),
             readings: self.names.iter().flatten().cloned().collect(),
             all_readings: is_readings && self.names.is_none(),
         }
     }
 
-    /// Opens a part for the rows with these offsets. `None`: its messages must be read.
+    /// The columns of texts that it needs from the whole stream. The rows of events have no readings.
+    fn texts(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let device = self.attributes.contains(&Attribute::Device).then_some(DEVICE);
+        device.into_iter().chain((self.items == Items::Messages).then_some(SOURCE))
+    }
+
+    /// `None`: the part's messages must be read.
     pub(crate) fn open(
         &self,
         shard: ShardId,
         part: SealedPart,
-        offsets: &Range<Offset>,
+        origin: Origin,
     ) -> Result<Option<Rows>> {
-        let metadata = part.columns.file_metadata();
-        let readings = match self.items {
-            Items::Readings => {
-                let Some(readings) = self.readings(ReadingColumns::of(metadata)) else {
-                    return Ok(None);
-                };
-                readings
-            }
-            _ => Vec::new(),
+        let is_readings = self.items == Items::Readings && !part.rows.is_empty();
+        let columns = || ReadingColumns::of(part.columns.file_metadata());
+        let Some(readings) =
+            (if is_readings { self.readings(columns()) } else { Some(Vec::new()) })
+        else {
+            return Ok(None);
         };
-        let is_cut = part.offsets.start < offsets.start || offsets.end < part.offsets.end;
-        let schema = metadata.schema_descr();
-        let leaves = schema.columns().iter().enumerate();
-        let projection = self.projection();
-        let wanted = leaves.filter(|(_, leaf)| selects(&projection, leaf.path().parts(), is_cut));
-        let mask = ProjectionMask::leaves(schema, wanted.map(|(leaf, _)| leaf));
-        let end = part.rows.end;
-        let at_once =
-            if self.attributes.contains(&Attribute::Body) { BODIES_AT_ONCE } else { ROWS_AT_ONCE };
+        let (numbers, left) = (part.reader(), part.rows.clone());
+        let (device, offsets, texts) = match origin {
+            Origin::Device(device) => (Some(device), None, None),
+            Origin::Stream(offsets) => {
+                let is_cut = part.offsets.start < offsets.start || offsets.end < part.offsets.end;
+                (None, is_cut.then_some(offsets), self.text_reader(part)?)
+            }
+        };
+        let (wanted, ready) = (self.clone(), Vec::new());
+        Ok(Some(Rows { wanted, shard, readings, device, offsets, numbers, texts, left, ready }))
+    }
+
+    fn text_reader(&self, part: SealedPart) -> Result<Option<ParquetRecordBatchReader>> {
+        if part.rows.is_empty() || self.texts().next().is_none() {
+            return Ok(None);
+        }
+        let schema = part.columns.file_metadata().schema_descr();
+        let mask = ProjectionMask::columns(schema, self.texts());
         let mut options = ArrowReaderOptions::new();
         if self.schema.fields().iter().any(|field| *field.data_type() == dictionary()) {
             options = options.with_schema(with_devices_as(
-                &parquet_to_arrow_schema(schema, None).map_err(ArrowError::from)?,
+                &parquet_to_arrow_schema(schema, None)?,
                 &dictionary(),
             ));
         }
-        let columns =
-            ArrowReaderMetadata::try_new(part.columns, options).map_err(ArrowError::from)?;
+        let (columns, end) = (ArrowReaderMetadata::try_new(part.columns, options)?, part.rows.end);
         let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(part.file, columns)
             .with_projection(mask)
-            .with_batch_size(at_once.min(part.rows.len()))
+            .with_batch_size(ROWS_AT_ONCE.min(part.rows.len()))
             .with_row_selection(RowSelection::from_consecutive_ranges([part.rows].into_iter(), end))
             // The pages of other rows are not loaded.
-            .with_row_selection_policy(RowSelectionPolicy::Selectors)
-            .build()
-            .map_err(ArrowError::from)?;
-        let offsets = is_cut.then(|| offsets.clone());
-        Ok(Some(Rows { wanted: self.clone(), shard, readings, offsets, reader, ready: Vec::new() }))
+            .with_row_selection_policy(RowSelectionPolicy::Selectors);
+        Ok(Some(reader.build()?))
     }
 
     /// The readings that the query needs from this file. `None`: some of them have no column.
@@ -140,29 +164,19 @@ impl ColumnarRead {
     }
 }
 
-const SOURCE: &str = "source";
-const READINGS: &str = "readings";
-
-/// The column of a segment with this attribute, if it has one.
-fn column(attribute: Attribute) -> Option<&'static str> {
-    let name = match attribute {
-        Attribute::Time => "time",
-        Attribute::Device => DEVICE,
-        Attribute::Offset => OFFSET,
-        Attribute::Body => "body",
-        _ => return None,
-    };
-    Some(name)
-}
-
 /// The rows of a part.
 pub(crate) struct Rows {
     wanted: ColumnarRead,
     shard: ShardId,
     readings: Vec<String>,
+    /// The device of all rows, if they have the same.
+    device: Option<DeviceId>,
     /// `None`: all rows are wanted.
     offsets: Option<Range<Offset>>,
-    reader: ParquetRecordBatchReader,
+    numbers: Reader,
+    texts: Option<ParquetRecordBatchReader>,
+    /// The rows of the file that were not read yet.
+    left: Range<usize>,
     /// Batches that were read and not yet returned, one for each reading.
     ready: Vec<RecordBatch>,
 }
@@ -171,98 +185,116 @@ impl Iterator for Rows {
     type Item = Result<RecordBatch>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            if let Some(batch) = self.ready.pop() {
-                return Some(Ok(batch));
-            }
-            let read = self.reader.next()?;
-            match read.map_err(Into::into).and_then(|rows| self.batches(&rows)) {
-                Ok(ready) => self.ready = ready,
-                Err(error) => return Some(Err(error)),
+        while self.ready.is_empty() && !self.left.is_empty() {
+            if let Err(error) = self.read() {
+                return Some(Err(error));
             }
         }
+        self.ready.pop().map(Ok)
     }
 }
 
 impl Rows {
-    fn batches(&self, rows: &RecordBatch) -> Result<Vec<RecordBatch>> {
-        if self.wanted.items == Items::Messages {
-            let batch = self.batch(rows, None)?;
-            let sources = rows.column_by_name(SOURCE).map(|sources| is_telemetry(sources));
-            return Ok(vec![self.filtered(rows, &batch, sources)?]);
-        }
-        let group = rows.column_by_name(READINGS).and_then(|group| group.as_struct_opt());
-        let mut batches = Vec::with_capacity(self.readings.len());
-        for name in &self.readings {
-            let Some(values) = group.and_then(|group| group.column_by_name(name)) else { continue };
-            let batch = self.batch(rows, Some((name, values)))?;
-            let is_there = (values.null_count() > 0).then(|| is_not_null(values)).transpose()?;
-            let batch = self.filtered(rows, &batch, is_there)?;
-            if batch.num_rows() > 0 {
-                batches.push(batch);
-            }
-        }
-        Ok(batches)
-    }
-
-    fn filtered(
-        &self,
-        rows: &RecordBatch,
-        batch: &RecordBatch,
-        is_there: Option<BooleanArray>,
-    ) -> Result<RecordBatch> {
-        let within = self.offsets.as_ref().and_then(|offsets| {
-            let places = rows.column_by_name(OFFSET)?.as_primitive_opt::<Int64Type>()?;
-            let is_wanted = |at: i64| offsets.contains(&Offset::new(at.cast_unsigned()));
-            Some(BooleanArray::from_unary(places, is_wanted))
+    fn read(&mut self) -> Result<()> {
+        let texts = self.texts.as_mut().and_then(Iterator::next).transpose()?;
+        let count = texts.as_ref().map_or(ROWS_AT_ONCE.min(self.left.len()), RecordBatch::num_rows);
+        let rows = self.left.start..self.left.start + count;
+        self.left.start = rows.end;
+        let text = |name| texts.as_ref().and_then(|texts| texts.column_by_name(name));
+        let columns = self.wanted.attributes.iter().zip(self.wanted.schema.fields());
+        let columns = columns.map(|(attribute, field)| {
+            self.column(*attribute, field.data_type(), &rows, text(DEVICE))
         });
-        let filter = match (is_there, within) {
-            (Some(one), Some(other)) => and(&one, &other)?,
-            (Some(one), None) | (None, Some(one)) => one,
-            (None, None) => return Ok(batch.clone()),
-        };
-        Ok(filter_record_batch(batch, &filter)?)
-    }
-
-    /// The rows as the table has them.
-    fn batch(&self, rows: &RecordBatch, reading: Option<(&str, &ArrayRef)>) -> Result<RecordBatch> {
-        let count = rows.num_rows();
-        let mut arrays = Vec::with_capacity(self.wanted.attributes.len());
-        for (attribute, field) in self.wanted.attributes.iter().zip(self.wanted.schema.fields()) {
-            let array: ArrayRef = match (attribute, reading) {
-                (Attribute::Value, Some((_, values))) => Arc::clone(values),
-                (Attribute::Name, Some((name, _))) => {
-                    Arc::new(StringArray::new_repeated(name, count))
-                }
-                (Attribute::Shard, _) => {
-                    Arc::new(Int64Array::from_value(self.shard.number().into(), count))
-                }
-                (attribute, _) => {
-                    match column(*attribute).and_then(|name| rows.column_by_name(name)) {
-                        Some(column) => cast(column, field.data_type())?,
-                        None => new_null_array(field.data_type(), count),
-                    }
+        let columns = columns.collect::<Result<Vec<_>>>()?;
+        let mut is_wanted = BooleanBuffer::new_set(count);
+        if let Some(offsets) = &self.offsets {
+            is_wanted = self
+                .numbers
+                .offsets(&rows)?
+                .iter()
+                .map(|offset| offsets.contains(offset))
+                .collect();
+        }
+        if self.wanted.items == Items::Messages {
+            let (samples, sources) =
+                (self.numbers.sample_numbers(&rows)?, text(SOURCE).map(AsArray::as_string::<i32>));
+            let is_telemetry =
+                |row| sources.is_none_or(|sources| sources.value(row) == Source::Telemetry.name());
+            let is_message =
+                BooleanBuffer::collect_bool(count, |row| samples[row] == 0 && is_telemetry(row));
+            self.ready.push(self.batch(columns, &is_wanted & &is_message)?);
+            return Ok(());
+        }
+        for name in &self.readings {
+            let Some(values) = self.numbers.values(name, &rows)? else { continue };
+            let is_there = BooleanBuffer::collect_bool(count, |row| values[row].is_some());
+            let is_wanted = &is_wanted & &is_there;
+            if is_wanted.count_set_bits() == 0 {
+                continue;
+            }
+            let column = |(attribute, shared): (&Attribute, &ArrayRef)| -> ArrayRef {
+                match attribute {
+                    Attribute::Name => Arc::new(StringArray::new_repeated(name, count)),
+                    Attribute::Value => Arc::new(Float64Array::from_iter_values(
+                        values.iter().map(|value| value.unwrap_or_default()),
+                    )),
+                    _ => Arc::clone(shared),
                 }
             };
-            arrays.push(array);
+            let columns = self.wanted.attributes.iter().zip(&columns).map(column).collect();
+            self.ready.push(self.batch(columns, is_wanted)?);
         }
-        let options = RecordBatchOptions::new().with_row_count(Some(count));
-        let schema = SchemaRef::clone(&self.wanted.schema);
-        Ok(RecordBatch::try_new_with_options(schema, arrays, &options)?)
+        Ok(())
     }
-}
 
-/// Which rows are telemetry.
-fn is_telemetry(sources: &dyn Array) -> BooleanArray {
-    let sources = sources.as_string::<i32>();
-    sources.iter().map(|source| Some(source == Some(Source::Telemetry.name()))).collect()
+    /// A column that all readings of these rows share. `devices` has their ids, unless they are of one device.
+    fn column(
+        &self,
+        attribute: Attribute,
+        of: &DataType,
+        rows: &Range<usize>,
+        devices: Option<&ArrayRef>,
+    ) -> Result<ArrayRef> {
+        let times = |times: Vec<LogTime>| {
+            let micros = times.into_iter().map(|time| time.get().cast_signed() * 1_000);
+            Arc::new(TimestampMicrosecondArray::from_iter_values(micros).with_data_type(of.clone()))
+        };
+        Ok(match (attribute, &self.device, devices) {
+            (Attribute::Measured, ..) => times(self.numbers.times(rows)?),
+            (Attribute::Received, ..) => times(self.numbers.received(rows)?),
+            (Attribute::Offset, ..) => {
+                let offsets = self.numbers.offsets(rows)?.into_iter();
+                Arc::new(Int64Array::from_iter_values(
+                    offsets.map(|offset| offset.get().cast_signed()),
+                ))
+            }
+            (Attribute::Shard, ..) => {
+                Arc::new(Int64Array::from_value(self.shard.number().into(), rows.len()))
+            }
+            (Attribute::Device, Some(device), _) => {
+                cast(&StringArray::new_repeated(device.as_str(), rows.len()), of)?
+            }
+            (Attribute::Device, _, Some(devices)) => cast(devices, of)?,
+            _ => new_null_array(of, rows.len()),
+        })
+    }
+
+    fn batch(&self, columns: Vec<ArrayRef>, is_wanted: BooleanBuffer) -> Result<RecordBatch> {
+        let options = RecordBatchOptions::new().with_row_count(Some(is_wanted.len()));
+        let batch = RecordBatch::try_new_with_options(
+            SchemaRef::clone(&self.wanted.schema),
+            columns,
+            &options,
+        )?;
+        filter_record_batch(&batch, &BooleanArray::new(is_wanted, None))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use datafusion::arrow::util::pretty::pretty_format_batches;
     use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, UnboundedMemoryPool};
-    use drover_cluster::storage::segments::{file, seal};
+    use drover_cluster::storage::segments::file;
     use drover_cluster::wire::message::Content;
     use drover_core::ids::{GenerationId, LogTime, ShardCount};
     use drover_core::message::StoredMessage;
@@ -270,14 +302,16 @@ mod tests {
     use super::super::batch::{Batch, schema};
     use super::*;
 
-    const BODIES: [&[u8]; 7] = [
+    const BODIES: [&[u8]; 9] = [
+        br#"[{"ts":1699999000,"temperature":-0.0},{"ts":1699990000.5,"on":false}]"#,
+        br#"[{"ts":1699999999000,"values":{"temperature":3}}]"#,
         br#"{"temperature":21.5,"weather":{"wind":3},"cells":[1,2]}"#,
         br#"{"temperature":-4,"on":true}"#,
         br#"{"temperature":7,"a b":0.25}"#,
         b"no JSON",
         b"\xff\x00",
         br#"{"weather":{"wind":null}}"#,
-        br#"{"state":"open","temperature":1e300}"#,
+        br#"{"state":"open","level":"4.50","temperature":1e300}"#,
     ];
 
     fn stored(offset: u64, device: &str, source: Source, body: &'static [u8]) -> StoredMessage {
@@ -301,11 +335,15 @@ mod tests {
             .zip(bodies.iter().cycle().take(40))
             .map(|(offset, body)| {
                 let device = ["pump-1", "pump-2", "truck"][offset as usize % 3];
-                let source = if offset % 11 == 0 { Source::TwinChanges } else { Source::Telemetry };
+                let source = match offset % 11 {
+                    0 => Source::TwinChanges,
+                    1 | 2 => Source::Imports,
+                    _ => Source::Telemetry,
+                };
                 stored(offset, device, source, body)
             })
             .collect();
-        seal::sort(&mut messages);
+        messages.sort_by(|one, other| one.device.cmp(&other.device));
         messages
     }
 
@@ -330,7 +368,7 @@ mod tests {
         let memory = MemoryConsumer::new("test").register(&pool);
         let mut rows = items::Rows::new(wanted.items, batch, wanted.names.as_ref(), memory);
         for message in messages {
-            if message.source == Source::Telemetry && offsets.contains(&message.offset) {
+            if wanted.items.sources().has(message.source) && offsets.contains(&message.offset) {
                 rows.add(message).expect("it can be read");
             }
         }
@@ -343,24 +381,21 @@ mod tests {
         let file = file::write(&messages).expect("any message can be sealed").bytes;
         let names = names.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
         let all = items.columns();
-        let has_column = |column: &&items::Column| {
-            !matches!(
-                column.2,
-                Attribute::BinaryBody | Attribute::Properties | Attribute::SystemProperties
-            )
-        };
-        let all: Vec<_> = all.iter().filter(has_column).copied().collect();
+        let is_content =
+            |column: &&items::Column| items == Items::Messages && items.reads_content(&[**column]);
+        let all: Vec<_> = all.iter().filter(|column| !is_content(column)).copied().collect();
         let mut count = 0;
         for columns in [&all[..], &all[1..2], &all[2..4], &[]] {
             let schema = schema(columns);
             let wanted = ColumnarRead::of(items, columns, &schema, names.as_ref())?;
             for offsets in [0..u64::MAX, 10..50, 17..31] {
                 let offsets = Offset::new(offsets.start)..Offset::new(offsets.end);
-                let part =
-                    SealedPart::of_file(file.clone(), Offset::new(10)..Offset::new(50), 0..40)
+                let mut part =
+                    SealedPart::of_file(file.clone(), Offset::new(10)..Offset::new(50), 0..0)
                         .expect("it has an index");
-                let shard = messages[0].shard;
-                let rows = wanted.open(shard, part, &offsets).expect("the file can be read")?;
+                part.rows.end = part.columns.row_group(0).num_rows().try_into().expect("few rows");
+                let (shard, origin) = (messages[0].shard, Origin::Stream(offsets.clone()));
+                let rows = wanted.open(shard, part, origin).expect("the file can be read")?;
                 let batches = rows.collect::<Result<Vec<_>>>().expect("the rows can be read");
                 let found = lines(&batches);
                 count += batches.iter().map(RecordBatch::num_rows).sum::<usize>();
@@ -376,18 +411,19 @@ mod tests {
     fn columns_give_the_same_rows_as_messages() {
         assert!(compare(&BODIES, Items::Messages, None) > Some(100));
         // The last body has a text, so not every reading has a column.
-        assert!(compare(&BODIES[..6], Items::Readings, None) > Some(100));
-        assert!(compare(&BODIES[..6], Items::Readings, Some(&["temperature", "other"])) > Some(50));
+        assert!(compare(&BODIES[..8], Items::Readings, None) > Some(100));
+        assert!(compare(&BODIES[..8], Items::Readings, Some(&["temperature", "other"])) > Some(50));
         assert!(compare(&BODIES, Items::Readings, Some(&["temperature", "cells[1]"])) > Some(50));
         // Names are compared as text, so another spelling of a path names no reading.
-        assert_eq!(compare(&BODIES[..6], Items::Readings, Some(&["[[temperature]]"])), Some(0));
+        assert_eq!(compare(&BODIES[..8], Items::Readings, Some(&["[[temperature]]"])), Some(0));
     }
 
     #[test]
     fn messages_are_read_if_columns_lack_something() {
         assert_eq!(compare(&BODIES, Items::Readings, None), None);
         assert_eq!(compare(&BODIES, Items::Readings, Some(&["state"])), None);
-
+        // The column has the number of "4.50", but not its text.
+        assert_eq!(compare(&BODIES, Items::Readings, Some(&["level"])), None);
         assert_eq!(compare(&BODIES, Items::Events, None), None);
     }
 }

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use datafusion::execution::memory_pool::MemoryReservation;
 use drover_cluster::wire::Invalid;
-use drover_cluster::wire::json::{self, parse_value};
+use drover_cluster::wire::json;
 use drover_cluster::wire::message::{Content, Property};
 use drover_cluster::wire::notifications::{Notification, status_code};
 use drover_cluster::wire::record;
@@ -16,7 +16,7 @@ use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::Path;
 use drover_core::readings;
 
-use super::batch::{Batch, integer, jsonb};
+use super::batch::{Batch, integer, jsonb, reading_text, reading_value};
 use crate::error::{Error, INTERNAL, Result};
 use crate::values::{Datum, Type};
 
@@ -31,7 +31,9 @@ pub(crate) enum Items {
 /// The content of a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Attribute {
-    Time,
+    /// The time of an item, and that of a sample.
+    Received,
+    Measured,
     Device,
     Shard,
     Offset,
@@ -56,7 +58,7 @@ pub(crate) enum Attribute {
 pub(crate) type Column = (&'static str, Type, Attribute);
 
 const MESSAGES: &[Column] = &[
-    ("time", Type::Timestamptz, Attribute::Time),
+    ("time", Type::Timestamptz, Attribute::Received),
     ("device", Type::Text, Attribute::Device),
     ("body", Type::Text, Attribute::Body),
     ("binary_body", Type::Bytea, Attribute::BinaryBody),
@@ -67,17 +69,18 @@ const MESSAGES: &[Column] = &[
 ];
 
 const READINGS: &[Column] = &[
-    ("time", Type::Timestamptz, Attribute::Time),
+    ("time", Type::Timestamptz, Attribute::Measured),
     ("device", Type::Text, Attribute::Device),
     ("name", Type::Text, Attribute::Name),
     ("value", Type::Float8, Attribute::Value),
     ("text", Type::Text, Attribute::Text),
+    ("received", Type::Timestamptz, Attribute::Received),
     ("shard", Type::Int8, Attribute::Shard),
     ("stream_offset", Type::Int8, Attribute::Offset),
 ];
 
 const EVENTS: &[Column] = &[
-    ("time", Type::Timestamptz, Attribute::Time),
+    ("time", Type::Timestamptz, Attribute::Received),
     ("device", Type::Text, Attribute::Device),
     ("source", Type::Text, Attribute::Source),
     ("event", Type::Text, Attribute::Event),
@@ -87,7 +90,7 @@ const EVENTS: &[Column] = &[
 ];
 
 const COMMANDS: &[Column] = &[
-    ("time", Type::Timestamptz, Attribute::Time),
+    ("time", Type::Timestamptz, Attribute::Received),
     ("device", Type::Text, Attribute::Device),
     ("command", Type::Text, Attribute::Command),
     ("body", Type::Text, Attribute::Body),
@@ -120,7 +123,8 @@ impl Items {
 
     pub(crate) fn sources(self) -> Sources {
         match self {
-            Self::Messages | Self::Readings => Sources::TELEMETRY,
+            Self::Messages => Sources::TELEMETRY,
+            Self::Readings => Sources::SAMPLES,
             Self::Events => Sources::EVENTS,
             Self::Commands => Sources::of(Source::Commands),
         }
@@ -193,21 +197,29 @@ impl Rows {
 
     fn readings(&mut self, stored: &StoredMessage) -> Result<(), Invalid> {
         let content = Content::decode(stored.message.clone())?;
-        let body = content.json().and_then(|json| parse_value(json).ok());
-        let Some(body) = body else { return Ok(()) };
-        let batch = &mut self.batch;
-        if let Some(names) = &self.names {
+        for sample in content.samples(stored.at, stored.source) {
+            let mut add = |name: &str, value: &Value| {
+                self.batch.push(|attribute| match attribute {
+                    Attribute::Measured => Datum::from(sample.time),
+                    Attribute::Name => Datum::from(name),
+                    Attribute::Value => reading_value(value),
+                    Attribute::Text => reading_text(value),
+                    other => place(stored, other),
+                });
+            };
+            let Some(names) = &self.names else {
+                readings::visit(&sample.values, &mut |name, value| {
+                    add(name, value);
+                    ControlFlow::Continue(())
+                });
+                continue;
+            };
             for (name, path) in names {
-                if let Some(value) = readings::find(&body, &path.segments) {
-                    reading(batch, stored, name, value);
+                if let Some(value) = readings::find(&sample.values, &path.segments) {
+                    add(name, value);
                 }
             }
-            return Ok(());
         }
-        readings::visit(&body, &mut |name, value| {
-            reading(batch, stored, name, value);
-            ControlFlow::Continue(())
-        });
         Ok(())
     }
 
@@ -305,7 +317,7 @@ impl Waiting {
         end: Option<&End>,
     ) {
         batch.push(|attribute| match attribute {
-            Attribute::Time => Datum::from(self.queued),
+            Attribute::Received => Datum::from(self.queued),
             Attribute::Device => Datum::from(device.as_str()),
             Attribute::Shard => integer(self.shard.number().into()),
             Attribute::Offset => integer(self.offset.get()),
@@ -320,22 +332,10 @@ impl Waiting {
     }
 }
 
-fn reading(batch: &mut Batch<Attribute>, stored: &StoredMessage, name: &str, value: &Value) {
-    batch.push(|attribute| match attribute {
-        Attribute::Name => Datum::from(name),
-        Attribute::Value => readings::number(value).into(),
-        Attribute::Text => match value {
-            Value::Text(text) => Datum::from(&text[..]),
-            _ => Datum::Null,
-        },
-        other => place(stored, other),
-    });
-}
-
 /// The columns that all tables have.
 fn place(stored: &StoredMessage, attribute: Attribute) -> Datum {
     match attribute {
-        Attribute::Time => Datum::from(stored.at),
+        Attribute::Received => Datum::from(stored.at),
         Attribute::Device => Datum::from(stored.device.as_str()),
         Attribute::Shard => integer(stored.shard.number().into()),
         Attribute::Offset => integer(stored.offset.get()),

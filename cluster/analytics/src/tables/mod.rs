@@ -7,31 +7,35 @@ mod device_numbers;
 mod fleet;
 mod items;
 mod scan;
+mod summaries;
 mod throttle;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::tree_node::TreeNode as _;
+use datafusion::datasource::source_as_provider;
 use datafusion::error::Result;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::logical_expr::{Expr, LogicalPlan, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
-use drover_core::ids::{DeviceId, LogTime, ShardCount, ShardId};
+use drover_cluster::hub::summaries::{ReadSummary, Summary};
+use drover_core::ids::{DeviceId, ShardCount, ShardId};
 use futures::{StreamExt as _, stream};
 
 pub(crate) use self::device_numbers::group_by_numbers;
 pub(crate) use self::throttle::CpuQuota;
 
 use self::batch::{Batch, schema};
-use self::bounds::{Bounds, pushdown};
+use self::bounds::{Bounds, EVER, pushdown};
 use self::device_numbers::{Numbers, dictionary, with_devices_as};
 use self::fleet::Fleet;
 use self::items::{Items, Rows};
@@ -39,30 +43,47 @@ use self::scan::{Page, Scan};
 use crate::store::Store;
 use crate::values::Type;
 
-const TABLES: [(&str, Content); 6] = [
+const TABLES: [(&str, Content); 9] = [
     ("devices", Content::Fleet(Fleet::Devices)),
     ("modules", Content::Fleet(Fleet::Modules)),
     ("messages", Content::Items(Items::Messages)),
     ("readings", Content::Items(Items::Readings)),
     ("events", Content::Items(Items::Events)),
     ("commands", Content::Items(Items::Commands)),
+    ("readings_hourly", Content::Summary(Summary::Hours)),
+    ("latest", Content::Summary(Summary::Latest)),
+    ("alarms", Content::Summary(Summary::Alarms)),
 ];
 
 /// A table with the types of its columns, which Arrow's types do not determine.
 pub(crate) type Source = (Arc<dyn TableProvider>, Vec<Type>);
 /// All tables with their names.
-pub(crate) type Tables = [(&'static str, Source); 6];
+pub(crate) type Tables = [(&'static str, Source); TABLES.len()];
 
 pub(crate) fn all(store: &Store, quota: &CpuQuota) -> Tables {
     TABLES.map(|(name, content)| {
         let (schema, types) = match content {
             Content::Fleet(fleet) => describe(&fleet.columns()),
             Content::Items(items) => describe(items.columns()),
+            Content::Summary(summary) => describe(summaries::columns(summary)),
         };
         let (store, quota) = (store.clone(), quota.clone());
         let table = Table { store, quota, content, schema, numbers: None };
         (name, (Arc::new(table) as Arc<dyn TableProvider>, types))
     })
+}
+
+/// Whether an optimized plan reads tables, and of each only one device.
+pub(crate) fn reads_one_device(plan: &LogicalPlan) -> Result<bool> {
+    let has_scan = |of_one: bool| {
+        plan.exists(|node| {
+            let LogicalPlan::TableScan(scan) = node else { return Ok(false) };
+            let is_ours = source_as_provider(&scan.source)?.downcast_ref::<Table>().is_some();
+            let devices = Bounds::of(&scan.filters).devices.filter(|_| is_ours);
+            Ok(devices.is_some_and(|devices| devices.len() == 1) == of_one)
+        })
+    };
+    Ok(has_scan(true)? && !has_scan(false)?)
 }
 
 fn describe<A>(columns: &[(&str, Type, A)]) -> (SchemaRef, Vec<Type>) {
@@ -73,6 +94,7 @@ fn describe<A>(columns: &[(&str, Type, A)]) -> (SchemaRef, Vec<Type>) {
 enum Content {
     Fleet(Fleet),
     Items(Items),
+    Summary(Summary),
 }
 
 #[derive(Debug, Clone)]
@@ -93,11 +115,11 @@ impl Table {
         bounds: &Bounds,
         shards: ShardCount,
     ) -> Vec<Arc<dyn PartitionStream>> {
-        let mut shards_of: BTreeMap<ShardId, VecDeque<DeviceId>> = BTreeMap::new();
+        let mut shards_of: BTreeMap<ShardId, Vec<DeviceId>> = BTreeMap::new();
         match &bounds.devices {
-            None => shards_of.extend(shards.shards().map(|shard| (shard, VecDeque::new()))),
+            None => shards_of.extend(shards.shards().map(|shard| (shard, Vec::new()))),
             Some(devices) => devices.iter().for_each(|device| {
-                shards_of.entry(ShardId::of(device, shards)).or_default().push_back(device.clone());
+                shards_of.entry(ShardId::of(device, shards)).or_default().push(device.clone());
             }),
         }
         let part = |(shard, devices)| self.part(wanted, bounds, shard, devices);
@@ -109,9 +131,10 @@ impl Table {
         wanted: &[usize],
         bounds: &Bounds,
         shard: ShardId,
-        devices: VecDeque<DeviceId>,
+        devices: Vec<DeviceId>,
     ) -> Arc<dyn PartitionStream> {
-        let store = self.store.clone();
+        let (store, quota) = (self.store.clone(), self.quota.clone());
+        let devices = bounds.devices.is_some().then_some(devices);
         match self.content {
             Content::Fleet(fleet) => {
                 let columns: Vec<_> = picked(&fleet.columns(), wanted);
@@ -126,19 +149,23 @@ impl Table {
                     .numbers
                     .clone()
                     .map(|numbers| (numbers, with_devices_as(&schema, &DataType::UInt32)));
-                let is_open = items == Items::Commands;
-                // The end of a command comes after the time at which it was queued.
-                let end = if is_open { LogTime::new(u64::MAX) } else { bounds.times.end };
+                let (received, measured) = match items {
+                    Items::Readings => (bounds.received.clone(), Some(bounds.times.clone())),
+                    // The end of a command comes after the time at which it was queued.
+                    Items::Commands => (bounds.times.start..EVER.end, None),
+                    Items::Messages | Items::Events => (bounds.times.clone(), None),
+                };
                 let part = scan::Part {
                     shard,
-                    devices: bounds.devices.is_some().then_some(devices),
-                    times: bounds.times.start..end,
+                    devices,
+                    received,
+                    measured,
                     sources: items.sources(),
                     reads_content: items.reads_content(&columns),
                 };
                 Arc::new(ItemsPart {
                     store,
-                    quota: self.quota.clone(),
+                    quota,
                     items,
                     part,
                     names: bounds.names.clone(),
@@ -146,6 +173,12 @@ impl Table {
                     schema,
                     numbered,
                 })
+            }
+            Content::Summary(summary) => {
+                let columns = picked(summaries::columns(summary), wanted);
+                let (read, schema) =
+                    (summaries::first_read(summary, bounds, devices), schema(&columns));
+                Arc::new(SummaryPart { store, quota, shard, read, columns, schema })
             }
         }
     }
@@ -169,7 +202,9 @@ impl TableProvider for Table {
         &self,
         filters: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>> {
-        Ok(pushdown(filters))
+        // The fleet query selects modules by their owner.
+        let is_fleet = matches!(self.content, Content::Fleet(_));
+        Ok(pushdown(filters, if is_fleet { &[] } else { &["device", "name"] }))
     }
 
     async fn scan(
@@ -214,6 +249,34 @@ impl PartitionStream for FleetPart {
             let next = part.page(&store, after, &mut batch).await?;
             let rows = batch.take()?;
             Ok(Some((rows, next.map(|next| (store, part, batch, Some(next))))))
+        });
+        Box::pin(RecordBatchStreamAdapter::new(SchemaRef::clone(&self.schema), batches))
+    }
+}
+
+#[derive(Debug)]
+struct SummaryPart {
+    store: Store,
+    quota: CpuQuota,
+    shard: ShardId,
+    read: ReadSummary,
+    columns: Vec<summaries::Column>,
+    schema: SchemaRef,
+}
+
+impl PartitionStream for SummaryPart {
+    fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
+        let memory = MemoryConsumer::new("summaries").register(context.memory_pool());
+        let columns: Vec<_> = self.columns.iter().map(|(_, kind, field)| (*field, *kind)).collect();
+        let batch = Batch::new(SchemaRef::clone(&self.schema), &columns);
+        let (store, quota, read) = (self.store.clone(), self.quota.clone(), self.read.clone());
+        let reading = summaries::Reading::new(store, quota, (self.shard, read), batch, memory);
+        let batches = stream::try_unfold(reading, |mut reading| async move {
+            reading.next().await.map(|rows| rows.map(|rows| (rows, reading)))
         });
         Box::pin(RecordBatchStreamAdapter::new(SchemaRef::clone(&self.schema), batches))
     }

@@ -7,11 +7,12 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
+use datafusion::error::DataFusionError;
 use drover_cluster::storage::segments::parts::SealedPart;
 use drover_cluster::wire::items;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
-use drover_core::message::{Sources, StoredMessage};
-use drover_proto::engine::{self, HistoryRead, Period, Selection, StreamRead};
+use drover_core::message::{Source, Sources, StoredMessage};
+use drover_proto::engine::{self, ItemsRead, Period};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Response, Status};
@@ -31,30 +32,39 @@ const ACTIVITY_INTERVAL: Duration = Duration::from_millis(40);
 pub(crate) struct Part {
     pub(crate) shard: ShardId,
     /// Only these devices, by their histories. `None`: all, by offset.
-    pub(crate) devices: Option<VecDeque<DeviceId>>,
-    pub(crate) times: Range<LogTime>,
+    pub(crate) devices: Option<Vec<DeviceId>>,
+    pub(crate) received: Range<LogTime>,
+    /// The times of samples, if the query reads those.
+    pub(crate) measured: Option<Range<LogTime>>,
     pub(crate) sources: Sources,
     /// Whether the query reads the content of items.
     pub(crate) reads_content: bool,
 }
 
-/// Reads a part. It ends where the stream ended when the query began, however fast devices send.
+/// Consecutive offsets of the stream, or the history of a device.
+#[derive(Debug, Clone)]
+struct Stretch {
+    device: Option<DeviceId>,
+    sources: Sources,
+    /// The offsets that are left.
+    offsets: Range<u64>,
+}
+
+/// Reads a part. Without devices, it ends where the stream ended when the query began, however fast devices send.
 pub(crate) struct Scan {
     store: Store,
     quota: CpuQuota,
     part: Part,
-    /// The next offset of the stream, or of the device that is being read.
-    next: Offset,
-    /// The end of the stream, once it is known. Histories have none.
-    end: Option<Offset>,
-    /// Parts that were received and not opened yet.
+    /// `None` before the first page.
+    left: Option<VecDeque<Stretch>>,
+    /// Parts of the first stretch that were received and not opened yet.
     sealed: VecDeque<engine::SealedPart>,
     /// `None`: the query needs whole messages.
     columns: Option<columnar::ColumnarRead>,
     /// The end of the last sealed part, if its columns were not enough.
-    insufficient: Option<Offset>,
+    insufficient: Option<u64>,
     /// The next page, which the node loads while the current one is decoded.
-    ahead: Option<(StreamRead, Loading)>,
+    ahead: Option<(ItemsRead, Loading)>,
     /// Starts with the first page.
     throttle: Option<Throttle>,
     /// The node's count of items, and when it was received.
@@ -82,8 +92,7 @@ impl Scan {
             store,
             quota: quota.clone(),
             part,
-            next: Offset::default(),
-            end: None,
+            left: None,
             sealed: VecDeque::new(),
             columns,
             insufficient: None,
@@ -105,94 +114,94 @@ impl Scan {
 
     /// `None` after the last page.
     pub(crate) async fn page(&mut self) -> Result<Option<Page>> {
-        if self.part.times.is_empty() {
-            return Ok(None);
-        }
-        if let Some(rows) = self.sealed_rows()? {
-            return Ok(Some(Page::Rows(Box::new(rows))));
-        }
-        let items = match self.part.devices.as_ref().map(|devices| devices.front().cloned()) {
-            Some(Some(device)) => Some(self.of_device(&device).await?),
-            Some(None) => None,
-            None => self.of_all().await?,
+        let mut left = match self.left.take() {
+            Some(left) => left,
+            None => self.stretches().await?,
         };
-        Ok(items.map(Page::Items))
+        while left.pop_front_if(|stretch| stretch.offsets.is_empty()).is_some() {
+            self.insufficient = None;
+        }
+        let Some((stretch, later)) = left.make_contiguous().split_first_mut() else {
+            return Ok(None);
+        };
+        let page = match self.sealed_rows(stretch)? {
+            Some(rows) => Page::Rows(Box::new(rows)),
+            None => Page::Items(self.items(stretch, later.first()).await?),
+        };
+        self.left = Some(left);
+        Ok(Some(page))
+    }
+
+    async fn stretches(&mut self) -> Result<VecDeque<Stretch>> {
+        let Part { devices, received, measured, sources, .. } = &self.part;
+        if received.is_empty() || measured.as_ref().is_some_and(Range::is_empty) {
+            return Ok(VecDeque::new());
+        }
+        let Some(devices) = devices else {
+            let (sources, period) = (*sources, self.period());
+            let ranges = self.store.node.get_offsets(period).await?.into_inner().ranges.into_iter();
+            return Ok(ranges
+                .map(|it| Stretch { device: None, sources, offsets: it.start..it.end })
+                .collect());
+        };
+        // A history has its samples in runs of one source.
+        let sources = match measured {
+            Some(_) => vec![Sources::TELEMETRY, Sources::of(Source::Imports)],
+            None => vec![*sources],
+        };
+        let histories =
+            devices.iter().flat_map(|device| sources.iter().map(move |sources| (device, *sources)));
+        let stretch = |(device, sources): (&DeviceId, Sources)| Stretch {
+            device: Some(device.clone()),
+            sources,
+            offsets: 0..u64::MAX,
+        };
+        Ok(histories.map(stretch).collect())
     }
 
     /// The rows of the next sealed part, if its columns are enough.
-    fn sealed_rows(&mut self) -> Result<Option<columnar::Rows>> {
+    fn sealed_rows(&mut self, stretch: &mut Stretch) -> Result<Option<columnar::Rows>> {
         let (Some(columns), Some(part)) = (&self.columns, self.sealed.pop_front()) else {
             return Ok(None);
         };
         let part = SealedPart::open(self.part.shard, part, &self.store.footers);
         let part = part.map_err(|error| Error::new(INTERNAL, error.to_string()))?;
-        let part_end = part.offsets.end;
-        let offsets = self.end.map_or_else(|| part.offsets.clone(), |end| self.next..end);
-        let rows = columns.open(self.part.shard, part, &offsets)?;
+        let end = part.offsets.end.get();
+        let origin = match &stretch.device {
+            Some(device) => columnar::Origin::Device(device.clone()),
+            None => columnar::Origin::Stream(
+                Offset::new(stretch.offsets.start)..Offset::new(stretch.offsets.end),
+            ),
+        };
+        let rows = columns.open(self.part.shard, part, origin).map_err(DataFusionError::from)?;
         if rows.is_some() {
-            (self.next, self.insufficient) = (part_end, None);
+            (stretch.offsets.start, self.insufficient) = (end, None);
         } else {
-            self.insufficient = Some(part_end);
+            self.insufficient = Some(end);
             self.sealed.clear();
         }
         Ok(rows)
     }
 
-    async fn of_device(&mut self, device: &DeviceId) -> Result<Vec<StoredMessage>> {
-        let read = HistoryRead {
-            device: device.as_str().to_owned(),
-            times: Some(self.times()),
-            after: self.next.get().checked_sub(1),
-            selection: Some(self.selection()),
-        };
-        let page = self.store.node.read_history(read).await?.into_inner();
-        let items = self.receive(page)?;
-        if let Some(last) = items.last() {
-            self.next = Offset::new(last.offset.get() + 1);
-        } else if let (true, Some(devices)) = (self.sealed.is_empty(), &mut self.part.devices) {
-            devices.pop_front();
-            (self.next, self.insufficient) = (Offset::default(), None);
-        }
-        Ok(items)
-    }
-
-    async fn of_all(&mut self) -> Result<Option<Vec<StoredMessage>>> {
-        let shard = self.part.shard.number();
-        if self.end.is_none() {
-            let period = Period { shard, times: Some(self.times()) };
-            let offsets = self.store.node.get_offsets(period).await?.into_inner();
-            (self.next, self.end) = (Offset::new(offsets.start), Some(Offset::new(offsets.end)));
-        }
-        let Some(end) = self.end.filter(|end| self.next < *end) else { return Ok(None) };
-        let read = StreamRead {
-            shard,
-            offsets: Some(engine::Range { start: self.next.get(), end: end.get() }),
-            selection: Some(self.selection()),
-            // The next segment probably lacks the same columns.
-            parts_max: if self.insufficient.is_some() { 1 } else { PARTS_MAX },
-        };
+    /// Reads the next page of a stretch. It queues the sealed parts, and returns the items.
+    async fn items(
+        &mut self,
+        stretch: &mut Stretch,
+        following: Option<&Stretch>,
+    ) -> Result<Vec<StoredMessage>> {
+        let read = self.read(stretch);
         let ahead = self.ahead.take().filter(|(expected, _)| *expected == read);
-        let loading = ahead.map_or_else(|| self.load(read.clone()), |(_, loading)| loading);
+        let loading = ahead.map_or_else(|| self.load(read), |(_, loading)| loading);
         let page = loading.await.map_err(|_| Error::panicked())??.into_inner();
-        if page.parts.is_empty() {
-            self.next = Offset::new(page.next);
-        }
-        let start = page.parts.last().and_then(|part| part.offsets).map_or(page.next, |it| it.end);
-        if start < end.get() && self.insufficient.is_none() {
-            let read =
-                StreamRead { offsets: Some(engine::Range { start, end: end.get() }), ..read };
+        let rest = Stretch { offsets: page.next..stretch.offsets.end, ..stretch.clone() };
+        let next = if rest.offsets.is_empty() { following } else { Some(&rest) };
+        if let Some(next) = next.filter(|_| self.insufficient.is_none()) {
+            let read = self.read(next);
             self.ahead = Some((read.clone(), self.load(read)));
         }
-        self.receive(page).map(Some)
-    }
-
-    fn load(&self, read: StreamRead) -> Loading {
-        let mut node = self.store.node.clone();
-        AbortOnDropHandle::new(tokio::spawn(async move { node.read_stream(read).await }))
-    }
-
-    /// Queues the sealed parts of a page, and returns its items.
-    fn receive(&mut self, page: engine::Page) -> Result<Vec<StoredMessage>> {
+        if page.parts.is_empty() {
+            *stretch = rest;
+        }
         self.throttle.get_or_insert_with(|| self.quota.throttle(page.appended));
         self.appended = (page.appended, Instant::now());
         self.sealed = page.parts.into();
@@ -200,17 +209,36 @@ impl Scan {
             .ok_or_else(|| Error::new(INTERNAL, "the node has sent items that cannot be decoded"))
     }
 
-    fn selection(&self) -> Selection {
-        let may_suffice = self.insufficient.is_none_or(|end| self.next >= end);
+    fn load(&self, read: ItemsRead) -> Loading {
+        let mut node = self.store.node.clone();
+        AbortOnDropHandle::new(tokio::spawn(async move { node.read_items(read).await }))
+    }
+
+    fn read(&self, Stretch { device, sources, offsets }: &Stretch) -> ItemsRead {
+        let may_suffice = self.insufficient.is_none_or(|end| offsets.start >= end);
         let columns = self.columns.as_ref().filter(|_| may_suffice);
-        Selection {
-            sources: self.part.sources.bits(),
+        ItemsRead {
+            period: Some(self.period()),
+            device: device.as_ref().map(|device| device.as_str().to_owned()),
+            offsets: Some(engine::Range { start: offsets.start, end: offsets.end }),
+            sources: sources.bits(),
             content: self.part.reads_content,
-            projection: columns.map(columnar::ColumnarRead::projection),
+            projection: columns.map(|columns| columns.projection(device.as_ref())),
+            // The next segment probably lacks the same columns.
+            parts_max: if self.insufficient.is_some() { 1 } else { PARTS_MAX },
         }
     }
 
-    fn times(&self) -> engine::Range {
-        engine::Range { start: self.part.times.start.get(), end: self.part.times.end.get() }
+    fn period(&self) -> Period {
+        let range = |times: &Range<LogTime>| engine::Range {
+            start: times.start.get(),
+            end: times.end.get(),
+        };
+        let Part { shard, received, measured, .. } = &self.part;
+        Period {
+            shard: shard.number(),
+            received: Some(range(received)),
+            measured: measured.as_ref().map(range),
+        }
     }
 }

@@ -26,7 +26,7 @@ pub(crate) fn out_of_range() -> Error {
     )
 }
 
-pub(super) fn check(at: i64) -> Result<()> {
+pub(crate) fn check(at: i64) -> Result<()> {
     if (-719_162 * DAY..2_932_897 * DAY).contains(&at) { Ok(()) } else { Err(out_of_range()) }
 }
 

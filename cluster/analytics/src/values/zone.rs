@@ -103,6 +103,11 @@ impl Zone {
         i64::from(self.rules.to_offset(instant(at)).seconds()) * SECOND
     }
 
+    /// The last time that the clocks were changed, up to an instant.
+    pub(crate) fn changed_at(&self, at: i64) -> Option<i64> {
+        Some(self.rules.preceding(instant(at + SECOND)).next()?.timestamp().as_microsecond())
+    }
+
     pub(crate) fn abbreviation(&self, at: i64) -> String {
         if self.rules.iana_name().is_some() {
             return self.rules.to_offset_info(instant(at)).abbreviation().to_owned();

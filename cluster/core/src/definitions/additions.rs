@@ -17,6 +17,11 @@ pub const ALL: &[(Addition, FeatureLevel)] = &[
     (Addition::Name("firmware"), firmware::LEVEL),
     (Addition::Word(Kind::Route, "builtin"), FeatureLevel::new(3)),
     (Addition::Key(Kind::Route, "fallback"), FeatureLevel::new(3)),
+    (Addition::Key(Kind::Rule, "schedule"), crate::readings::LEVEL),
+    (Addition::Key(Kind::Rule, "staleAfter"), crate::readings::LEVEL),
+    (Addition::QuotedName, crate::readings::LEVEL),
+    (Addition::Kind(Kind::DeviceType), crate::readings::LEVEL),
+    (Addition::Word(Kind::Route, "imports"), crate::readings::LEVEL),
 ];
 
 /// Something that earlier builds cannot parse.
@@ -34,6 +39,8 @@ pub enum Addition {
     Function(&'static str),
     /// A name or a keyword of the query language, in any kind.
     Name(&'static str),
+    /// `[["key"]]` in any kind, and `[[key]]` at the start of a name in the conditions of rules and campaigns.
+    QuotedName,
 }
 
 /// The level of a change. `document` is `None` if the change deletes.
@@ -64,11 +71,20 @@ impl Addition {
                 Self::Word(of, word) => of == kind && has_word(text, word, ""),
                 Self::Function(name) => has_word(text, name, "("),
                 Self::Name(name) => has_word(text, name, ""),
+                Self::QuotedName => has_quoted_name(kind, text),
                 Self::Kind(_) | Self::Key(..) => false,
             },
             Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) => false,
         }
     }
+}
+
+fn has_quoted_name(kind: Kind, text: &str) -> bool {
+    text.match_indices("[[").any(|(start, _)| {
+        let is_first = !text[..start].ends_with('.');
+        text[start + 2..].starts_with('"')
+            || is_first && matches!(kind, Kind::Rule | Kind::Campaign)
+    })
 }
 
 /// Whether the text has a word, followed by `next`. Case and underscores do not count, as in the names of functions.

@@ -128,7 +128,12 @@ fn check_condition(change: &Change, current: Option<Etag>) -> Result<(), MetaRef
 }
 
 pub(super) fn checked(kind: Kind, document: &Object) -> Result<Content, Violation> {
-    document::check_content_of(document, DEFINITION_BYTES_MAX)?;
+    if kind == Kind::DeviceType {
+        // Its keys are names of readings, which may have dots and spaces. Reading it checks every member.
+        kind.read(document)?;
+    } else {
+        document::check_content_of(document, DEFINITION_BYTES_MAX)?;
+    }
     document::check_size(document, DEFINITION_BYTES_MAX)?;
     let content = Content::read(kind, document.clone())?;
     // The hub must be able to add its own members to a job of the largest size.

@@ -12,6 +12,7 @@ mod board;
 mod campaign;
 mod change;
 mod configuration;
+mod device_type;
 mod enrichment;
 mod enrollment;
 mod firmware;
@@ -28,6 +29,7 @@ mod revocations;
 mod route;
 mod rule;
 mod saved_query;
+mod schedule;
 mod signing_key;
 mod text;
 mod transfer;
@@ -44,6 +46,7 @@ pub use board::Board;
 pub use campaign::{Campaign, OnHarm, PhaseSize, Plan};
 pub use change::{Change, Unreadable, admit, admit_and_apply, apply};
 pub use configuration::{CONFIGURATIONS_MAX, Configuration, Ranking};
+pub use device_type::{DeviceType, ReadingType};
 pub use enrichment::{ENRICHMENTS_MAX, Enrichment};
 pub use enrollment::{Enrollment, EnrollmentGroup, GROUPS_MAX, Terms};
 pub use firmware::{Delta, Firmware, Manifest, Signature};
@@ -57,8 +60,10 @@ pub use policy::{OWNER, POLICIES_MAX, Policy};
 pub use receiver::{BUILT_IN_URL, Receiver};
 pub use revocations::Revocations;
 pub use route::{Format, Password, Route, Start};
+pub(crate) use rule::PART_BYTES;
 pub use rule::{ACTIONS_BYTES_MAX, RULES_MAX, Rule, STATES_MAX, Share};
 pub use saved_query::SavedQuery;
+pub use schedule::{Schedule, Zones};
 pub use signing_key::{SIGNING_KEYS_MAX, SigningKey};
 pub use transfer::{Transfer, TransferStatus};
 
@@ -178,6 +183,7 @@ kinds! {
     Firmware = "firmware",
     Campaign = "campaign",
     SigningKey = "signing-key",
+    DeviceType = "device-type",
 }
 
 impl Kind {

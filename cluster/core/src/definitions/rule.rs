@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Define, Existing, GroupBy, Kind, Members, violation};
+use super::{Define, Existing, GroupBy, Kind, Members, Schedule, violation};
 use crate::alarm::{Budget, Severity};
 use crate::document::{self, Object, Value, Violation};
 use crate::ids::DeviceId;
@@ -30,7 +30,7 @@ pub const ACTIONS_BYTES_MAX: usize = 900 * 1024;
 /// Limit of the functions over time in all enabled rules. What they remember of one device is saved in one log entry.
 pub const STATES_MAX: usize = 2_000;
 /// The most that a decision, a command, a group or a finding adds to a log entry for its ids and fixed texts.
-const PART_BYTES: usize = 400;
+pub(crate) const PART_BYTES: usize = 400;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rule {
@@ -59,6 +59,10 @@ pub struct Rule {
     pub stable: Option<Box<Self>>,
     /// `None`: each device has an alarm of its own.
     pub group: Option<Box<GroupBy>>,
+    /// How long the latest value of a name counts.
+    pub stale_ms: u64,
+    /// `None`: it raises alarms at any time.
+    pub schedule: Option<Box<Schedule>>,
 }
 
 /// A part of any fleet. The id of a device decides whether it belongs to it.
@@ -93,6 +97,8 @@ impl Define for Rule {
         let desired = members.take("desired").map(patch).transpose()?;
         let group = members.object("group")?.map(GroupBy::read).transpose();
         let stable = members.object("stable")?.map(stable).transpose();
+        let schedule = members.object("schedule")?.map(Schedule::read).transpose();
+        let stale_ms = window::length(members.text("staleAfter")?.unwrap_or("1h"));
         let rule = Self {
             devices: members.text("devices")?.map(devices).transpose()?,
             source: source(members.text("source")?.unwrap_or("telemetry"))?,
@@ -109,9 +115,11 @@ impl Define for Rule {
             canary: members.number("canary", 100, 1..=100)?,
             stable: stable.map_err(|wrong| wrong.under("stable"))?.map(Box::new),
             group: group.map_err(|wrong| wrong.under("group"))?.map(Box::new),
+            stale_ms: stale_ms.map_err(|wrong| violation("staleAfter", wrong))?,
+            schedule: schedule.map_err(|wrong| wrong.under("schedule"))?.map(Box::new),
         };
         members.end()?;
-        Ok(rule)
+        Ok(rule.with_latest_values())
     }
 
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
@@ -135,6 +143,37 @@ fn rules<'a>(all: &Existing<'a>) -> impl Iterator<Item = (&'a str, &'a Rule)> {
 }
 
 impl Rule {
+    /// Only readings have latest values. Each event stands for itself.
+    fn with_latest_values(self) -> Self {
+        if !self.reads_samples() {
+            return self;
+        }
+        let signals = self.conditions().flat_map(Condition::signals);
+        let names: BTreeSet<_> = signals.filter(|it| !it.is_of_twin()).map(|it| it.key).collect();
+        let (stale_ms, has_others) = (self.stale_ms, names.len() > 1);
+        Self {
+            when: self.when.keeping(stale_ms, has_others, self.schedule.is_some()),
+            until: self.until.map(|until| until.keeping(stale_ms, has_others, false)),
+            ..self
+        }
+    }
+
+    /// Whether it looks at samples, at their own times. Other rules look at each message or event when it is received.
+    pub fn reads_samples(&self) -> bool {
+        self.source == Source::Telemetry && self.conditions().any(Condition::needs_body)
+    }
+
+    /// Whether it sends a command or changes the twin.
+    pub fn acts(&self) -> bool {
+        self.command.is_some() || self.desired.is_some()
+    }
+
+    /// The most bytes that an alarm adds to a log entry if it is raised and cleared there, without actions.
+    pub(crate) fn ended_alarm_bytes(&self) -> usize {
+        let parts = 2 + usize::from(self.group.is_some()) + self.when.explaining();
+        parts * PART_BYTES + self.text.len() + self.advice.len()
+    }
+
     /// The most bytes that the rule adds to a log entry when it raises an alarm.
     pub fn action_bytes(&self) -> usize {
         // A patch is not encoded as JSON, and can be three times as long.
@@ -210,7 +249,8 @@ impl Rule {
             | Source::Connections
             | Source::Alarms
             | Source::Uploads
-            | Source::Firmware => false,
+            | Source::Firmware
+            | Source::Imports => false,
         }
     }
 
@@ -281,7 +321,8 @@ fn devices(text: &str) -> Result<String, Violation> {
 }
 
 fn source(name: &str) -> Result<Source, Violation> {
-    let allowed = Source::ALL.into_iter().filter(|source| *source != Source::Alarms);
+    let is_allowed = |source: &Source| !matches!(source, Source::Alarms | Source::Imports);
+    let allowed = Source::ALL.into_iter().filter(is_allowed);
     let names: Vec<_> = allowed.clone().map(Source::name).collect();
     let problem = || violation("source", format!("use one of {}", names.join(", ")));
     allowed.into_iter().find(|source| source.name() == name).ok_or_else(problem)
@@ -378,6 +419,10 @@ mod tests {
             ("group", Value::Object(object("{by:site}")), "group.by: name what the devices"),
             ("group", Value::Object(object("{by:tags.site,atLeast:1}")), "group.atLeast: use a"),
             ("stable", Value::Object(object("{when:x,canary:5}")), "stable.canary: leave it out"),
+            ("source", text("imports"), "source: use one of telemetry"),
+            ("staleAfter", text("never"), "staleAfter: \"never\" is no length"),
+            ("schedule", Value::Object(object("{days:[monday]}")), "schedule.days: use mon"),
+            ("schedule", Value::Object(object("{from:noon}")), "schedule.from: give a time"),
             ("wen", text("x"), "wen: unknown key"),
         ] {
             let members = [("when", text("x > 1")), (key, value)];

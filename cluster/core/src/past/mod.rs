@@ -135,10 +135,11 @@ impl Rewind {
             Event::TwinChanged(change) => {
                 self.twin.take(&change, self.now.as_ref().map(|now| &now.twin));
             }
-            Event::AlarmChanged { step, alarm } => {
+            Event::AlarmChanged { step, alarm } if !alarm.is_recorded() => {
                 self.alarms.entry(alarm.rule.clone()).or_insert((at, step, alarm));
             }
-            Event::CommandQueued { .. }
+            Event::AlarmChanged { .. }
+            | Event::CommandQueued { .. }
             | Event::CommandEnded { .. }
             | Event::FileUploaded(_)
             | Event::FirmwareChanged(_) => {}
@@ -238,7 +239,9 @@ impl Rewind {
             }
         }
         for (_, event) in life.events {
-            if let Event::AlarmChanged { alarm, .. } = event {
+            if let Event::AlarmChanged { alarm, .. } = event
+                && !alarm.is_recorded()
+            {
                 alarms.insert(&alarm.rule, (Arc::clone(alarm), None));
             }
         }

@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::decimal::Decimal;
 use crate::document::Value;
 use crate::documents::iso_time;
 use crate::ids::LogTime;
@@ -22,6 +23,8 @@ pub enum Datum<'a> {
     Bool(bool),
     Number(f64),
     Text(Cow<'a, str>),
+    /// A text that is a JSON number, as rules see it. It is a text beside another text, and a number elsewhere.
+    Numeral(f64, Cow<'a, str>),
     /// A time that the hub has noted. It compares with texts in the format of RFC 3339.
     Time(LogTime),
     /// An array of a document. Its items are converted only when they are read.
@@ -70,10 +73,37 @@ impl Datum<'_> {
             Self::Bool(flag) => Datum::Bool(flag),
             Self::Number(number) => Datum::Number(number),
             Self::Text(text) => Datum::Text(text.into_owned().into()),
+            Self::Numeral(number, text) => Datum::Numeral(number, text.into_owned().into()),
             Self::Time(at) => Datum::Time(at),
             Self::Array(items) => Datum::Array(items.into_owned().into()),
             Self::List(items) => Datum::List(items.into_iter().map(Self::into_owned).collect()),
             Self::Object => Datum::Object,
+        }
+    }
+
+    /// The same without a copy.
+    pub(super) fn borrowed(&self) -> Datum<'_> {
+        match self {
+            Self::Undefined => Datum::Undefined,
+            Self::Null => Datum::Null,
+            Self::Bool(flag) => Datum::Bool(*flag),
+            Self::Number(number) => Datum::Number(*number),
+            Self::Text(text) => Datum::Text(Cow::Borrowed(text)),
+            Self::Numeral(number, text) => Datum::Numeral(*number, Cow::Borrowed(text)),
+            Self::Time(at) => Datum::Time(*at),
+            Self::Array(items) => Datum::Array(Cow::Borrowed(items)),
+            Self::List(items) => Datum::List(items.iter().map(Self::borrowed).collect()),
+            Self::Object => Datum::Object,
+        }
+    }
+
+    /// Turns a text such as `"42.0"` into a [`Self::Numeral`].
+    pub(super) fn with_numeral(self) -> Self {
+        let Self::Text(text) = self else { return self };
+        let decimal = (text.len() <= NUMBER_CHARACTERS_MAX).then(|| Decimal::new(&text)).flatten();
+        match decimal.and_then(|decimal| number_of(&Value::Decimal(decimal))) {
+            Some(number) => Self::Numeral(number, text),
+            None => Self::Text(text),
         }
     }
 
@@ -103,7 +133,7 @@ impl Datum<'_> {
             | Value::Object(_) => 2,
         };
         match self {
-            Self::Text(text) => text.len(),
+            Self::Text(text) | Self::Numeral(_, text) => text.len(),
             Self::Array(items) => items.iter().map(item).sum(),
             Self::List(items) => items.iter().map(|item| item.as_text().map_or(2, str::len)).sum(),
             Self::Undefined
@@ -129,11 +159,15 @@ impl Datum<'_> {
     }
 
     pub(super) fn as_number(&self) -> Option<f64> {
-        if let Self::Number(number) = self { Some(*number) } else { None }
+        if let Self::Number(number) | Self::Numeral(number, _) = self {
+            Some(*number)
+        } else {
+            None
+        }
     }
 
     pub(super) fn as_text(&self) -> Option<&str> {
-        if let Self::Text(text) = self { Some(text) } else { None }
+        if let Self::Text(text) | Self::Numeral(_, text) = self { Some(text) } else { None }
     }
 
     /// `None`: the two do not compare, because their types differ or have no equality.
@@ -148,8 +182,14 @@ impl Datum<'_> {
     /// `None`: the two have no order.
     pub(super) fn order(&self, other: &Self) -> Option<Ordering> {
         match (self, other) {
-            (Self::Number(one), Self::Number(other)) => one.partial_cmp(other),
-            (Self::Text(one), Self::Text(other)) => Some(one.cmp(other)),
+            (
+                Self::Number(one) | Self::Numeral(one, _),
+                Self::Number(other) | Self::Numeral(other, _),
+            ) => one.partial_cmp(other),
+            (
+                Self::Text(one) | Self::Numeral(_, one),
+                Self::Text(other) | Self::Numeral(_, other),
+            ) => Some(one.cmp(other)),
             (Self::Time(one), Self::Time(other)) => Some(one.cmp(other)),
             (Self::Time(one), Self::Text(other)) => Some(order_of_times(*one, other)),
             (Self::Text(one), Self::Time(other)) => Some(order_of_times(*other, one).reverse()),

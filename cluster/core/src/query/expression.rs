@@ -68,6 +68,16 @@ pub trait Scope<N> {
         self.get(name).as_number()
     }
 
+    /// Whether the name has a value.
+    fn has(&self, name: &N) -> bool {
+        self.get(name) != Datum::Undefined
+    }
+
+    /// Whether the name is an optional setting that is not set. A comparison with it is false, and not undefined.
+    fn lacks(&self, _name: &N) -> bool {
+        false
+    }
+
     /// The value of a function over time.
     fn window(&self, _place: usize) -> Datum<'_> {
         Datum::Undefined
@@ -97,7 +107,16 @@ impl<N> Expression<N> {
     #[inline]
     fn test(&self, scope: &dyn Scope<N>, budget: &mut Budget) -> Option<bool> {
         let Self::Compare(sides) = self else { return self.value(scope, budget).as_bool() };
-        let (left, comparison, right) = &**sides;
+        let is_unset = || self.names(&|name| scope.lacks(name)).then_some(false);
+        Self::compare(sides, scope, budget).or_else(is_unset)
+    }
+
+    #[inline]
+    fn compare(
+        (left, comparison, right): &(Self, Comparison, Self),
+        scope: &dyn Scope<N>,
+        budget: &mut Budget,
+    ) -> Option<bool> {
         // Most conditions are thresholds, and they need no `Datum`.
         if let (Self::Name(name), Self::Literal(limit)) = (left, right)
             && let Some(limit) = number_of(limit)
@@ -136,7 +155,7 @@ impl<N> Expression<N> {
             Self::In { value, among, is_negated } => {
                 let value = value.value(scope, budget);
                 if value == Datum::Undefined {
-                    return Datum::Undefined;
+                    return Datum::truth(self.names(&|name| scope.lacks(name)).then_some(false));
                 }
                 let is_in = among.iter().any(|one| {
                     let one = one.value(scope, budget);
@@ -192,19 +211,24 @@ impl<N> Expression<N> {
 
     /// Whether the expression uses a name for which `is_wanted` returns true.
     pub fn names(&self, is_wanted: &dyn Fn(&N) -> bool) -> bool {
-        let any = |parts: &[Self]| parts.iter().any(|part| part.names(is_wanted));
-        match self {
-            Self::Undefined | Self::Literal(_) | Self::Window(_) => false,
-            Self::Name(name) => is_wanted(name),
-            Self::Array(parts) | Self::All(parts) | Self::Any(parts) => any(parts),
-            Self::Call(Call { arguments, .. }) => any(arguments),
-            Self::Not(inner) | Self::Negative(inner) => inner.names(is_wanted),
-            Self::Compare(sides) => sides.0.names(is_wanted) || sides.2.names(is_wanted),
-            Self::In { value, among, .. } => value.names(is_wanted) || any(among),
-            Self::Arithmetic(first, rest) => {
-                first.names(is_wanted) || rest.iter().any(|(_, operand)| operand.names(is_wanted))
+        self.any(&|part| matches!(part, Self::Name(name) if is_wanted(name)))
+    }
+
+    /// Whether `is_wanted` returns true for the expression, or for one within it.
+    pub(super) fn any(&self, is_wanted: &dyn Fn(&Self) -> bool) -> bool {
+        let any = |parts: &[Self]| parts.iter().any(|part| part.any(is_wanted));
+        is_wanted(self)
+            || match self {
+                Self::Undefined | Self::Literal(_) | Self::Name(_) | Self::Window(_) => false,
+                Self::Array(parts) | Self::All(parts) | Self::Any(parts) => any(parts),
+                Self::Call(Call { arguments, .. }) => any(arguments),
+                Self::Not(inner) | Self::Negative(inner) => inner.any(is_wanted),
+                Self::Compare(sides) => sides.0.any(is_wanted) || sides.2.any(is_wanted),
+                Self::In { value, among, .. } => value.any(is_wanted) || any(among),
+                Self::Arithmetic(first, rest) => {
+                    first.any(is_wanted) || rest.iter().any(|(_, operand)| operand.any(is_wanted))
+                }
             }
-        }
     }
 }
 
@@ -340,7 +364,7 @@ mod tests {
             Datum::Null => "null".to_owned(),
             Datum::Bool(is) => is.to_string(),
             Datum::Number(number) => number.to_string(),
-            Datum::Text(text) => text.into_owned(),
+            Datum::Text(text) | Datum::Numeral(_, text) => text.into_owned(),
             other @ (Datum::Time(_) | Datum::Array(_) | Datum::List(_) | Datum::Object) => {
                 format!("{other:?}")
             }

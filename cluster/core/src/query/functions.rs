@@ -17,6 +17,11 @@ impl Function {
     pub(super) fn cost(&self, given: &[Datum<'_>]) -> impl Iterator<Item = usize> {
         given.iter().filter(|_| !self.name.starts_with("IS_")).map(Datum::bytes)
     }
+
+    /// Whether it asks if a name is there at all.
+    pub(super) fn tests_presence(&self) -> bool {
+        self.name == "IS_DEFINED"
+    }
 }
 
 impl fmt::Debug for Function {
@@ -35,7 +40,7 @@ const ALL: &[Function] = &[
     }),
     function("IS_BOOL", 1, |given| Datum::Bool(matches!(given[0], Datum::Bool(_)))),
     function("IS_NULL", 1, |given| Datum::Bool(given[0] == Datum::Null)),
-    function("IS_NUMBER", 1, |given| Datum::Bool(matches!(given[0], Datum::Number(_)))),
+    function("IS_NUMBER", 1, |given| Datum::Bool(given[0].as_number().is_some())),
     function("IS_OBJECT", 1, |given| Datum::Bool(given[0] == Datum::Object)),
     function("IS_PRIMITIVE", 1, |given| Datum::Bool(is_primitive(&given[0]))),
     function("IS_STRING", 1, |given| Datum::Bool(is_text(&given[0]))),
@@ -111,7 +116,7 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 }
 
 fn is_text(datum: &Datum<'_>) -> bool {
-    matches!(datum, Datum::Text(_))
+    datum.as_text().is_some()
 }
 
 fn is_primitive(datum: &Datum<'_>) -> bool {

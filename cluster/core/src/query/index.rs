@@ -34,7 +34,7 @@ impl Term {
             Datum::Bool(flag) => vec![b'b', u8::from(*flag)],
             // Adding 0.0 turns -0.0 into 0.0, so that both have the same hash.
             Datum::Number(number) => [&b"n"[..], &(number + 0.0).to_be_bytes()].concat(),
-            Datum::Text(text) => [&b"t"[..], text.as_bytes()].concat(),
+            Datum::Text(text) | Datum::Numeral(_, text) => [&b"t"[..], text.as_bytes()].concat(),
             Datum::Undefined
             | Datum::Null
             | Datum::Time(_)

@@ -13,6 +13,7 @@ pub mod fleet;
 mod functions;
 pub mod index;
 mod jobs;
+pub mod latest;
 mod parser;
 mod path;
 pub mod records;

@@ -6,7 +6,7 @@
 mod over_time;
 
 use super::expression::{Call, Comparison, Expression, Operator};
-use super::path::{Path, Segment, is_of_name};
+use super::path::{Path, RESERVED, Segment, is_of_name};
 use super::window::{self, Window};
 use super::{Name, ParseError, functions};
 use crate::decimal::Decimal;
@@ -36,9 +36,6 @@ impl<N: Name> Expression<N> {
         expression(text)?.resolved(&|path| N::resolve(&path.segments))
     }
 }
-
-/// Words that are no names.
-const RESERVED: &[&str] = &["AND", "OR", "NOT", "IN", "NIN", "TRUE", "FALSE", "NULL", "UNDEFINED"];
 
 type Parsed<T> = Result<T, ParseError>;
 
@@ -270,6 +267,12 @@ impl<'t> Parser<'t> {
                 self.require(")")?;
                 Ok(inner)
             }
+            // In a rule, two brackets begin the name of a reading, even if that begins with `$`.
+            Some('[') if self.windows.is_some() && self.is_at_quoted_key() => {
+                let mut path = self.path(&[])?;
+                path.segments.insert(0, Segment::Member("$body".to_owned()));
+                Ok(Expression::Name(path))
+            }
             Some('[') => {
                 self.place += 1;
                 Ok(Expression::Array(self.nested(|parser| parser.list("]"))?))
@@ -357,10 +360,9 @@ impl<'t> Parser<'t> {
     /// A whole name, as after `SELECT`.
     pub(super) fn path(&mut self, keywords: &[&str]) -> Parsed<Path> {
         let at = self.at();
-        if let Some(quoted) = self.rest().strip_prefix("[[") {
-            let Some(end) = quoted.find("]]") else { return self.expected("]] at its end") };
-            self.place += end + 4;
-            return self.path_after(&quoted[..end], at);
+        if self.rest().starts_with("[[") {
+            let key = self.quoted_key()?;
+            return self.path_after(&key, at);
         }
         let Some(name) = self.name(keywords) else { return self.expected("a name") };
         self.path_after(name, at)
@@ -371,10 +373,9 @@ impl<'t> Parser<'t> {
         loop {
             // No space: `x IN ['a']` and `x [1]` are something else.
             let rest = self.rest();
-            if let Some(quoted) = rest.strip_prefix(".[[") {
-                let Some(end) = quoted.find("]]") else { return self.expected("]] at its end") };
-                segments.push(Segment::Member(quoted[..end].to_owned()));
-                self.place += end + 5;
+            if rest.starts_with(".[[") {
+                self.place += 1;
+                segments.push(Segment::Member(self.quoted_key()?));
             } else if rest.starts_with('.') {
                 self.place += 1;
                 let end = self.rest().find(|character: char| !is_of_name(character));
@@ -395,6 +396,28 @@ impl<'t> Parser<'t> {
                 return Ok(Path { segments, at });
             }
         }
+    }
+
+    fn is_at_quoted_key(&self) -> bool {
+        self.rest().strip_prefix("[[").is_some_and(|rest| rest.contains("]]"))
+    }
+
+    /// Takes `[[key]]`, or `[["key"]]` for a key whose own brackets would end it.
+    fn quoted_key(&mut self) -> Parsed<String> {
+        let (start, quoted) = (self.place, &self.rest()[2..]);
+        if quoted.starts_with('"') {
+            self.place += 2;
+            if let Ok(key) = self.text('"')
+                && self.rest().starts_with("]]")
+            {
+                self.place += 2;
+                return Ok(key);
+            }
+            self.place = start;
+        }
+        let Some(end) = quoted.find("]]") else { return self.expected("]] at its end") };
+        self.place += end + 4;
+        Ok(quoted[..end].to_owned())
     }
 
     // ------------------------------------------------------------ literals

@@ -4,6 +4,10 @@ use std::borrow::Cow;
 
 use crate::document::{Object, Value};
 
+/// Words that are no names.
+pub(super) const RESERVED: &[&str] =
+    &["AND", "OR", "NOT", "IN", "NIN", "TRUE", "FALSE", "NULL", "UNDEFINED"];
+
 /// A name in a text, such as `tags.site` or `list[2].x`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Path {
@@ -31,11 +35,18 @@ impl Segment {
         })
     }
 
-    /// A key as it is written in a name.
+    /// A key as it is written in a name. In this form it can be pasted into a condition.
     pub fn written(key: &str) -> Cow<'_, str> {
-        let begins = |first: char| first.is_alphabetic() || matches!(first, '_' | '$');
-        let is_plain = key.starts_with(begins) && key.chars().all(is_of_name);
-        if is_plain { key.into() } else { format!("[[{key}]]").into() }
+        let is_plain = key.starts_with(|first: char| first.is_alphabetic() || first == '_')
+            && key.chars().all(is_of_name)
+            && !RESERVED.iter().any(|word| word.eq_ignore_ascii_case(key));
+        if is_plain {
+            key.into()
+        } else if key.starts_with('"') || key.ends_with(']') || key.contains("]]") {
+            format!("[[\"{}\"]]", key.replace('\\', "\\\\").replace('"', "\\\"")).into()
+        } else {
+            format!("[[{key}]]").into()
+        }
     }
 
     pub(crate) fn member(&self) -> Option<&str> {

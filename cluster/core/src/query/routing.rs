@@ -22,7 +22,7 @@ pub struct Condition {
 }
 
 /// A part of a message, or of the twin of its device.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum Part {
     /// An application property. Its name is in lower case.
     Property(String),

@@ -1,115 +1,177 @@
-//! Conditions of rules. A plain name is a reading of the message, and functions over time remember earlier messages.
+//! Conditions of rules. A plain name is a reading, and functions over time remember earlier samples.
 //!
-//! A condition looks at a device again at each message of its source, and when time alone changes the value of a function. Then
-//! there is no message, and all of its names are undefined.
+//! A condition looks at a device again at each sample with one of its names, and when time alone changes the value of a function.
+//! A name that the sample lacks has its latest value, if the condition [keeps](Condition::keeping) those.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
 use super::budget::OverBudget;
+use super::latest::{Kept, Latest};
 use super::routing::Part;
-use super::signal::{self, Signal};
-use super::window::{Function, State, Window};
+use super::signal::Signal;
+use super::window::{Function, Moment, State, Window};
 use super::{Datum, Expression, Name as _, ParseError, Scope, Segment};
 use super::{Path, parser};
 use crate::ids::LogTime;
+use crate::readings::TEXT_CHARACTERS_MAX;
 
-/// The values of a message. `None`: only time has passed.
+/// The values of a sample or an event. `None`: only time has passed.
 pub type Given<'a> = Option<&'a dyn Scope<Signal>>;
 
 /// A condition of a rule, with its text.
 #[derive(Clone)]
-pub struct Condition(Arc<Parsed>);
+pub struct Condition {
+    parsed: Arc<Parsed>,
+    /// The names whose latest values follow the functions in its memory, sorted by their keys.
+    kept: Arc<[Signal]>,
+    /// How long a latest value counts.
+    stale_ms: u64,
+}
 
 struct Parsed {
     text: String,
     expression: Expression<Signal>,
     /// Those within others come first.
     windows: Vec<Window<Signal>>,
+    /// Each name once, sorted by their keys.
+    signals: Vec<Signal>,
+    /// Whether a sample without any of its readings can matter, too.
+    reads_all: bool,
 }
 
-/// The memory of a condition for one device: a state for each function over time.
+/// The memory of a condition for one device: a state for each function over time, then one for each kept name.
 #[derive(Debug, Clone, PartialEq, Default, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Memory(#[n(0)] pub Vec<State>);
 
 /// The inputs of one evaluation.
 struct View<'a> {
+    condition: &'a Condition,
     message: Given<'a>,
-    windows: &'a [Window<Signal>],
-    memory: &'a [State],
-    at: LogTime,
+    windows: &'a [State],
+    latest: &'a [State],
+    moment: Moment,
+}
+
+impl View<'_> {
+    /// The latest value of a name, unless it has expired. A twin property does not expire.
+    fn kept(&self, signal: &Signal) -> Option<&Kept> {
+        let place = self.condition.kept.binary_search_by_key(&signal.key, |kept| kept.key).ok()?;
+        let State::Latest(Some(latest)) = self.latest.get(place)? else { return None };
+        (signal.is_of_twin() || self.condition.is_fresh(latest, self.moment.time))
+            .then_some(&latest.value)
+    }
 }
 
 impl Scope<Signal> for View<'_> {
     fn get<'a>(&'a self, signal: &'a Signal) -> Datum<'a> {
-        self.message.map_or(Datum::Undefined, |message| message.get(signal))
+        let given = self.message.map_or(Datum::Undefined, |message| message.get(signal));
+        if matches!(given, Datum::Undefined) {
+            return self.kept(signal).map_or(Datum::Undefined, Kept::datum);
+        }
+        given
     }
 
     fn number(&self, signal: &Signal) -> Option<f64> {
-        self.message?.number(signal)
+        let given = self.message.and_then(|message| message.number(signal));
+        if given.is_some() || self.latest.is_empty() { given } else { self.get(signal).as_number() }
+    }
+
+    fn lacks(&self, signal: &Signal) -> bool {
+        match self.message {
+            Some(message) => message.lacks(signal),
+            None => self.kept(signal) == Some(&Kept::Unset),
+        }
     }
 
     fn window(&self, place: usize) -> Datum<'_> {
-        let window = self.windows.get(place).zip(self.memory.get(place));
-        window.map_or(Datum::Undefined, |(window, state)| window.value(state, self.at))
+        let window = self.condition.parsed.windows.get(place).zip(self.windows.get(place));
+        window.map_or(Datum::Undefined, |(window, state)| window.value(state, self.moment))
+    }
+}
+
+fn has_window(expression: &Expression<Signal>) -> bool {
+    expression.any(&|part| matches!(part, Expression::Window(_)))
+}
+
+impl Parsed {
+    fn expressions(&self) -> impl Iterator<Item = &Expression<Signal>> {
+        self.windows.iter().map(|window| &window.argument).chain([&self.expression])
     }
 }
 
 impl Condition {
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         let (expression, windows) = parser::expression_over_time(text)?;
-        let resolve = |path: &Path| Signal::resolve(&path.segments);
+        let found = RefCell::new(BTreeMap::new());
+        let resolve = |path: &Path| {
+            let signal = Signal::resolve(&path.segments)?;
+            found.borrow_mut().insert(signal.key, signal.clone());
+            Ok(signal)
+        };
+        let expression = expression.resolved(&resolve)?;
         let windows = windows.into_iter().map(|Window { function, argument, text, length_ms }| {
             Ok(Window { function, argument: argument.resolved(&resolve)?, text, length_ms })
         });
-        Ok(Self(Arc::new(Parsed {
-            text: text.to_owned(),
-            expression: expression.resolved(&resolve)?,
-            windows: windows.collect::<Result<_, ParseError>>()?,
-        })))
+        let windows = windows.collect::<Result<_, ParseError>>()?;
+        let (text, signals) = (text.to_owned(), found.into_inner().into_values().collect());
+        let mut parsed = Parsed { text, expression, windows, signals, reads_all: false };
+        let tests_presence = |part: &Expression<Signal>| matches!(part, Expression::Call(call) if call.function.tests_presence());
+        let reads_all = !parsed.signals.iter().any(Signal::is_of_body)
+            || parsed.signals.iter().any(|signal| !signal.is_of_body() && !signal.is_of_twin())
+            || parsed.expressions().any(|expression| expression.any(&tests_presence));
+        parsed.reads_all = reads_all;
+        Ok(Self { parsed: Arc::new(parsed), kept: Arc::default(), stale_ms: 0 })
+    }
+
+    /// The same condition with a memory for latest values, if it can be evaluated without one of them. That costs memory and
+    /// time, so a threshold on one reading has none.
+    ///
+    /// `has_others`: its rule has several names. `is_scheduled`: its rule also evaluates it at the start of a schedule.
+    pub(crate) fn keeping(self, stale_ms: u64, has_others: bool, is_scheduled: bool) -> Self {
+        let mixed = || self.parsed.expressions().filter(|expression| has_window(expression));
+        let has_timers = is_scheduled || mixed().any(|expression| expression.names(&|_| true));
+        let has_others = has_others || self.parsed.reads_all;
+        let is_kept = |signal: &&Signal| {
+            signal.is_of_body() && (has_others || has_timers) || signal.is_of_twin() && has_timers
+        };
+        let kept = self.parsed.signals.iter().filter(is_kept).cloned().collect();
+        Self { kept, stale_ms, ..self }
     }
 
     pub fn text(&self) -> &str {
-        &self.0.text
+        &self.parsed.text
     }
 
-    fn names(&self, is_wanted: &dyn Fn(&Part) -> bool) -> bool {
-        let is_wanted = |signal: &Signal| is_wanted(&signal.part);
-        let Parsed { expression, windows, .. } = &*self.0;
-        expression.names(&is_wanted)
-            || windows.iter().any(|window| window.argument.names(&is_wanted))
+    /// Each name once, sorted by their keys.
+    pub(crate) fn signals(&self) -> &[Signal] {
+        &self.parsed.signals
     }
 
     /// Whether the body has to be parsed for it.
     pub fn needs_body(&self) -> bool {
-        self.names(&|part| matches!(part, Part::Body(_)))
+        self.signals().iter().any(Signal::is_of_body)
     }
 
     /// Whether it looks at a place of the body for which `is_wanted` returns true, or at none in particular.
     pub(crate) fn reads_body(&self, is_wanted: &dyn Fn(&[Segment]) -> bool) -> bool {
-        let reads = |part: &Part| if let Part::Body(path) = part { is_wanted(path) } else { false };
-        !self.needs_body() || self.names(&reads)
+        let reads = |signal: &Signal| matches!(&signal.part, Part::Body(path) if is_wanted(path));
+        !self.needs_body() || self.signals().iter().any(reads)
     }
 
     /// Whether the twin has to be read for it.
     pub fn needs_twin(&self) -> bool {
-        self.names(&|part| matches!(part, Part::Twin(_)))
+        self.signals().iter().any(Signal::is_of_twin)
     }
 
     /// The names of the readings that it looks at. `None`: it also needs other parts of a message.
     pub fn readings(&self) -> Option<BTreeSet<String>> {
-        let found = RefCell::new(BTreeSet::new());
-        let needs_more = self.names(&|part| {
-            let Some(name) = signal::reading(part) else { return !matches!(part, Part::Twin(_)) };
-            found.borrow_mut().insert(name);
-            false
-        });
-        (!needs_more).then(|| found.into_inner())
+        self.signals().iter().filter(|signal| !signal.is_of_twin()).map(Signal::reading).collect()
     }
 
     /// Whether a value that is neither a number nor a boolean means the same to it as none. Columns cannot tell the two apart.
@@ -117,66 +179,167 @@ impl Condition {
         let ignores = |window: &Window<Signal>| {
             window.argument.ignores_other_types(window.function.takes_numbers())
         };
-        self.0.expression.ignores_other_types(true) && self.0.windows.iter().all(ignores)
+        self.parsed.expression.ignores_other_types(true) && self.parsed.windows.iter().all(ignores)
     }
 
-    /// How many states its memory has.
+    /// How many functions over time it has.
     pub fn states(&self) -> usize {
-        self.0.windows.len()
+        self.parsed.windows.len()
+    }
+
+    /// How many states its memory has, including latest values.
+    pub(crate) fn memory_len(&self) -> usize {
+        self.states() + self.kept.len()
     }
 
     /// How many of its functions explain what they have found.
     pub(crate) fn explaining(&self) -> usize {
-        self.0
-            .windows
-            .iter()
-            .filter(|window| matches!(window.function, Function::Unusual { .. }))
-            .count()
+        let windows = self.parsed.windows.iter();
+        windows.filter(|window| matches!(window.function, Function::Unusual { .. })).count()
     }
 
     /// Whether it notices that nothing comes from a device.
     pub fn notices_silence(&self) -> bool {
-        self.0.windows.iter().any(|window| window.function == Function::Missing)
+        self.parsed.windows.iter().any(|window| window.function == Function::Missing)
+    }
+
+    /// Whether one of its `missing` is true at this time of the log.
+    pub(crate) fn is_silent(&self, memory: &[State], now: LogTime) -> bool {
+        self.parsed.windows.iter().zip(memory).any(|(window, state)| {
+            matches!(state, State::Seen(last) if last.plus_ms(window.length_ms) <= now)
+        })
     }
 
     /// The longest time that it looks back.
     pub fn reach_ms(&self) -> u64 {
-        self.0.windows.iter().map(|window| window.length_ms).max().unwrap_or_default()
+        let lengths = self.parsed.windows.iter().map(|window| window.length_ms);
+        lengths.chain(self.kept.first().map(|_| self.stale_ms)).max().unwrap_or_default()
+    }
+
+    /// Whether a sample has one of its names.
+    #[inline]
+    pub(crate) fn is_touched(&self, sample: &dyn Scope<Signal>) -> bool {
+        self.parsed.reads_all
+            || self.signals().iter().any(|signal| signal.is_of_body() && sample.has(signal))
+    }
+
+    /// Whether an evaluation would only repeat the last one from latest values.
+    pub(crate) fn is_unchanged(&self, message: Given<'_>) -> bool {
+        !self.kept.is_empty()
+            && self.parsed.windows.is_empty()
+            && !message.is_some_and(|sample| self.is_touched(sample))
+    }
+
+    /// Whether it has a value for a name of the sample that is at least as new. Without latest values, it assumes so.
+    pub(crate) fn has_newer(
+        &self,
+        memory: &[State],
+        sample: &dyn Scope<Signal>,
+        measured: LogTime,
+    ) -> bool {
+        let is_newer = |(signal, state): (&Signal, &State)| {
+            let State::Latest(Some(latest)) = state else { return false };
+            let is_reading = signal.is_of_body() && sample.has(signal);
+            is_reading && latest.at >= measured
+        };
+        if self.kept.is_empty() {
+            return self.needs_body() && self.is_touched(sample);
+        }
+        self.kept.iter().zip(&memory[self.states()..]).any(is_newer)
+    }
+
+    fn is_fresh(&self, latest: &Latest, now: LogTime) -> bool {
+        now.since_ms(latest.at) <= self.stale_ms
     }
 
     /// The memory of a device that is watched from now on.
     pub fn begin(&self, at: LogTime) -> impl Iterator<Item = State> {
-        self.0.windows.iter().map(move |window| window.begin(at))
+        let windows = self.parsed.windows.iter().map(move |window| window.begin(at));
+        windows.chain(self.kept.iter().map(|_| State::Latest(None)))
     }
 
-    /// The same memory after a correction of the time, which has gone back to `at`.
-    pub fn begin_anew(&self, memory: &mut [State], at: LogTime) {
-        for (window, state) in self.0.windows.iter().zip(memory) {
-            window.begin_anew(state, at);
+    /// The same memory after a correction of the time. Latest values that had not expired at the `former` time count from now.
+    pub(crate) fn begin_anew(&self, memory: &mut [State], former: LogTime, moment: Moment) {
+        for (window, state) in self.parsed.windows.iter().zip(&mut *memory) {
+            // The clock of a device does not concern `missing`.
+            if !matches!(state, State::Seen(last) if *last <= moment.received) {
+                window.begin_anew(state, moment.received);
+            }
+        }
+        for (signal, state) in self.kept.iter().zip(&mut memory[self.states()..]) {
+            if let State::Latest(latest) = state {
+                let stays = |it: &Latest| signal.is_of_twin() || self.is_fresh(it, former);
+                *latest = latest.take().filter(stays).map(|it| Latest { at: moment.time, ..it });
+            }
         }
     }
 
     /// The findings of its functions, as text for an alarm. Empty if none of them explains itself.
     pub fn findings(&self, memory: &[State]) -> String {
-        let states = self.0.windows.iter().zip(memory);
+        let states = self.parsed.windows.iter().zip(memory);
         let findings: Vec<_> = states.filter_map(|(window, state)| window.explain(state)).collect();
         findings.join(", ")
     }
 
-    /// Takes in a message, or that time has passed. A function whose argument is over the budget takes in an undefined value.
+    /// Takes in a sample, or that time has passed. A function whose argument is over the budget takes in an undefined value.
     pub fn update(
         &self,
         memory: &mut [State],
         message: Given<'_>,
-        at: LogTime,
+        moment: impl Into<Moment>,
     ) -> Result<(), OverBudget> {
-        let (windows, mut result) = (&self.0.windows, Ok(()));
-        for (place, window) in windows.iter().enumerate() {
-            let (before, rest) = memory.split_at_mut(place);
-            let Some(state) = rest.first_mut() else { break };
-            let view = View { message, windows, memory: before, at };
+        let moment = moment.into();
+        if let Some(sample) = message {
+            self.keep(memory, sample, moment.measured);
+        }
+        self.feed(memory, message, moment, |window| match message {
+            None => window.function == Function::For && has_window(&window.argument),
+            // A latest value must not count again in an average.
+            Some(sample) if window.function != Function::For && !self.kept.is_empty() => {
+                window.argument.names(&|signal| signal.is_of_body() && sample.has(signal))
+                    || !window.argument.names(&Signal::is_of_body)
+            }
+            Some(_) => true,
+        })
+    }
+
+    /// Takes in a sample that is too old for all functions but `missing`.
+    pub(crate) fn note_arrival(
+        &self,
+        memory: &mut [State],
+        sample: &dyn Scope<Signal>,
+        moment: Moment,
+    ) -> Result<(), OverBudget> {
+        let windows = &mut memory[..self.states()];
+        self.feed(windows, Some(sample), moment, |window| window.function == Function::Missing)
+    }
+
+    fn keep(&self, memory: &mut [State], sample: &dyn Scope<Signal>, at: LogTime) {
+        for (signal, state) in self.kept.iter().zip(&mut memory[self.states()..]) {
+            let unset = || sample.lacks(signal).then_some(Kept::Unset);
+            if let Some(value) = Kept::of(&sample.get(signal), TEXT_CHARACTERS_MAX).or_else(unset) {
+                *state = State::Latest(Some(Latest { at, value }));
+            }
+        }
+    }
+
+    fn feed(
+        &self,
+        memory: &mut [State],
+        message: Given<'_>,
+        moment: Moment,
+        is_fed: impl Fn(&Window<Signal>) -> bool,
+    ) -> Result<(), OverBudget> {
+        let (states, latest) = memory.split_at_mut(self.states());
+        let mut result = Ok(());
+        for (place, window) in self.parsed.windows.iter().enumerate() {
+            if !is_fed(window) {
+                continue;
+            }
+            let (windows, rest) = states.split_at_mut(place);
+            let view = View { condition: self, message, windows, latest, moment };
             let value = window.argument.evaluate(&view).inspect_err(|over| result = Err(*over));
-            window.update(state, at, &value.unwrap_or(Datum::Undefined));
+            window.update(&mut rest[0], moment, &value.unwrap_or(Datum::Undefined));
         }
         result
     }
@@ -187,16 +350,32 @@ impl Condition {
         &self,
         memory: &[State],
         message: Given<'_>,
-        at: LogTime,
+        moment: impl Into<Moment>,
     ) -> Result<Option<bool>, OverBudget> {
-        let Parsed { expression, windows, .. } = &*self.0;
-        expression.truth(&View { message, windows, memory, at })
+        let (windows, latest) = memory.split_at(self.states().min(memory.len()));
+        let view = View { condition: self, message, windows, latest, moment: moment.into() };
+        self.parsed.expression.truth(&view)
     }
 
-    /// When to evaluate it again, even if no message comes.
-    pub fn due(&self, memory: &[State], at: LogTime) -> Option<LogTime> {
-        let states = self.0.windows.iter().zip(memory);
-        states.filter_map(|(window, state)| window.due(state, at)).min()
+    /// When to evaluate it again, even if no sample comes. Both times are those of the device, so `missing` does not count.
+    pub fn due(&self, memory: &[State], time: LogTime) -> Option<LogTime> {
+        self.first_due(memory, time, |function| function != Function::Missing)
+    }
+
+    /// The same for `missing`, in the time of the log.
+    pub(crate) fn silence_due(&self, memory: &[State], now: LogTime) -> Option<LogTime> {
+        self.first_due(memory, now, |function| function == Function::Missing)
+    }
+
+    fn first_due(
+        &self,
+        memory: &[State],
+        at: LogTime,
+        is_wanted: impl Fn(Function) -> bool,
+    ) -> Option<LogTime> {
+        let states = self.parsed.windows.iter().zip(memory);
+        let wanted = states.filter(|(window, _)| is_wanted(window.function));
+        wanted.filter_map(|(window, state)| window.due(state, at)).min()
     }
 }
 
@@ -216,11 +395,12 @@ impl fmt::Debug for Condition {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use proptest::prelude::*;
 
     use super::*;
     use crate::document::Value;
     use crate::query::routing::Message;
+    use crate::query::signal;
     use crate::testing::object;
 
     const SECOND: u64 = 1_000;
@@ -262,12 +442,32 @@ mod tests {
             ("min(x, '8s') = 2 AND max(x, '8s') = 6", "0 {x:2}, 1 {x:6}, 7, 8", "-++-"),
             ("count(x, '8s') < 2", "0 {x:2}, 1 {x:text}, 2 {y:1}, 8, 9", "+--++"),
             ("avg(x, '8s') = 4", "0 {x:9}, 1 {x:9}, 8 {x:4}, 9, 800 {x:4}", "---++"),
-            ("rate(x, '80s') = 2", "3 {x:0}, 8 {x:10}, 14 {x:20}, 85 {x:162}", "?+-+"),
-            ("rate(x, '80s') > 1", "0 {x:0}, 10 {x:5}, 20 {x:30}, 99", "?-+?"),
+            ("rate(x, '80s') = 2", "3 {x:0}, 8 {x:10}, 14 {x:20}, 85 {x:164}", "?+-+"),
+            ("rate(x, '80s') > 1", "0 {x:0}, 10 {x:5}, 20 {x:30}, 99, 100", "?-++?"),
+            ("missing(x, '10s')", "0 {x:1}, 9 {x:null}, 10", "--+"),
             ("NOT changed(x, '10s')", "0 {x:a}, 9 {x:a}, 10 {x:a}, 11 {x:b}, 20, 21", "??+--+"),
             ("avg(x, '8s') > 4 for '4s'", "0 {x:9}, 4 {x:9}, 5 {x:0}, 6 {x:0}, 7 {x:0}", "?+++-"),
         ] {
             assert_eq!(values(condition, events), expected, "{condition}: {events}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn each_listed_name_can_be_pasted_into_a_condition(
+            keys in prop::collection::vec(r#"(?i:in|not|null|true|for|\$twin|\$body)|[a-b0.$ "\\\[\]]{0,5}|.{0,3}"#, 1..3),
+        ) {
+            let nested = |inner, key: &String| Value::Object([(key.clone(), inner)].into());
+            let body = keys.iter().rev().fold(Value::Integer(41), nested);
+            let path: Vec<_> = keys.into_iter().map(Segment::Member).collect();
+            let name = crate::readings::written(&path);
+            prop_assert_eq!(Path::parse(&name).map(|path| path.segments), Ok(path));
+            let (properties, system) = (BTreeMap::new(), &|_| Datum::Undefined);
+            let message = Message { properties, system, body: Some(body), twin: None };
+            let condition = Condition::parse(&format!("{name} > 40 AND ABS({name}) IN [{name}]"));
+            let sample = signal::Cached::new(&message);
+            let holds = condition.expect(&name).holds(&[], Some(&sample), LogTime::new(0));
+            prop_assert_eq!(holds, Ok(Some(true)), "{}", name);
         }
     }
 

@@ -1,27 +1,29 @@
-//! The names in conditions of rules, and where their values come from: a message, or the columns of a segment.
+//! The names in conditions of rules, and where their values come from: a sample, the columns of a segment, or an extract.
+//!
+//! Unlike routes, rules read a text such as `"42.0"` as a number, and a comparison with a missing twin property is false.
 
 use std::cell::Cell;
 
 use super::fleet::Row;
 use super::routing::{Message, Part};
 use super::{Datum, Name, Scope, Segment};
+use crate::document::Value;
 use crate::ids::stable_hash;
 use crate::readings;
 
-/// Numbers of one message that are kept for the next rule.
+/// Values of one sample that are kept for the next rule.
 const CACHED: usize = 8;
 
 /// A name in a condition of a rule: `temperature` is short for `$body.temperature`. All others are those of routes, and
 /// application properties stand after `$properties`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Signal {
     pub(super) part: Part,
-    /// `None`: it is not in the body.
-    key: Option<Key>,
+    pub(crate) key: Key,
 }
 
-/// Stands for the name of a reading, and is compared faster: a hash of 64 bits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Stands for a name, and is compared faster: a hash of 64 bits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key(u64);
 
 impl Key {
@@ -34,7 +36,13 @@ impl Key {
 impl Name for Signal {
     fn resolve(path: &[Segment]) -> Result<Self, String> {
         let part = part(path)?;
-        Ok(Self { key: reading(&part).as_deref().map(Key::of), part })
+        // No written name of a reading begins with `$`.
+        let name = if let Part::Body(path) = &part {
+            readings::written(path)
+        } else {
+            format!("${}", readings::written(path))
+        };
+        Ok(Self { key: Key::of(&name), part })
     }
 }
 
@@ -49,49 +57,124 @@ fn part(path: &[Segment]) -> Result<Part, String> {
     if first.starts_with('$') { Part::resolve(path) } else { Ok(Part::Body(path.to_vec())) }
 }
 
-/// The name of the reading at this place. `None`: no reading can be there.
-pub(super) fn reading(part: &Part) -> Option<String> {
-    let Part::Body(path) = part else { return None };
-    let name = readings::written(path);
-    (1..=readings::NAME_BYTES_MAX).contains(&name.len()).then_some(name)
+impl Signal {
+    pub(crate) fn is_of_body(&self) -> bool {
+        matches!(self.part, Part::Body(_))
+    }
+
+    pub(crate) fn is_of_twin(&self) -> bool {
+        matches!(self.part, Part::Twin(_))
+    }
+
+    /// The name of the reading. `None`: no reading can be there.
+    pub(crate) fn reading(&self) -> Option<String> {
+        let Part::Body(path) = &self.part else { return None };
+        let name = readings::written(path);
+        (1..=readings::NAME_BYTES_MAX).contains(&name.len()).then_some(name)
+    }
+
+    /// `None`: it is not a name of the twin, or the twin was not read.
+    fn in_twin<'a>(&'a self, twin: Option<&'a Row<'_>>) -> Option<Datum<'a>> {
+        let Part::Twin(attribute) = &self.part else { return None };
+        Some(twin?.get(attribute).with_numeral())
+    }
+
+    fn is_missing_in(&self, twin: Option<&Row<'_>>) -> bool {
+        self.in_twin(twin) == Some(Datum::Undefined)
+    }
 }
 
-/// A reading, and its value if that is a number.
-type LookedUp = (Key, Option<f64>);
+/// The result of a lookup in a sample.
+#[derive(Clone, Copy)]
+enum Found {
+    Nothing,
+    Number(f64),
+    Other,
+}
 
-/// A message whose numbers are looked up and parsed once, however many rules read them.
+/// A sample with its message. Its numbers are looked up and parsed once, however many rules read them.
 pub struct Cached<'a, 'm> {
     message: &'a Message<'m>,
-    numbers: [Cell<Option<LookedUp>>; CACHED],
+    values: Option<&'a Value>,
+    found: [Cell<Option<(Key, Found)>>; CACHED],
 }
 
 impl<'a, 'm> Cached<'a, 'm> {
+    /// The body of the message takes the place of a sample.
     pub fn new(message: &'a Message<'m>) -> Self {
-        Self { message, numbers: Default::default() }
+        Self { message, values: message.body.as_ref(), found: Default::default() }
+    }
+
+    pub fn of_sample(message: &'a Message<'m>, values: &'a Value) -> Self {
+        Self { message, values: Some(values), found: Default::default() }
+    }
+
+    fn look_up<'s>(&'s self, signal: &'s Signal) -> Datum<'s> {
+        let Part::Body(path) = &signal.part else {
+            return self.message.get(&signal.part).with_numeral();
+        };
+        let found = match (self.values, path.is_empty()) {
+            (Some(Value::Object(values)), false) => Segment::find(values, path),
+            // A body that is a single value has become a sample with one reading.
+            (Some(Value::Object(values)), true) if values.len() == 1 => {
+                values.get(readings::samples::VALUE).or(self.values)
+            }
+            (whole, true) => whole,
+            (_, false) => None,
+        };
+        found.map_or(Datum::Undefined, |value| Datum::from(value).with_numeral())
+    }
+
+    #[inline]
+    fn find(&self, signal: &Signal) -> Found {
+        if !signal.is_of_body() {
+            return Found::Other;
+        }
+        let cached = &self.found[signal.key.0 as usize % CACHED];
+        if let Some((key, found)) = cached.get()
+            && key == signal.key
+        {
+            return found;
+        }
+        let value = self.look_up(signal);
+        let other = if value == Datum::Undefined { Found::Nothing } else { Found::Other };
+        let found = if let Datum::Number(number) = value { Found::Number(number) } else { other };
+        cached.set(Some((signal.key, found)));
+        found
     }
 }
 
 impl Scope<Signal> for Cached<'_, '_> {
     fn get<'a>(&'a self, signal: &'a Signal) -> Datum<'a> {
-        let number = signal.key.and_then(|_| self.number(signal));
-        number.map_or_else(|| self.message.get(&signal.part), Datum::Number)
+        match self.find(signal) {
+            Found::Nothing => Datum::Undefined,
+            Found::Number(number) => Datum::Number(number),
+            Found::Other => self.look_up(signal),
+        }
     }
 
     fn number(&self, signal: &Signal) -> Option<f64> {
-        let Some(key) = signal.key else { return self.message.number(&signal.part) };
-        let cached = &self.numbers[key.0 as usize % CACHED];
-        match cached.get() {
-            Some((known, number)) if known == key => number,
-            Some(_) | None => {
-                let number = self.message.number(&signal.part);
-                cached.set(Some((key, number)));
-                number
-            }
+        match self.find(signal) {
+            Found::Nothing => None,
+            Found::Number(number) => Some(number),
+            Found::Other => self.look_up(signal).as_number(),
         }
+    }
+
+    fn has(&self, signal: &Signal) -> bool {
+        match self.find(signal) {
+            Found::Nothing => false,
+            Found::Number(_) => true,
+            Found::Other => self.look_up(signal) != Datum::Undefined,
+        }
+    }
+
+    fn lacks(&self, signal: &Signal) -> bool {
+        signal.is_missing_in(self.message.twin.as_ref())
     }
 }
 
-/// One reading of many messages.
+/// One reading of many samples.
 #[derive(Debug)]
 pub struct Column {
     pub key: Key,
@@ -100,7 +183,7 @@ pub struct Column {
     pub values: Vec<Option<f64>>,
 }
 
-/// One message, as far as columns have it.
+/// One sample, as far as columns have it.
 #[derive(Debug, Clone, Copy)]
 pub struct Cells<'a> {
     pub columns: &'a [Column],
@@ -110,14 +193,60 @@ pub struct Cells<'a> {
 
 impl Scope<Signal> for Cells<'_> {
     fn get<'a>(&'a self, signal: &'a Signal) -> Datum<'a> {
-        if let (Part::Twin(attribute), Some(twin)) = (&signal.part, &self.twin) {
-            return twin.get(attribute);
-        }
-        let column = self.columns.iter().find(|column| Some(column.key) == signal.key);
+        let column = self.columns.iter().find(|column| column.key == signal.key);
         match column.map(|column| (column.is_flag, column.values.get(self.row))) {
             Some((true, Some(Some(number)))) => Datum::Bool(*number > 0.0),
             Some((false, Some(Some(number)))) => Datum::Number(*number),
-            Some(_) | None => Datum::Undefined,
+            Some(_) => Datum::Undefined,
+            None => signal.in_twin(self.twin.as_ref()).unwrap_or(Datum::Undefined),
         }
+    }
+
+    fn lacks(&self, signal: &Signal) -> bool {
+        signal.is_missing_in(self.twin.as_ref())
+    }
+}
+
+/// The values of a sample that some rules read. It is small, so that many samples can be sorted in memory.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Extract(Box<[(Key, Datum<'static>)]>);
+
+impl Extract {
+    /// `signals` are sorted by their keys.
+    pub(crate) fn of(signals: &[Signal], sample: &dyn Scope<Signal>) -> Self {
+        let present = signals.iter().filter(|signal| !signal.is_of_twin() && sample.has(signal));
+        Self(present.map(|signal| (signal.key, sample.get(signal).into_owned())).collect())
+    }
+
+    /// About the memory that it takes, with its place in a list.
+    pub(crate) fn bytes(&self) -> usize {
+        let value = |(_, value): &(Key, Datum<'_>)| {
+            // Each item of an array is a whole `Value`.
+            let factor = if matches!(value, Datum::Array(_)) { 16 } else { 1 };
+            size_of::<(Key, Datum<'_>)>() + factor * value.bytes()
+        };
+        48 + self.0.iter().map(value).sum::<usize>()
+    }
+
+    pub(crate) fn with<'a>(&'a self, twin: Option<Row<'a>>) -> impl Scope<Signal> + 'a {
+        Extracted { values: &self.0, twin }
+    }
+}
+
+struct Extracted<'a> {
+    values: &'a [(Key, Datum<'static>)],
+    twin: Option<Row<'a>>,
+}
+
+impl Scope<Signal> for Extracted<'_> {
+    fn get<'a>(&'a self, signal: &'a Signal) -> Datum<'a> {
+        match self.values.binary_search_by_key(&signal.key, |(key, _)| *key) {
+            Ok(place) => self.values[place].1.borrowed(),
+            Err(_) => signal.in_twin(self.twin.as_ref()).unwrap_or(Datum::Undefined),
+        }
+    }
+
+    fn lacks(&self, signal: &Signal) -> bool {
+        signal.is_missing_in(self.twin.as_ref())
     }
 }

@@ -1,7 +1,7 @@
 //! Functions over time, for conditions of rules: `avg(temperature, '5m')`, `temperature > 8 for '5m'`.
 //!
 //! Each has a small state for each device, which grows neither with the number of messages nor with the length of the window. All
-//! times are those of the shard's log, so a replay gives the same values. A window of numbers has [`PARTS`] parts. The oldest one
+//! times come from the shard's log, so a replay gives the same values. A window of numbers has [`PARTS`] parts. The oldest one
 //! leaves it as a whole, so the window covers at least seven eighths of its length. What is usual for a device has a state of its
 //! own, a [`Baseline`].
 
@@ -11,6 +11,7 @@ use minicbor::{Decode, Encode};
 
 use super::baseline::{self, Baseline};
 use super::index::Term;
+use super::latest::Latest;
 use super::{Datum, Expression};
 use crate::ids::LogTime;
 
@@ -22,6 +23,23 @@ pub const LENGTH_MS_MAX: u64 = 7 * 24 * 3_600_000;
 const NAME_CHARACTERS_MAX: usize = 64;
 /// Functions over time in one condition.
 pub const WINDOWS_MAX: usize = 8;
+
+/// The times of an evaluation.
+#[derive(Debug, Clone, Copy)]
+pub struct Moment {
+    /// The time of the device, which windows use. It never falls.
+    pub time: LogTime,
+    /// The time of the sample. It is earlier than `time` if another name has a newer value.
+    pub measured: LogTime,
+    /// The time of the log, which `missing` uses.
+    pub received: LogTime,
+}
+
+impl From<LogTime> for Moment {
+    fn from(at: LogTime) -> Self {
+        Self { time: at, measured: at, received: at }
+    }
+}
 
 /// A function over time in a condition.
 #[derive(Debug)]
@@ -137,15 +155,31 @@ pub enum State {
     /// Of [`Function::Unusual`].
     #[n(5)]
     Baseline(#[n(0)] Box<Baseline>),
+    /// Of [`Function::Rate`].
+    #[n(6)]
+    Rate(#[n(0)] Box<Rate>),
+    /// Of a name, and not of a function.
+    #[n(7)]
+    Latest(#[n(0)] Option<Latest>),
+}
+
+/// The last number of each part of a window, and the number from which the change is measured.
+#[derive(Debug, Clone, PartialEq, Default, Encode, Decode)]
+pub struct Rate {
+    #[n(0)]
+    pub numbers: Numbers,
+    /// The last number before the window, or else the first of all. It counts once `numbers` has one.
+    #[n(1)]
+    pub base: (LogTime, f64),
 }
 
 /// Numbers of a window, summed up in a ring of parts. Parts are numbered from 1970 on.
 #[derive(Debug, Clone, PartialEq, Default, Encode, Decode)]
 pub struct Numbers {
-    /// The sum, the minimum, the maximum or the first number of each part, as the function needs it.
+    /// The sum, the minimum, the maximum or the last number of each part, as the function needs it.
     #[n(0)]
     pub values: [f64; PARTS],
-    /// 0 for an empty part, else how many numbers it has. For a rate: the millisecond of its first number, counted from 1.
+    /// 0 for an empty part, else how many numbers it has. For a rate: the millisecond of its last number, counted from 1.
     #[n(1)]
     pub marks: [u32; PARTS],
     /// The newest number, and its time.
@@ -162,11 +196,10 @@ impl<N> Window<N> {
             Function::For => State::Unknown,
             Function::Missing => State::Seen(at),
             Function::Changed => State::Constant { value: None, since: at, is_changed: false },
-            Function::Average
-            | Function::Minimum
-            | Function::Maximum
-            | Function::Count
-            | Function::Rate => State::Numbers(Box::default()),
+            Function::Average | Function::Minimum | Function::Maximum | Function::Count => {
+                State::Numbers(Box::default())
+            }
+            Function::Rate => State::Rate(Box::default()),
             Function::Unusual { .. } => State::Baseline(Box::default()),
         }
     }
@@ -178,18 +211,25 @@ impl<N> Window<N> {
         }
     }
 
-    /// Takes the present value of the argument. An undefined one changes nothing.
-    pub(super) fn update(&self, state: &mut State, at: LogTime, given: &Datum<'_>) {
-        if matches!(given, Datum::Undefined) {
+    /// Takes the present value of the argument. An undefined one changes nothing, and neither does null, which stands for `nan`.
+    pub(super) fn update(&self, state: &mut State, moment: Moment, given: &Datum<'_>) {
+        if matches!(given, Datum::Undefined | Datum::Null) {
             return;
         }
+        let at = moment.time;
         match state {
             State::Unknown | State::Held(None) => {
                 *state = State::Held((given.as_bool() == Some(true)).then_some(at));
             }
             State::Held(Some(_)) if given.as_bool() == Some(true) => {}
             State::Held(since @ Some(_)) => *since = None,
-            State::Seen(last) => *last = at,
+            State::Seen(last) => *last = moment.received,
+            State::Rate(rate) => {
+                if let Some(number) = given.as_number() {
+                    rate.add(self.part_ms(), at, number);
+                }
+            }
+            State::Latest(_) => {}
             State::Constant { value, since, is_changed } => {
                 // Objects and arrays have no hash and are no values here.
                 let Some(new) = Term::of(&[], given).map(Term::get) else { return };
@@ -214,17 +254,23 @@ impl<N> Window<N> {
         }
     }
 
-    pub(super) fn value(&self, state: &State, at: LogTime) -> Datum<'static> {
+    pub(super) fn value(&self, state: &State, moment: Moment) -> Datum<'static> {
+        let at = moment.time;
         let has_passed = |since: LogTime| since.plus_ms(self.length_ms) <= at;
         match state {
             State::Held(None) => Datum::Bool(false),
             State::Held(Some(since)) if has_passed(*since) => Datum::Bool(true),
-            State::Seen(last) => Datum::Bool(has_passed(*last)),
+            State::Seen(last) => Datum::Bool(last.plus_ms(self.length_ms) <= moment.received),
             State::Constant { value: Some(_), since, .. } if has_passed(*since) => {
                 Datum::Bool(false)
             }
             State::Constant { value: Some(_), is_changed: true, .. } => Datum::Bool(true),
-            State::Unknown | State::Held(Some(_)) | State::Constant { .. } => Datum::Undefined,
+            State::Rate(rate) if !has_passed(rate.numbers.at) => rate.value(),
+            State::Unknown
+            | State::Held(Some(_))
+            | State::Constant { .. }
+            | State::Rate(_)
+            | State::Latest(_) => Datum::Undefined,
             State::Numbers(numbers) => numbers.value(self.function, self.part_ms(), at),
             State::Baseline(baseline) => Datum::truth(baseline.finding.is_unusual()),
         }
@@ -237,13 +283,15 @@ impl<N> Window<N> {
         baseline.explain(&name)
     }
 
-    /// When the value changes next without a message.
+    /// When the value changes next without a sample. For `missing` both times are the log's, otherwise the device's.
     pub(super) fn due(&self, state: &State, at: LogTime) -> Option<LogTime> {
         let due = match state {
             State::Unknown
             | State::Held(None)
             | State::Constant { value: None, .. }
-            | State::Baseline(_) => None,
+            | State::Baseline(_)
+            | State::Rate(_)
+            | State::Latest(_) => None,
             State::Held(Some(since)) | State::Seen(since) | State::Constant { since, .. } => {
                 Some(since.plus_ms(self.length_ms))
             }
@@ -284,8 +332,7 @@ impl Numbers {
         (self.at, self.newest) = (at, number);
         let (value, mark) = (&mut self.values[slot(part)], &mut self.marks[slot(part)]);
         (*value, *mark) = match (function, *mark) {
-            (Function::Rate, 0) => (number, (at.get() % part_ms) as u32 + 1),
-            (Function::Rate, _) => return,
+            (Function::Rate, _) => (number, (at.get() % part_ms) as u32 + 1),
             (_, 0) => (number, 1),
             (Function::Minimum, count) => (value.min(number), count.saturating_add(1)),
             (Function::Maximum, count) => (value.max(number), count.saturating_add(1)),
@@ -302,15 +349,36 @@ impl Numbers {
             Function::Average => Some(values.sum::<f64>() / count()),
             Function::Minimum => values.reduce(f64::min),
             Function::Maximum => values.reduce(f64::max),
-            Function::Rate => parts.clone().next().map(|first| {
-                let since = first * part_ms + u64::from(self.marks[slot(first)] - 1);
-                let seconds = f64::from(self.at.since_ms(LogTime::new(since)) as u32) / 1000.0;
-                (self.newest - self.values[slot(first)]) / seconds
-            }),
-            Function::For | Function::Missing | Function::Changed | Function::Unusual { .. } => {
-                None
-            }
+            Function::For
+            | Function::Missing
+            | Function::Changed
+            | Function::Rate
+            | Function::Unusual { .. } => None,
         };
         number.map_or(Datum::Undefined, Datum::number)
+    }
+}
+
+impl Rate {
+    fn add(&mut self, part_ms: u64, at: LogTime, number: f64) {
+        let numbers = &mut self.numbers;
+        let oldest = (at.max(numbers.at).get() / part_ms + 1).saturating_sub(PARTS as u64);
+        if numbers.marks == [0; PARTS] {
+            self.base = (at, number);
+        } else if at.get() / part_ms > numbers.at.get() / part_ms
+            && let Some(left) =
+                numbers.present(part_ms, numbers.at).filter(|it| *it < oldest).last()
+        {
+            let ms = left * part_ms + u64::from(numbers.marks[slot(left)] - 1);
+            self.base = (LogTime::new(ms), numbers.values[slot(left)]);
+        }
+        numbers.add(Function::Rate, part_ms, at, number);
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "durations are far below 2^52")]
+    fn value(&self) -> Datum<'static> {
+        let (since, base) = self.base;
+        let seconds = self.numbers.at.since_ms(since) as f64 / 1000.0;
+        Datum::number((self.numbers.newest - base) / seconds)
     }
 }

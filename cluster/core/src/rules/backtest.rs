@@ -1,30 +1,43 @@
-//! Back-tests: what a rule would have done with stored messages.
+//! Back-tests: what a rule would have done with stored samples, if each had arrived on time.
 //!
-//! A [`Backtester`] has the evaluator of the live [`Engine`](super::Engine), but keeps the time of each device apart. So messages need to be
-//! in order only for each device, as segments have them. As with a new rule, messages before the test are read, too.
+//! A [`Backtester`] has the evaluator of the live [`Engine`](super::Engine), but keeps the time of each device apart. It takes samples in
+//! the order of arrival, which for most devices is that of time. The others are tested again from [`Sorted`] samples.
+//! As with a new rule, samples before the test are read, too.
 
 use std::collections::BTreeMap;
+use std::mem;
 
-use super::instance::{Instance, Version};
+use super::decision::{Steps, spend};
+use super::instance::Instance;
+use super::version::{Version, signals};
 use super::{Needs, Transition};
 use crate::alarm::Spending;
-use crate::definitions::{Rule, Share};
+use crate::definitions::{Rule, Share, Zones};
 use crate::ids::{DeviceId, LogTime};
 use crate::query::Scope;
 use crate::query::budget::OverBudget;
 use crate::query::fleet::Row;
 use crate::query::rule_condition::{Condition, Given};
-use crate::query::signal::Signal;
+use crate::query::signal::{Extract, Signal};
 use crate::refusal::Refusal;
 
 /// Alarms that a report names. All are counted.
 pub const ALARMS_MAX: usize = 10_000;
+/// The memory for the samples of one device that are sorted: about two million with one reading.
+const SORTED_BYTES_MAX: usize = 192 * 1024 * 1024;
+/// Samples with the same time among which a repeat is looked for. The limit keeps the search short if a clock stands still.
+pub(super) const SAME_TIME_MAX: usize = 64;
 
 #[derive(Debug)]
 pub struct Backtester {
     version: Version,
     since: LogTime,
+    /// Of the devices that have left.
     report: Backtest,
+    /// The alarms that are named, also by devices that have not left.
+    named: usize,
+    /// For how long a defined condition stays so without a sample.
+    defined_ms_max: u64,
     /// A device for which a condition was over its budget.
     over_budget: Option<DeviceId>,
 }
@@ -34,22 +47,39 @@ pub struct Backtester {
 pub struct TestedDevice {
     id: DeviceId,
     instance: Instance,
+    /// Since when it is watched.
+    met: LogTime,
     now: LogTime,
     /// The test has not begun yet: the rule only remembers.
     is_replay: bool,
-    items: u64,
-    alarms: u64,
+    order: Order,
     spending: Spending,
-    /// When its active alarm was raised, and its place in the report.
-    active: Option<(LogTime, usize)>,
+    /// When its active alarm was raised.
+    active: Option<LogTime>,
+    /// The time of the last sample, if the condition was defined then.
+    defined_since: Option<LogTime>,
+    defined_ms: u64,
+    report: Backtest,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Order {
+    Empty,
+    Ascending,
+    Mixed,
 }
 
 /// The report of a back-test.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Backtest {
-    /// Items that the rule has looked at, and how many devices have sent them.
+    /// Samples or events that the rule has looked at, and how many devices have sent them.
     pub items: u64,
     pub devices: u64,
+    /// The times of the first and the last of them.
+    pub data: Option<(LogTime, LogTime)>,
+    /// The time between the first and the last item of each device, summed up, and how much of it the condition was undefined.
+    pub data_ms: u64,
+    pub undefined_ms: u64,
     /// Its alarms, and how many devices had any.
     pub alarm_count: u64,
     pub alarmed_devices: u64,
@@ -71,13 +101,68 @@ pub struct PastAlarm {
     pub text: String,
 }
 
+/// The samples of one device, which are collected in any order.
+#[derive(Debug)]
+pub struct Sorted {
+    signals: Vec<Signal>,
+    /// Each with its time, and whether the device has given that.
+    samples: Vec<(LogTime, bool, Extract)>,
+    room_bytes: usize,
+}
+
+impl Sorted {
+    pub fn new(rule: &Rule) -> Self {
+        Self {
+            signals: signals([rule].into_iter()),
+            samples: Vec::new(),
+            room_bytes: SORTED_BYTES_MAX,
+        }
+    }
+
+    /// Returns whether there was room for it.
+    pub fn add(&mut self, sample: &dyn Scope<Signal>, at: LogTime, received: LogTime) -> bool {
+        let values = Extract::of(&self.signals, sample);
+        let has_room = spend(&mut self.room_bytes, values.bytes());
+        self.samples.extend(has_room.then_some((at, at != received, values)));
+        has_room
+    }
+}
+
+impl TestedDevice {
+    fn new(id: DeviceId, mut instance: Instance, rule: &Rule, at: LogTime, since: LogTime) -> Self {
+        let is_replay = at < since;
+        instance.schedule(rule, at, is_replay);
+        Self {
+            id,
+            instance,
+            met: at,
+            now: at,
+            is_replay,
+            order: Order::Empty,
+            spending: Spending::default(),
+            active: None,
+            defined_since: None,
+            defined_ms: 0,
+            report: Backtest::default(),
+        }
+    }
+
+    /// Whether its samples were not in the order of time. Then it needs [`Backtester::retake`].
+    pub fn is_disordered(&self) -> bool {
+        self.order == Order::Mixed
+    }
+}
+
 impl Backtester {
     /// Tests a rule as if it had been switched on at `since`, for this share of its devices.
-    pub fn new(rule: &Rule, share: Share, since: LogTime) -> Self {
+    pub fn new(rule: &Rule, share: Share, since: LogTime, zones: Zones) -> Self {
+        let has_no_gaps = rule.when.notices_silence() || !rule.reads_samples();
         Self {
-            version: Version::new(rule, share),
+            version: Version::new(rule, share, zones),
             since,
             report: Backtest::default(),
+            named: 0,
+            defined_ms_max: if has_no_gaps { u64::MAX } else { rule.stale_ms },
             over_budget: None,
         }
     }
@@ -86,7 +171,7 @@ impl Backtester {
         self.version.needs
     }
 
-    /// The earliest time whose messages it needs.
+    /// The earliest time whose samples it needs.
     pub fn looks_back_to(&self) -> LogTime {
         let reach_ms = self.version.rule.conditions().map(Condition::reach_ms).max();
         self.since.minus_ms(reach_ms.unwrap_or_default())
@@ -97,39 +182,79 @@ impl Backtester {
         let concerns = self.version.concerns(row);
         let concerns = concerns.inspect_err(|_| self.over_budget = Some(row.device.id.clone()));
         concerns.ok()?.then(|| {
-            let (rule, is_replay) = (&self.version.rule, at < self.since);
+            let rule = &self.version.rule;
             let mut instance = Instance::begin(0, rule, None, at);
-            instance.schedule(rule, at, is_replay);
-            let (id, spending) = (row.device.id.clone(), Spending::default());
-            TestedDevice {
-                id,
-                instance,
-                now: at,
-                is_replay,
-                items: 0,
-                alarms: 0,
-                spending,
-                active: None,
-            }
+            instance.read_zone(rule, row.twin);
+            TestedDevice::new(row.device.id.clone(), instance, rule, at, self.since)
         })
     }
 
-    /// Takes the next item of a device.
-    pub fn take(&mut self, device: &mut TestedDevice, message: &dyn Scope<Signal>, at: LogTime) {
+    /// Takes the next sample or event of a device. It must not be older than [`Self::looks_back_to`].
+    pub fn take(&mut self, device: &mut TestedDevice, sample: &dyn Scope<Signal>, at: LogTime) {
+        if at >= self.since {
+            device.report.items += 1;
+            device.report.cover((at, at));
+        }
+        if device.order == Order::Mixed || !self.version.is_touched(sample) {
+            return;
+        }
+        if at < device.now && device.order == Order::Ascending {
+            device.order = Order::Mixed;
+            return;
+        }
+        if at < device.now {
+            // Imported or late samples may be older than the device.
+            device.report = self.restart(device, at);
+        }
+        device.order = Order::Ascending;
         self.advance(device, at);
-        device.items += u64::from(!device.is_replay);
-        self.look(device, Some(message), at);
+        let is_defined = self.look(device, Some(sample), at);
+        self.count_defined(device, at);
+        device.defined_since = is_defined.then_some(at);
+    }
+
+    /// Forgets what a device has sent, and takes these samples instead. A sample that the device has repeated counts once.
+    pub fn retake(&mut self, device: &mut TestedDevice, mut all: Sorted, twin: Option<Row<'_>>) {
+        self.named -= self.restart(device, device.met).alarms.len();
+        all.samples.sort_by_key(|(at, ..)| *at);
+        for same_time in all.samples.chunk_by(|(one, ..), (next, ..)| one == next) {
+            for (place, sample @ (at, is_timed, values)) in same_time.iter().enumerate() {
+                if !is_timed || !same_time[..place.min(SAME_TIME_MAX)].contains(sample) {
+                    self.take(device, &values.with(twin), *at);
+                }
+            }
+        }
+    }
+
+    /// Returns the report so far.
+    fn restart(&self, device: &mut TestedDevice, at: LogTime) -> Backtest {
+        let rule = &self.version.rule;
+        let fresh = device.instance.fresh(rule, at);
+        let fresh = TestedDevice::new(device.id.clone(), fresh, rule, at, self.since);
+        mem::replace(device, fresh).report
     }
 
     /// The device has sent nothing more until this time, which is the end of the test.
     pub fn leave(&mut self, mut device: TestedDevice, at: LogTime) {
         let at = at.max(device.now);
         self.advance(&mut device, at);
-        self.end_alarm(&mut device, at);
-        self.report.items += device.items;
-        self.report.devices += u64::from(device.items > 0);
-        self.report.alarm_count += device.alarms;
-        self.report.alarmed_devices += u64::from(device.alarms > 0);
+        end_alarm(&mut device, at);
+        if let Some((first, last)) = device.report.data {
+            self.count_defined(&mut device, last.next());
+            let data_ms = last.next().since_ms(first);
+            self.report.cover((first, last));
+            self.report.data_ms += data_ms;
+            self.report.undefined_ms += data_ms.saturating_sub(device.defined_ms);
+        }
+        let (all, one) = (&mut self.report, device.report);
+        all.items += one.items;
+        all.devices += u64::from(one.items > 0);
+        all.alarm_count += one.alarm_count;
+        all.alarmed_devices += u64::from(one.alarm_count > 0);
+        all.longest_ms = all.longest_ms.max(one.longest_ms);
+        all.alarms.extend(one.alarms);
+        all.actions += one.actions;
+        all.held_back += one.held_back;
     }
 
     /// Fails once a condition was over its budget, because the result would be incomplete.
@@ -143,16 +268,19 @@ impl Backtester {
         self.report
     }
 
+    fn count_defined(&self, device: &mut TestedDevice, until: LogTime) {
+        let lasted_ms = device.defined_since.take().map_or(0, |since| until.since_ms(since));
+        device.defined_ms += lasted_ms.min(self.defined_ms_max);
+    }
+
     fn advance(&mut self, device: &mut TestedDevice, until: LogTime) {
-        if until < device.now {
-            device.instance.begin_anew(&self.version.rule, until, device.is_replay);
-        }
         device.now = until;
         if device.is_replay && until >= self.since {
             self.run_timers(device, self.since);
             device.is_replay = false;
-            let what = device.instance.review(&self.version.rule, self.since);
-            self.note(device, what, self.since);
+            let mut steps = Steps::default();
+            device.instance.go_live(&self.version, self.since, true, &mut steps);
+            self.note(device, &mut steps, self.since);
         }
         self.run_timers(device, until);
     }
@@ -163,49 +291,62 @@ impl Backtester {
         }
     }
 
-    fn look(&mut self, device: &mut TestedDevice, message: Given<'_>, at: LogTime) {
-        let what = device.instance.look(&self.version.rule, message, at, device.is_replay);
-        if device.instance.is_over_budget {
-            self.over_budget.get_or_insert_with(|| device.id.clone());
+    /// Returns whether the condition is defined.
+    fn look(&mut self, device: &mut TestedDevice, sample: Given<'_>, at: LogTime) -> bool {
+        let mut steps = Steps::default();
+        // A sample with only the names of `until` leaves `when` as it was.
+        steps.is_defined = device.defined_since.is_some();
+        device.instance.look(&self.version, sample, at, device.is_replay, &mut steps);
+        if !steps.is_empty() || steps.is_over_budget {
+            self.note(device, &mut steps, at);
         }
-        self.note(device, what, at);
+        steps.is_defined
     }
 
-    fn note(&mut self, device: &mut TestedDevice, what: Option<Transition>, at: LogTime) {
-        match what {
-            Some(Transition::Raise { text, .. }) => self.raise(device, text, at),
-            Some(Transition::Clear) => {
-                if let Some(alarm) = self.end_alarm(device, at) {
-                    alarm.cleared = Some(at);
-                }
+    fn note(&mut self, device: &mut TestedDevice, steps: &mut Steps, at: LogTime) {
+        if steps.is_over_budget {
+            self.over_budget.get_or_insert_with(|| device.id.clone());
+        }
+        for what in steps.take() {
+            if let Transition::Raise { text, .. } = what {
+                self.raise(device, text, at);
+            } else if let Transition::Clear(_) = what
+                && let Some(alarm) = end_alarm(device, at)
+            {
+                alarm.cleared = Some(at);
             }
-            Some(Transition::Escalate(_) | Transition::Deescalate) | None => {}
         }
     }
 
     fn raise(&mut self, device: &mut TestedDevice, text: String, at: LogTime) {
-        let (rule, report) = (&self.version.rule, &mut self.report);
-        if rule.command.is_some() || rule.desired.is_some() {
+        let (rule, report) = (&self.version.rule, &mut device.report);
+        if rule.acts() {
             let is_allowed = device.spending.spend(rule.at_most, at);
             *(if is_allowed { &mut report.actions } else { &mut report.held_back }) += 1;
         }
-        device.alarms += 1;
-        device.active = Some((at, report.alarms.len()));
-        if report.alarms.len() < ALARMS_MAX {
+        report.alarm_count += 1;
+        device.active = Some(at);
+        if self.named < ALARMS_MAX {
+            self.named += 1;
             let device = device.id.clone();
             report.alarms.push(PastAlarm { device, raised: at, cleared: None, text });
         }
     }
+}
 
-    /// Returns the alarm, if the report names it.
-    fn end_alarm(&mut self, device: &mut TestedDevice, at: LogTime) -> Option<&mut PastAlarm> {
-        let (raised, place) = device.active.take()?;
-        self.report.longest_ms = self.report.longest_ms.max(at.since_ms(raised));
-        self.report.alarms.get_mut(place)
-    }
+/// Returns the alarm, if the report names it.
+fn end_alarm(device: &mut TestedDevice, at: LogTime) -> Option<&mut PastAlarm> {
+    let (raised, report) = (device.active.take()?, &mut device.report);
+    report.longest_ms = report.longest_ms.max(at.since_ms(raised));
+    report.alarms.last_mut().filter(|alarm| alarm.cleared.is_none())
 }
 
 impl Backtest {
+    fn cover(&mut self, (from, until): (LogTime, LogTime)) {
+        let (first, last) = self.data.unwrap_or((from, until));
+        self.data = Some((first.min(from), last.max(until)));
+    }
+
     /// Its alarms during which the other test had none for the same device. `None`: one of the two has more than it names.
     pub fn without(&self, other: &Self) -> Option<Vec<PastAlarm>> {
         if self.alarm_count.max(other.alarm_count) > ALARMS_MAX as u64 {

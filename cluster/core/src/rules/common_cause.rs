@@ -45,7 +45,7 @@ struct Held {
 impl Survey {
     /// Takes any alarm, and keeps it if it matters.
     pub fn add(&mut self, device: DeviceId, alarm: Alarm) {
-        let Alarm { origin, raised, cause, .. } = alarm;
+        let (origin, raised, cause) = (alarm.origin, alarm.noticed(), alarm.cause);
         if let Some(group) = alarm.held_by().filter(|_| alarm.is_open()) {
             let group = self.groups.entry((group.clone(), alarm.rule.clone())).or_default();
             group.held.push(Held { device, origin, raised, cause });

@@ -1,107 +1,130 @@
-//! One rule on one device: its state, the phase of its alarm, and the transitions that messages and timers cause.
+//! One rule on one device: its state, the phase of its alarm, and the transitions that samples and timers cause.
+//!
+//! Windows run on the time of the device, and timers on that of the log. The lag of the latest sample converts one into the other.
+
+mod arrival;
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use super::{Needs, Transition};
-use crate::alarm::{Alarm, Escalation};
-use crate::definitions::{Rule, Share};
-use crate::device::Status;
+pub(super) use self::arrival::Arrival;
+use super::decision::{Steps, Timing, Transition};
+use super::timeline::{Disorder, Timeline, Wait, is_late};
+use super::version::Version;
+use crate::alarm::{Alarm, Escalation, Response};
+use crate::definitions::Rule;
 use crate::ids::{Etag, LogTime, Offset};
-use crate::message::Source;
-use crate::query::Expression;
-use crate::query::budget::OverBudget;
-use crate::query::fleet::{Attribute, Row};
 use crate::query::rule_condition::{Condition, Given, Memory};
-use crate::query::window::State;
+use crate::query::window::{Moment, State};
 use crate::run::Remembered;
+use crate::twin::Twin;
 
-/// A version of a rule, ready to run for a share of the devices.
-#[derive(Debug)]
-pub(super) struct Version {
-    pub(super) rule: Arc<Rule>,
-    pub(super) needs: Needs,
-    share: Share,
-    devices: Expression<Attribute>,
-}
+const MINUTE_MS: u64 = 60_000;
 
 /// The state of one rule on one device. There is one for each pair, so it must stay small.
 #[derive(Debug)]
 pub(super) struct Instance {
-    /// The index of its rule.
-    place: u32,
-    pub(super) source: Source,
     /// Those of `when`, then those of `until`.
     states: Box<[State]>,
-    phase: Phase,
-    /// When the alarm was raised or de-escalated.
-    since: LogTime,
+    rare: Option<Box<Rare>>,
+    /// When to evaluate it again, in the time of the log.
     due_ms: Option<NonZeroU64>,
-    /// Its state includes the messages before this offset.
-    pub(super) through: Offset,
-    /// Whether its memory is as it was last saved.
-    pub(super) is_saved: bool,
-    /// An evaluation was over its budget and counted as undefined. The owner reports and resets this.
-    pub(super) is_over_budget: bool,
+    /// As in [`Timeline`].
+    latest: LogTime,
+    lag_s: i32,
+    /// The index of its rule.
+    place: u16,
+    phase: Phase,
+    pub(super) progress: Progress,
+}
+
+/// The state that most instances do not need.
+#[derive(Debug, Default, PartialEq)]
+struct Rare {
+    /// When the alarm was raised or de-escalated, if the rule escalates.
+    since: Option<LogTime>,
+    wait: Option<Wait>,
+    /// The device's own time zone, if the rule's schedule asks for it.
+    zone: Option<Box<str>>,
+    disorder: Disorder,
+}
+
+/// Which items of the device it has seen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Progress {
+    None,
+    Reading,
+    /// Its memory was saved, and includes all items up to there.
+    Restored,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Normal,
+    /// The condition may hold outside of the schedule. It is evaluated each minute.
+    Muted,
     Raised,
     Escalated,
     Deescalated,
 }
 
-impl Version {
-    pub(super) fn new(rule: &Rule, share: Share) -> Self {
-        let devices = Expression::condition(rule.devices.as_deref().unwrap_or_default());
-        let needs = Needs {
-            any: true,
-            body: rule.conditions().any(Condition::needs_body),
-            twin: rule.conditions().any(Condition::needs_twin),
-        };
-        // The text was checked when the rule was read.
-        let devices = devices.unwrap_or(Expression::Undefined);
-        Self { rule: Arc::new(rule.clone()), needs, share, devices }
-    }
-
-    /// Disabled devices cannot connect, so no rule concerns them. The name of a group is reserved for the group's alarm.
-    pub(super) fn concerns(&self, row: Row<'_>) -> Result<bool, OverBudget> {
-        Ok(row.device.status == Status::Enabled
-            && self.share.has(&row.device.id)
-            && self.rule.group.as_ref().is_none_or(|group| !group.names(&row.device.id))
-            && self.devices.holds(&row)?)
-    }
-}
-
 impl Instance {
     pub(super) fn begin(place: usize, rule: &Rule, known: Option<&Alarm>, at: LogTime) -> Self {
-        let active = known.filter(|alarm| alarm.is_active);
-        let (phase, since) = active.map_or((Phase::Normal, at), |alarm| match alarm.escalation {
-            Escalation::None => (Phase::Raised, alarm.raised),
-            Escalation::From(_) => (Phase::Escalated, alarm.raised),
-            Escalation::Ended(at) => (Phase::Deescalated, at),
-        });
-        Self {
-            place: place as u32,
-            source: rule.source,
+        let mut instance = Self {
             states: rule.conditions().flat_map(|condition| condition.begin(at)).collect(),
-            phase,
-            since,
+            rare: None,
             due_ms: None,
-            through: Offset::default(),
-            is_saved: true,
-            is_over_budget: false,
+            latest: LogTime::default(),
+            lag_s: 0,
+            place: place as u16,
+            phase: if rule.schedule.is_some() { Phase::Muted } else { Phase::Normal },
+            progress: Progress::None,
+        };
+        if let Some(alarm) = known.filter(|alarm| alarm.is_active) {
+            let (phase, since) = match alarm.escalation {
+                Escalation::None => (Phase::Raised, alarm.noticed()),
+                Escalation::From(_) => (Phase::Escalated, alarm.noticed()),
+                Escalation::Ended(at) => (Phase::Deescalated, at),
+            };
+            instance.enter(rule, phase, since);
+            if alarm.response == Response::Waiting {
+                instance.rare().wait = Some(Wait::resumed(at));
+            }
+        }
+        instance
+    }
+
+    /// An instance for the same rule and device that knows nothing.
+    pub(super) fn fresh(&self, rule: &Rule, at: LogTime) -> Self {
+        let mut fresh = Self::begin(self.place(), rule, None, at);
+        fresh.set_zone(self.zone());
+        fresh
+    }
+
+    pub(super) fn read_zone(&mut self, rule: &Rule, twin: &Twin) {
+        self.set_zone(rule.schedule.as_ref().and_then(|schedule| schedule.zone_of(twin)));
+    }
+
+    fn zone(&self) -> Option<&str> {
+        self.rare.as_ref()?.zone.as_deref()
+    }
+
+    fn set_zone(&mut self, zone: Option<&str>) {
+        if self.zone() != zone {
+            self.rare().zone = zone.map(Box::from);
         }
     }
 
+    fn rare(&mut self) -> &mut Rare {
+        self.rare.get_or_insert_default()
+    }
+
     pub(super) fn place(&self) -> usize {
-        self.place as usize
+        self.place.into()
     }
 
     pub(super) fn is_raised(&self) -> bool {
-        self.phase != Phase::Normal
+        !matches!(self.phase, Phase::Normal | Phase::Muted)
     }
 
     /// When to evaluate it again, even if no message comes.
@@ -109,36 +132,62 @@ impl Instance {
         self.due_ms.map(|ms| LogTime::new(ms.get()))
     }
 
-    /// Whether its conditions have functions over time.
-    pub(super) fn remembers(&self) -> bool {
+    /// Whether its conditions have functions over time, or keep latest values.
+    fn remembers(&self) -> bool {
         !self.states.is_empty()
     }
 
-    pub(super) fn states(&self) -> usize {
-        self.states.len()
+    fn disorder(&self) -> Option<&Disorder> {
+        self.rare.as_ref().map(|rare| &rare.disorder).filter(|it| **it != Disorder::default())
     }
 
-    /// Its memory, which counts as saved from now on. The engine has advanced to `at`.
-    pub(super) fn save(&mut self, rule: &Rule, etag: Etag, at: LogTime) -> Remembered {
-        self.is_saved = true;
-        let (when, until) = self.states.split_at(rule.when.states());
+    /// Whether the next leader needs its state. The time of the latest sample alone is not saved: the stream has it.
+    #[inline]
+    pub(super) fn is_worth_saving(&self) -> bool {
+        self.remembers() || self.disorder().is_some()
+    }
+
+    /// Its state. It has seen the items of its device before `through`, and the engine has advanced to `at`.
+    pub(super) fn save(&self, rule: &Rule, etag: Etag, through: Offset, at: LogTime) -> Remembered {
+        let (when, until) = self.states.split_at(rule.when.memory_len());
         let (when, until) = (Memory(when.to_vec()), Memory(until.to_vec()));
-        Remembered { rule: etag, through: self.through, at, when, until }
+        let through = if self.progress == Progress::None { Offset::default() } else { through };
+        let timeline =
+            Timeline { latest: self.latest, lag_s: self.lag_s, disorder: self.disorder().cloned() };
+        let timeline = (self.progress != Progress::None).then_some(timeline);
+        Remembered { rule: etag, through, at, when, until, timeline }
     }
 
-    /// Continues with a memory that was saved.
-    pub(super) fn remember(&mut self, saved: &Remembered) {
-        for (state, saved) in self.states.iter_mut().zip(saved.when.0.iter().chain(&saved.until.0))
-        {
-            state.clone_from(saved);
+    /// Continues with a state that was saved. An older build has saved no latest values, and `rate` in another form.
+    pub(super) fn remember(&mut self, rule: &Rule, saved: &Remembered) {
+        let (when, until) = self.states.split_at_mut(rule.when.memory_len());
+        let pairs = when.iter_mut().zip(&saved.when.0).chain(until.iter_mut().zip(&saved.until.0));
+        for (state, saved) in pairs {
+            if !matches!((&*state, saved), (State::Rate(_), State::Numbers(_))) {
+                state.clone_from(saved);
+            }
         }
-        self.through = saved.through;
+        if let Some(Timeline { latest, lag_s, disorder }) = &saved.timeline {
+            (self.latest, self.lag_s) = (*latest, *lag_s);
+            if let Some(disorder) = disorder {
+                self.rare().disorder = disorder.clone();
+            }
+        }
+        if saved.through > Offset::default() {
+            self.progress = Progress::Restored;
+        }
     }
 
-    /// The time was wrong and has gone back to `at`.
+    /// The time of the log was wrong and has gone back to `at`.
     pub(super) fn begin_anew(&mut self, rule: &Rule, at: LogTime, is_replay: bool) {
-        self.change(rule, |condition, states| condition.begin_anew(states, at));
-        self.since = self.since.min(at);
+        let former = self.latest;
+        self.change(rule, |condition, states| condition.begin_anew(states, former, at.into()));
+        (self.latest, self.lag_s) = (LogTime::default(), 0);
+        if let Some(rare) = &mut self.rare {
+            rare.since = rare.since.map(|since| since.min(at));
+            rare.wait = rare.wait.map(|_| Wait::resumed(at));
+            rare.disorder = Disorder::default();
+        }
         self.schedule(rule, at, is_replay);
     }
 
@@ -146,111 +195,232 @@ impl Instance {
         if !self.remembers() {
             return;
         }
-        self.is_saved = false;
-        let (of_when, of_until) = self.states.split_at_mut(rule.when.states());
+        let (of_when, of_until) = self.states.split_at_mut(rule.when.memory_len());
         change(&rule.when, of_when);
         if let Some(until) = &rule.until {
             change(until, of_until);
         }
     }
 
-    /// Whether the message changes nothing: the rule has no memory, no alarm, and no reason for one. This is the usual case.
-    /// A replay raises no alarm, so it does not evaluate the condition.
-    #[inline]
-    pub(super) fn stays_quiet(
+    /// The time of the device at a time of the log.
+    fn time_at(&self, now: LogTime) -> LogTime {
+        shifted(now, -i64::from(self.lag_s)).max(self.latest)
+    }
+
+    fn moment(&self, now: LogTime) -> Moment {
+        let time = self.time_at(now);
+        Moment { time, measured: time, received: now }
+    }
+
+    /// Takes a sample, or that time has passed. `at` is the time of both the log and the device, as in a back-test.
+    pub(super) fn look(
+        &mut self,
+        version: &Version,
+        message: Given<'_>,
+        at: LogTime,
+        is_replay: bool,
+        steps: &mut Steps,
+    ) {
+        self.step(version, message, at.into(), is_replay, steps);
+        self.schedule(&version.rule, at, is_replay);
+    }
+
+    /// Its timer is due.
+    pub(super) fn wake(
+        &mut self,
+        version: &Version,
+        now: LogTime,
+        is_replay: bool,
+        steps: &mut Steps,
+    ) {
+        self.step(version, None, self.moment(now), is_replay, steps);
+        let place = self.place();
+        if let Some(rare) = &mut self.rare {
+            if let Some(wait) = &mut rare.wait {
+                wait.due = wait.due.max(version.acts_from);
+            }
+            if rare.wait.take_if(|wait| !is_replay && wait.due <= now).is_some() {
+                steps.push(Transition::Act(Arc::clone(&version.rule)));
+            }
+            let ended = rare.disorder.backlog.take_if(|stretch| stretch.due() <= now);
+            if let Some(stretch) = ended.filter(|_| !is_replay) {
+                steps.push(Transition::Backlog { place, stretch: Box::new(stretch) });
+            }
+        }
+        self.schedule(&version.rule, now, is_replay);
+    }
+
+    /// Ends a replay. A new rule decides from its memory alone, because a condition may have lasted long enough already.
+    pub(super) fn go_live(
+        &mut self,
+        version: &Version,
+        now: LogTime,
+        is_new: bool,
+        steps: &mut Steps,
+    ) {
+        if let Some(rare) = &mut self.rare {
+            rare.wait = rare.wait.map(|_| Wait::resumed(now));
+        }
+        if is_new && self.remembers() {
+            let is_silent = version.rule.when.is_silent(&self.states, now);
+            self.decide(version, None, self.moment(now), is_silent, steps);
+        }
+        self.schedule(&version.rule, now, false);
+    }
+
+    fn step(
+        &mut self,
+        version: &Version,
+        message: Given<'_>,
+        moment: Moment,
+        is_replay: bool,
+        steps: &mut Steps,
+    ) {
+        let was_silent = version.rule.when.is_silent(&self.states, moment.received);
+        self.change(&version.rule, |condition, states| {
+            steps.is_over_budget |= condition.update(states, message, moment).is_err();
+        });
+        if !is_replay {
+            self.decide(version, message, moment, was_silent, steps);
+        }
+    }
+
+    /// The value of `when`, and whether the condition of an active alarm has ended.
+    fn evaluate(
         &self,
         rule: &Rule,
         message: Given<'_>,
-        at: LogTime,
-        is_replay: bool,
-    ) -> bool {
-        !self.remembers()
-            && !self.is_raised()
-            && (is_replay || matches!(rule.when.holds(&[], message, at), Ok(None | Some(false))))
-    }
-
-    pub(super) fn look(
-        &mut self,
-        rule: &Arc<Rule>,
-        message: Given<'_>,
-        at: LogTime,
-        is_replay: bool,
-    ) -> Option<Transition> {
-        let mut is_over_budget = false;
-        self.change(rule, |condition, states| {
-            is_over_budget |= condition.update(states, message, at).is_err();
-        });
-        self.is_over_budget |= is_over_budget;
-        let what = if is_replay { None } else { self.decide(rule, message, at) };
-        if self.remembers() || rule.escalation.is_some() {
-            self.schedule(rule, at, is_replay);
-        }
-        what
-    }
-
-    /// The first decision of a new rule, from its memory alone: a condition may have lasted long enough already.
-    pub(super) fn review(&mut self, rule: &Arc<Rule>, at: LogTime) -> Option<Transition> {
-        let what = self.remembers().then(|| self.decide(rule, None, at)).flatten();
-        self.schedule(rule, at, false);
-        what
-    }
-
-    fn decide(&mut self, rule: &Arc<Rule>, message: Given<'_>, at: LogTime) -> Option<Transition> {
-        let (of_when, of_until) = self.states.split_at(rule.when.states());
+        moment: Moment,
+        steps: &mut Steps,
+    ) -> (Option<bool>, bool) {
+        let (of_when, of_until) = self.states.split_at(rule.when.memory_len());
         let mut truth = |condition: &Condition, states: &[State]| {
-            let truth = condition.holds(states, message, at);
-            self.is_over_budget |= truth.is_err();
+            let truth = condition.holds(states, message, moment);
+            steps.is_over_budget |= truth.is_err();
             truth.ok().flatten()
         };
-        let when = truth(&rule.when, of_when);
-        let has_ended = self.phase != Phase::Normal
+        let is_skipped = self.phase != Phase::Muted && rule.when.is_unchanged(message);
+        let when = if is_skipped { None } else { truth(&rule.when, of_when) };
+        let has_ended = self.is_raised()
             && match &rule.until {
-                Some(until) => truth(until, of_until) == Some(true),
+                Some(until) => !until.is_unchanged(message) && truth(until, of_until) == Some(true),
                 None => when == Some(false),
             };
+        if !is_skipped {
+            // `for` is undefined while it counts, but it lacks no data.
+            let is_counting = |state: &State| matches!(state, State::Held(Some(_)));
+            steps.is_defined = when.is_some() || of_when.iter().any(is_counting);
+        }
+        (when, has_ended)
+    }
+
+    fn decide(
+        &mut self,
+        version: &Version,
+        message: Given<'_>,
+        moment: Moment,
+        was_silent: bool,
+        steps: &mut Steps,
+    ) {
+        let (rule, now) = (&version.rule, moment.received);
+        let (when, has_ended) = self.evaluate(rule, message, moment, steps);
+        // The hub notices silence and its end by its own clock.
+        let late = |is_by_silence: bool| {
+            (is_late(moment.measured, now) && !(is_by_silence && was_silent))
+                .then_some(moment.measured)
+        };
         let (phase, what) = match (self.phase, when) {
-            (Phase::Normal, Some(true)) => (
-                Phase::Raised,
-                Transition::Raise { rule: Arc::clone(rule), text: text(rule, of_when) },
-            ),
-            (Phase::Normal, _) => return None,
-            _ if has_ended => (Phase::Normal, Transition::Clear),
+            (Phase::Normal | Phase::Muted, Some(true)) => {
+                let schedule = rule.schedule.as_ref();
+                if schedule.is_some_and(|it| !it.is_open(version.zones, self.zone(), moment.time)) {
+                    self.phase = Phase::Muted;
+                    return;
+                }
+                (Phase::Raised, self.raise(rule, late(message.is_none()), now))
+            }
+            (Phase::Normal | Phase::Muted, _) => {
+                self.phase = Phase::Normal;
+                return;
+            }
+            _ if has_ended => (Phase::Normal, Transition::Clear(late(true))),
             (Phase::Escalated, Some(false)) => (Phase::Deescalated, Transition::Deescalate),
             // A second escalation needs the condition and the whole time again, so that a value near the limit does not flap.
             (Phase::Raised, _) | (Phase::Deescalated, Some(true)) => {
-                let is_due = |(after_ms, _): &(u64, _)| self.since.plus_ms(*after_ms) <= at;
-                (Phase::Escalated, Transition::Escalate(rule.escalation.filter(is_due)?.1))
+                let due = self.escalation_due(rule).filter(|due| *due <= now);
+                let Some((_, (_, severity))) = due.zip(rule.escalation) else { return };
+                (Phase::Escalated, Transition::Escalate(severity))
             }
-            (Phase::Escalated | Phase::Deescalated, _) => return None,
+            (Phase::Escalated | Phase::Deescalated, _) => return,
         };
-        (self.phase, self.since) = (phase, at);
-        Some(what)
+        self.enter(rule, phase, now);
+        steps.push(what);
     }
 
-    /// Sets [`Instance::due`] to a time after `at`.
-    pub(super) fn schedule(&mut self, rule: &Rule, at: LogTime, is_replay: bool) {
-        let (of_when, of_until) = self.states.split_at(rule.when.states());
-        let until = rule.until.as_ref().and_then(|until| until.due(of_until, at));
-        let escalation = rule.escalation.filter(|_| !is_replay);
-        let escalation = escalation.map(|(after_ms, _)| self.since.plus_ms(after_ms));
-        let escalation = match self.phase {
-            // It may be overdue after a failover.
-            Phase::Raised => escalation.map(|due| due.max(at.next())),
-            Phase::Deescalated => escalation.filter(|due| *due > at),
-            Phase::Normal | Phase::Escalated => None,
-        };
-        let due = earlier(earlier(rule.when.due(of_when, at), until), escalation);
-        self.due_ms = due.and_then(|due| NonZeroU64::new(due.get()));
+    fn raise(&mut self, rule: &Arc<Rule>, late: Option<LogTime>, now: LogTime) -> Transition {
+        if let Some(time) = late.filter(|_| rule.acts()) {
+            self.rare().wait = Some(Wait::new(now.since_ms(time), now));
+        }
+        let findings = rule.when.findings(&self.states);
+        let parts = [rule.text.as_str(), &findings];
+        let text = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ");
+        let timing = late.map_or(Timing::Now, Timing::Late);
+        Transition::Raise { rule: Arc::clone(rule), text, timing }
     }
+
+    fn enter(&mut self, rule: &Rule, phase: Phase, now: LogTime) {
+        self.phase = phase;
+        if self.is_raised() && rule.escalation.is_some() {
+            self.rare().since = Some(now);
+        } else if let (Phase::Normal, Some(rare)) = (phase, &mut self.rare) {
+            (rare.since, rare.wait) = (None, None);
+        }
+    }
+
+    fn escalation_due(&self, rule: &Rule) -> Option<LogTime> {
+        Some(self.rare.as_ref()?.since?.plus_ms(rule.escalation?.0))
+    }
+
+    /// When a function or the schedule changes next. Both times are those of the device.
+    fn due_by_device(&self, rule: &Rule, time: LogTime, is_replay: bool) -> Option<LogTime> {
+        let (of_when, of_until) = self.states.split_at(rule.when.memory_len());
+        let until = rule.until.as_ref().and_then(|until| until.due(of_until, time));
+        let minute = (self.phase == Phase::Muted && !is_replay)
+            .then(|| LogTime::new(time.get() / MINUTE_MS * MINUTE_MS).plus_ms(MINUTE_MS));
+        earlier(earlier(rule.when.due(of_when, time), until), minute)
+    }
+
+    /// Sets [`Instance::due`] to a time after `now`.
+    #[inline]
+    pub(super) fn schedule(&mut self, rule: &Rule, now: LogTime, is_replay: bool) {
+        if self.remembers() || self.rare.is_some() || self.phase == Phase::Muted {
+            let due = self.next_due(rule, now, is_replay).map(|due| due.max(now.next()));
+            self.due_ms = due.and_then(|due| NonZeroU64::new(due.get()));
+            self.rare.take_if(|rare| **rare == Rare::default());
+        } else {
+            self.due_ms = None;
+        }
+    }
+
+    fn next_due(&self, rule: &Rule, now: LogTime, is_replay: bool) -> Option<LogTime> {
+        let (of_when, of_until) = self.states.split_at(rule.when.memory_len());
+        let until = rule.until.as_ref().and_then(|until| until.silence_due(of_until, now));
+        let silence = earlier(rule.when.silence_due(of_when, now), until);
+        let by_device = self.due_by_device(rule, self.time_at(now), is_replay);
+        let due = earlier(silence, by_device.map(|due| shifted(due, self.lag_s.into())));
+        let Some(rare) = &self.rare else { return due };
+        // An escalation may be overdue after a failover.
+        let escalation = self.escalation_due(rule).filter(|due| {
+            self.phase == Phase::Raised || self.phase == Phase::Deescalated && *due > now
+        });
+        let of_alarm = earlier(escalation, rare.wait.map(|wait| wait.due)).filter(|_| !is_replay);
+        earlier(earlier(due, of_alarm), rare.disorder.backlog.map(|stretch| stretch.due()))
+    }
+}
+
+fn shifted(time: LogTime, seconds: i64) -> LogTime {
+    LogTime::new(time.get().saturating_add_signed(seconds * 1_000))
 }
 
 fn earlier(one: Option<LogTime>, other: Option<LogTime>) -> Option<LogTime> {
     if one.is_some() && other.is_some() { one.min(other) } else { one.or(other) }
-}
-
-/// The text of an alarm that is raised now.
-fn text(rule: &Rule, memory: &[State]) -> String {
-    let findings = rule.when.findings(memory);
-    let parts = [rule.text.as_str(), &findings];
-    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
 }

@@ -1,30 +1,42 @@
 //! Evaluates the rules of a shard: messages and time go in, decisions come out.
 //!
 //! The same messages in the same order give the same decisions: live, after a failover, and in a test on stored history. All times
-//! are those of the log. An [`Engine`] remembers for each device the rules that concern it, so that a message of any other device costs
+//! come from the log: its stamps, and the times in its samples. An [`Engine`] remembers for each device the rules that concern it, so that a message of any other device costs
 //! one lookup. Its decisions take effect with [`StreamChange::RunRules`](crate::change::StreamChange::RunRules).
 
 pub mod backtest;
 pub mod common_cause;
+mod decision;
 mod instance;
+pub mod names;
+pub mod review;
+mod saving;
 #[cfg(test)]
 mod tests;
+pub mod timeline;
+mod version;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
-use crate::alarm::{Alarm, Alarms, Severity};
-use crate::definitions::{Definition, Rule};
+use self::decision::Steps;
+pub use self::decision::{Decision, Timing, Transition};
+use self::instance::{Arrival, Instance, Progress};
+use self::version::Version;
+use crate::alarm::{Alarm, Alarms};
+use crate::definitions::{ACTIONS_BYTES_MAX, Definition, Rule, Zones};
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
 use crate::message::{Source, Sources};
 use crate::query::fleet::Row;
 use crate::query::routing::Message;
-use crate::query::rule_condition::{Condition, Given};
+use crate::query::rule_condition::Condition;
 use crate::query::signal::Cached;
+use crate::readings::samples::Sample;
 use crate::run::Remembered;
-use instance::{Instance, Version};
 
+/// The least and the most room in a log entry for the ended alarms of one message, or of one backlog.
+const SPARE_BYTES: (usize, usize) = (8 * 1024, 400 * 1024);
 /// Events after which other rules may concern a device.
 const CHOOSING: Sources = Sources::of(Source::TwinChanges)
     .and(Sources::of(Source::Lifecycle))
@@ -34,7 +46,7 @@ const CHOOSING: Sources = Sources::of(Source::TwinChanges)
 pub struct Engine {
     rules: Vec<Active>,
     sources: Sources,
-    devices: BTreeMap<DeviceId, Box<[Instance]>>,
+    devices: BTreeMap<DeviceId, Watched>,
     /// When to evaluate a device again, even if no message comes.
     timers: BTreeSet<(LogTime, DeviceId)>,
     /// The time of the newest message, or the time to which the engine was advanced.
@@ -43,6 +55,23 @@ pub struct Engine {
     is_replay: bool,
     /// By the index of a rule: the last device for which one of its conditions was over the budget.
     over_budget: BTreeMap<usize, DeviceId>,
+    /// The room that the actions of all rules leave in a log entry.
+    spare_bytes: usize,
+    /// The last device whose ended alarms had no room, and how many there were.
+    omitted: Option<(DeviceId, u64)>,
+}
+
+/// The state of one device.
+#[derive(Debug)]
+struct Watched {
+    instances: Box<[Instance]>,
+    /// The sources that they read.
+    sources: Sources,
+    /// Its saved state, or the state since, includes the items before this offset.
+    through: Offset,
+    has_unsaved: bool,
+    /// Whether the engine has learnt of the samples before those that it has read.
+    is_recalled: bool,
 }
 
 /// A version of a rule that is on.
@@ -59,37 +88,22 @@ pub struct Known {
     pub remembered: Vec<Remembered>,
 }
 
-/// A decision of a rule on a device.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Decision {
-    pub device: DeviceId,
-    pub rule: String,
-    /// The first etag of the rule.
-    pub origin: Etag,
-    pub at: LogTime,
-    /// The item that led to it, or the next one, if time did.
-    pub cause: Offset,
-    pub what: Transition,
-}
-
-#[derive(Debug, Clone, PartialEq)]
-pub enum Transition {
-    Raise {
-        /// The version that is on for the device.
-        rule: Arc<Rule>,
-        /// The text of the rule, followed by the findings of its functions over time.
-        text: String,
-    },
-    Escalate(Severity),
-    Deescalate,
-    Clear,
-}
-
 /// An item of the stream, as far as rules look at it.
 #[derive(Clone, Copy)]
 pub struct Item<'a, 'm> {
     pub source: Source,
     pub message: &'a Message<'m>,
+    /// Oldest first.
+    pub samples: &'a [Sample],
+}
+
+impl<'a, 'm> Item<'a, 'm> {
+    /// Its samples with their times. An item without any counts as one, at the time when it was received.
+    pub fn samples(self, received: LogTime) -> impl Iterator<Item = (LogTime, Cached<'a, 'm>)> {
+        let whole = self.samples.is_empty().then(|| (received, Cached::new(self.message)));
+        let timed = move |it: &'a Sample| (it.time, Cached::of_sample(self.message, &it.values));
+        self.samples.iter().map(timed).chain(whole)
+    }
 }
 
 /// The parts of a message that the rules of a device read.
@@ -101,18 +115,11 @@ pub struct Needs {
     pub twin: bool,
 }
 
-impl Decision {
-    /// The size of its actions, as [`Rule::action_bytes`] counts it.
-    pub fn action_bytes(&self) -> usize {
-        if let Transition::Raise { rule, .. } = &self.what { rule.action_bytes() } else { 0 }
-    }
-}
-
 impl Active {
-    fn all(definition: Arc<Definition>) -> Vec<Self> {
+    fn all(definition: Arc<Definition>, zones: Zones) -> Vec<Self> {
         let active = |(rule, share)| Self {
             definition: Arc::clone(&definition),
-            version: Version::new(rule, share),
+            version: Version::new(rule, share, zones),
         };
         definition.rule().into_iter().flat_map(Rule::versions).map(active).collect()
     }
@@ -123,6 +130,19 @@ impl Active {
 
     fn rule(&self) -> &Arc<Rule> {
         &self.version.rule
+    }
+
+    /// An instance for a device, with its stored alarm and memory.
+    fn begin(&self, place: usize, known: &Known, at: LogTime, is_replay: bool) -> Instance {
+        let Definition { name, origin, etag, .. } = &*self.definition;
+        let alarm = known.alarms.get(name).filter(|alarm| alarm.origin == *origin);
+        let mut instance = Instance::begin(place, self.rule(), alarm, at);
+        let saved = known.remembered.iter().find(|saved| saved.rule == *etag);
+        if let Some(saved) = saved {
+            instance.remember(self.rule(), saved);
+        }
+        instance.schedule(self.rule(), saved.map_or(at, |saved| saved.at), is_replay);
+        instance
     }
 
     fn decision(
@@ -139,8 +159,15 @@ impl Active {
 
 impl Engine {
     /// Of the given definitions, those of rules that are on take part. `is_replay`: see [`Engine::go_live`].
-    pub fn new(definitions: impl IntoIterator<Item = Arc<Definition>>, is_replay: bool) -> Self {
-        let rules: Vec<_> = definitions.into_iter().flat_map(Active::all).collect();
+    pub fn new(
+        definitions: impl IntoIterator<Item = Arc<Definition>>,
+        is_replay: bool,
+        zones: Zones,
+    ) -> Self {
+        let rules: Vec<_> = definitions.into_iter().flat_map(|it| Active::all(it, zones)).collect();
+        let actions: usize = rules.iter().map(|active| active.rule().action_bytes()).sum();
+        // A timer and a message of one device may share an entry.
+        let spare_bytes = ACTIONS_BYTES_MAX.saturating_sub(actions) / 2;
         let sources = rules.iter().map(|active| Sources::of(active.rule().source));
         Self {
             sources: sources.fold(CHOOSING, Sources::and),
@@ -150,7 +177,18 @@ impl Engine {
             now: LogTime::default(),
             is_replay,
             over_budget: BTreeMap::new(),
+            spare_bytes: spare_bytes.clamp(SPARE_BYTES.0, SPARE_BYTES.1),
+            omitted: None,
         }
+    }
+
+    /// The engine starts at this time of the cluster. Devices may not have reached the shard until then, so a backlog that has paused
+    /// need not have ended.
+    pub fn starting_at(mut self, now: LogTime) -> Self {
+        for active in &mut self.rules {
+            active.version.acts_from = now.plus_ms(timeline::QUIET_MS);
+        }
+        self
     }
 
     /// The rules that concern a device as it is now.
@@ -167,19 +205,24 @@ impl Engine {
         mem::take(&mut self.over_budget).into_iter().map(named).collect()
     }
 
+    /// The alarms that single messages have raised and cleared since the last call, and that had no room in their log entries.
+    pub fn take_omitted(&mut self) -> Option<(DeviceId, u64)> {
+        self.omitted.take()
+    }
+
     /// Ends the replay, during which the engine only updates its state and makes no decisions.
     /// Rules that are not in `saved` are new, and decide at once about what has lasted already. `cause`: the next item.
     pub fn go_live(&mut self, saved: &[Etag], cause: Offset) -> Vec<Decision> {
         self.is_replay = false;
         let mut decisions = Vec::new();
-        for (device, instances) in &mut self.devices {
-            for instance in instances {
+        let mut steps = Steps::default();
+        for (device, watched) in &mut self.devices {
+            for instance in &mut watched.instances {
                 let active = &self.rules[instance.place()];
-                if saved.contains(&active.definition.etag) {
-                    instance.schedule(active.rule(), self.now, false);
-                } else if let Some(what) = instance.review(active.rule(), self.now) {
-                    decisions.push(active.decision(device, self.now, cause, what));
-                }
+                let is_new = !saved.contains(&active.definition.etag);
+                instance.go_live(&active.version, self.now, is_new, &mut steps);
+                let decision = |what| active.decision(device, self.now, cause, what);
+                decisions.extend(steps.take().into_iter().map(decision));
             }
         }
         self.collect_timers();
@@ -193,11 +236,7 @@ impl Engine {
 
     /// Whether an item can matter. It does not if the engine knows the device, and none of its rules reads this source.
     pub fn wants(&self, device: &str, source: Source) -> bool {
-        let is_read = || {
-            self.devices
-                .get(device)
-                .is_none_or(|instances| instances.iter().any(|instance| instance.source == source))
-        };
+        let is_read = || self.devices.get(device).is_none_or(|watched| watched.sources.has(source));
         CHOOSING.has(source) || self.sources.has(source) && is_read()
     }
 
@@ -244,49 +283,36 @@ impl Engine {
         cause: Offset,
     ) -> Vec<Decision> {
         let former = self.devices.remove(device);
-        self.set_timer(device, former.as_deref().and_then(first_due), None);
+        self.set_timer(device, former.as_ref().and_then(Watched::first_due), None);
         let Some(row) = row else { return Vec::new() };
-        let is_known = former.is_some();
         let nothing = Known::default();
-        let Known { alarms, remembered } = if former.is_none() { known } else { &nothing };
+        let (is_known, known) = if former.is_some() { (true, &nothing) } else { (false, known) };
+        let mut watched = former.unwrap_or_else(|| Watched::new(&known.remembered));
         let active = |alarm: &&Alarm| alarm.is_active && alarm.common().is_none();
-        let mut left: BTreeMap<(&str, Etag), Option<Instance>> = match former {
-            None => {
-                let alarms = alarms.values().filter(active);
-                alarms.map(|alarm| ((alarm.rule.as_str(), alarm.origin), None)).collect()
-            }
-            Some(instances) => {
-                let keyed = instances
-                    .into_iter()
-                    .map(|instance| (self.rules[instance.place()].key(), Some(instance)));
-                keyed.collect()
-            }
-        };
+        let alarms = known.alarms.values().filter(active);
+        let former = mem::take(&mut watched.instances).into_iter();
+        let mut left: BTreeMap<(&str, Etag), Option<Instance>> = alarms
+            .map(|alarm| ((alarm.rule.as_str(), alarm.origin), None))
+            .chain(former.map(|instance| (self.rules[instance.place()].key(), Some(instance))))
+            .collect();
         let mut instances = Vec::new();
+        watched.sources = Sources::NONE;
         for (place, active) in self.rules.iter().enumerate() {
             let concerns = active.version.concerns(row);
             self.over_budget.extend(concerns.is_err().then(|| (place, device.clone())));
             if concerns != Ok(true) {
                 continue;
             }
-            let (name, origin) = active.key();
-            instances.push(left.remove(&(name, origin)).flatten().unwrap_or_else(|| {
-                let known = alarms.get(name).filter(|alarm| alarm.origin == origin);
-                let mut instance = Instance::begin(place, active.rule(), known, at);
+            let mut instance = left.remove(&active.key()).flatten().unwrap_or_else(|| {
+                let instance = active.begin(place, known, at, self.is_replay);
                 // The next leader must know since when the rule concerns the device.
-                instance.is_saved = !is_known || !instance.remembers();
-                let etag = active.definition.etag;
-                let saved = remembered.iter().find(|saved| saved.rule == etag);
-                if let Some(saved) = saved {
-                    instance.remember(saved);
-                }
-                instance.schedule(
-                    active.rule(),
-                    saved.map_or(at, |saved| saved.at),
-                    self.is_replay,
-                );
+                watched.has_unsaved |= is_known && instance.is_worth_saving();
+                watched.is_recalled = false;
                 instance
-            }));
+            });
+            instance.read_zone(active.rule(), row.twin);
+            watched.sources = watched.sources.and(Sources::of(active.rule().source));
+            instances.push(instance);
         }
         let is_raised =
             |instance: &Option<Instance>| instance.as_ref().is_none_or(Instance::is_raised);
@@ -297,11 +323,12 @@ impl Engine {
             origin,
             at,
             cause,
-            what: Transition::Clear,
+            what: Transition::Clear(None),
         };
         let decisions = left.map(clear).collect();
-        self.set_timer(device, None, first_due(&instances));
-        self.devices.insert(device.clone(), instances.into());
+        watched.instances = instances.into();
+        self.set_timer(device, None, watched.first_due());
+        self.devices.insert(device.clone(), watched);
         decisions
     }
 
@@ -317,28 +344,32 @@ impl Engine {
         if !self.is_replay || !CHOOSING.has(source) {
             return;
         }
-        let Some(instances) = self.devices.get_mut(device) else { return };
-        let due_before = first_due(instances);
-        for instance in instances
-            .iter_mut()
-            .filter(|instance| instance.through.get() == 0 && !instance.is_raised())
-        {
+        let Some(watched) = self.devices.get_mut(device) else { return };
+        let due_before = watched.first_due();
+        let is_blank = |it: &&mut Instance| it.progress == Progress::None && !it.is_raised();
+        for instance in watched.instances.iter_mut().filter(is_blank) {
             let active = &self.rules[instance.place()];
             if active.rule().devices.is_some() && saved.contains(&active.definition.etag) {
-                instance.begin_anew(active.rule(), at, true);
+                *instance = instance.fresh(active.rule(), at);
+                instance.schedule(active.rule(), at, true);
+                watched.has_unsaved |= instance.is_worth_saving();
             }
         }
-        let due = first_due(instances);
+        let due = watched.first_due();
         self.set_timer(device, due_before, due);
     }
 
     /// The parts that the rules of the device read of items from this source.
     pub fn needs(&self, device: &DeviceId, source: Source) -> Needs {
-        let instances = self.devices.get(device).into_iter().flatten();
-        let all = instances.filter(|instance| instance.source == source);
-        all.map(|instance| self.rules[instance.place()].version.needs).fold(
+        let instances = self.devices.get(device).into_iter().flat_map(|it| &it.instances);
+        let versions = instances.map(|instance| &self.rules[instance.place()].version);
+        versions.filter(|version| version.rule.source == source).fold(
             Needs::default(),
-            |all, one| Needs { any: true, body: all.body || one.body, twin: all.twin || one.twin },
+            |all, Version { needs, .. }| Needs {
+                any: true,
+                body: all.body || needs.body,
+                twin: all.twin || needs.twin,
+            },
         )
     }
 
@@ -350,45 +381,39 @@ impl Engine {
         at: LogTime,
         cause: Offset,
     ) -> Vec<Decision> {
-        // Skip the items that the saved state already includes.
-        self.look(device, Some(&Cached::new(item.message)), at, cause, |instance| {
-            instance.source == item.source && instance.through <= cause
+        // Most messages have one sample, and need no list.
+        let (one, many): ([_; 1], Vec<_>);
+        let whole = [(at, Cached::new(item.message))];
+        let samples: &[_] = match item.samples {
+            [] => &whole,
+            [only] => {
+                one = [(only.time, Cached::of_sample(item.message, &only.values))];
+                &one
+            }
+            _ => {
+                many = item.samples(at).collect();
+                &many
+            }
+        };
+        let timed = Arrival { samples, received: at, offset: cause, is_replay: self.is_replay };
+        let untimed = Arrival { samples: &whole, ..timed };
+        self.look(device, at, cause, cause.next(), |instance, version, through, steps| {
+            // Skip the items that the saved state already includes.
+            let is_known = instance.progress == Progress::Restored && cause < through;
+            let is_wanted = version.rule.source == item.source && !is_known;
+            if is_wanted {
+                instance.progress = Progress::Reading;
+                instance.take(
+                    version,
+                    if version.reads_samples { &timed } else { &untimed },
+                    steps,
+                );
+            }
+            is_wanted
         })
     }
 
-    /// The versions of the rules that look back in time.
-    pub fn remembering(&self) -> Vec<Etag> {
-        let looks_back =
-            |active: &&Active| active.rule().conditions().any(|one| one.reach_ms() > 0);
-        self.rules.iter().filter(looks_back).map(|active| active.definition.etag).collect()
-    }
-
-    /// Takes devices with unsaved state, and returns the whole state of each. It stops after the
-    /// device that reaches `states_max`.
-    pub fn take_unsaved(&mut self, states_max: usize) -> Vec<(DeviceId, Vec<Remembered>)> {
-        let (rules, now) = (&self.rules, self.now);
-        let unsaved = self.devices.iter_mut();
-        let unsaved =
-            unsaved.filter(|(_, instances)| instances.iter().any(|instance| !instance.is_saved));
-        let remembered = |instance: &mut Instance| {
-            let active = &rules[instance.place()];
-            instance.save(active.rule(), active.definition.etag, now)
-        };
-        let all = |(device, instances): (&DeviceId, &mut Box<[Instance]>)| {
-            let instances = instances.iter_mut();
-            let instances = instances.filter(|instance| instance.remembers());
-            (device.clone(), instances.map(remembered).collect())
-        };
-        let mut states = 0;
-        let page = unsaved.take_while(|(_, instances)| {
-            let before = states;
-            states += instances.iter().map(Instance::states).sum::<usize>();
-            before < states_max
-        });
-        page.map(all).collect()
-    }
-
-    /// Advances the time and fires timers. All items up to this time must have been taken.
+    /// Advances the time and fires timers. All items up to this time must have been taken. See [`Transition::Backlog`].
     pub fn advance(&mut self, until: LogTime, cause: Offset) -> Vec<Decision> {
         if until < self.now {
             self.begin_anew(until);
@@ -398,55 +423,76 @@ impl Engine {
         while let Some((due, device)) =
             self.timers.first().filter(|(due, _)| *due <= until).cloned()
         {
-            let is_due = |instance: &Instance| instance.due().is_some_and(|at| at <= due);
-            decisions.extend(self.look(&device, None, due, cause, is_due));
+            let is_replay = self.is_replay;
+            let wake = |instance: &mut Instance, version: &Version, _, steps: &mut Steps| {
+                let is_due = instance.due().is_some_and(|at| at <= due);
+                if is_due {
+                    instance.wake(version, due, is_replay, steps);
+                }
+                is_due
+            };
+            decisions.extend(self.look(&device, due, cause, Offset::default(), wake));
         }
         decisions
     }
 
+    /// Calls `look` for each instance of a device, with the offset up to which its saved state reaches. That then grows to `through`.
+    /// `look` returns whether the instance may have changed.
     fn look(
         &mut self,
         device: &DeviceId,
-        message: Given<'_>,
         at: LogTime,
         cause: Offset,
-        is_wanted: impl Fn(&Instance) -> bool,
+        through: Offset,
+        look: impl Fn(&mut Instance, &Version, Offset, &mut Steps) -> bool,
     ) -> Vec<Decision> {
-        let Some(instances) = self.devices.get_mut(device) else { return Vec::new() };
-        let due_before = first_due(instances);
-        let mut decisions = Vec::new();
-        for instance in instances.iter_mut().filter(|instance| is_wanted(instance)) {
+        let Some(watched) = self.devices.get_mut(device) else { return Vec::new() };
+        let due_before = watched.first_due();
+        let (mut decisions, mut steps) = (Vec::new(), Steps::new(self.spare_bytes));
+        for instance in &mut watched.instances {
             let active = &self.rules[instance.place()];
-            instance.through = if message.is_some() { cause.next() } else { instance.through };
-            if instance.stays_quiet(active.rule(), message, at, self.is_replay) {
+            let was_worth_saving = instance.is_worth_saving();
+            if !look(instance, &active.version, watched.through, &mut steps) {
                 continue;
             }
-            if let Some(what) = instance.look(active.rule(), message, at, self.is_replay) {
-                decisions.push(active.decision(device, at, cause, what));
+            watched.has_unsaved |= was_worth_saving || instance.is_worth_saving();
+            if !steps.is_empty() {
+                let decision = |what| active.decision(device, at, cause, what);
+                decisions.extend(steps.take().into_iter().map(decision));
             }
-            if mem::take(&mut instance.is_over_budget) {
+            if mem::take(&mut steps.is_over_budget) {
                 self.over_budget.insert(instance.place(), device.clone());
             }
         }
-        let due = first_due(instances);
+        watched.through = watched.through.max(through);
+        let due = watched.first_due();
         if due != due_before {
             self.set_timer(device, due_before, due);
+        }
+        if steps.omitted > 0 {
+            let before = self.omitted.take().map_or(0, |(_, count)| count);
+            self.omitted = Some((device.clone(), before + steps.omitted));
         }
         decisions
     }
 
     /// The time was wrong and has gone back.
     fn begin_anew(&mut self, at: LogTime) {
-        for instance in self.devices.values_mut().flatten() {
-            instance.begin_anew(self.rules[instance.place()].rule(), at, self.is_replay);
+        for active in &mut self.rules {
+            active.version.acts_from = active.version.acts_from.min(at);
+        }
+        for watched in self.devices.values_mut() {
+            for instance in &mut watched.instances {
+                watched.has_unsaved |= instance.is_worth_saving();
+                instance.begin_anew(self.rules[instance.place()].rule(), at, self.is_replay);
+            }
         }
         self.collect_timers();
     }
 
     fn collect_timers(&mut self) {
         let due = self.devices.iter();
-        let due =
-            due.filter_map(|(device, instances)| Some((first_due(instances)?, device.clone())));
+        let due = due.filter_map(|(device, watched)| Some((watched.first_due()?, device.clone())));
         self.timers = due.collect();
     }
 
@@ -458,6 +504,18 @@ impl Engine {
     }
 }
 
-fn first_due(instances: &[Instance]) -> Option<LogTime> {
-    instances.iter().filter_map(Instance::due).min()
+impl Watched {
+    fn new(remembered: &[Remembered]) -> Self {
+        Self {
+            instances: Box::default(),
+            sources: Sources::NONE,
+            through: remembered.iter().map(|saved| saved.through).max().unwrap_or_default(),
+            has_unsaved: false,
+            is_recalled: false,
+        }
+    }
+
+    fn first_due(&self) -> Option<LogTime> {
+        self.instances.iter().filter_map(Instance::due).min()
+    }
 }

@@ -1,9 +1,14 @@
 //! Tests of whole engines, with messages and times written as short text.
 
+mod device_time;
+mod latest_values;
+mod shard;
+
 use proptest::prelude::*;
 
 use super::backtest::{Backtest, Backtester};
 use super::*;
+use crate::alarm::Severity;
 use crate::definitions::{All, Change, Kind, Share, admit_and_apply};
 use crate::device::{Condition, Device};
 use crate::document::{Object, Value};
@@ -56,7 +61,7 @@ struct Test {
 
 impl Test {
     fn new(members: &[(&str, &str)], is_replay: bool) -> Self {
-        Self { engine: Engine::new([rule(members)], is_replay), next: 0 }
+        Self { engine: Engine::new([rule(members)], is_replay, |_, _| None), next: 0 }
     }
 
     fn choose(&mut self, tags: &str, known: &Known) -> String {
@@ -76,7 +81,7 @@ impl Test {
         let mut decisions = self.engine.advance(at, cause);
         if let Some(message) = message {
             self.next += 1;
-            let item = Item { source: Source::Telemetry, message: &message };
+            let item = Item { source: Source::Telemetry, message: &message, samples: &[] };
             let truck = "truck".parse().expect("a legal id");
             decisions.extend(self.engine.take(&truck, item, at, cause));
         }
@@ -94,7 +99,8 @@ fn show(decisions: &[Decision]) -> String {
         Transition::Raise { .. } => '+',
         Transition::Escalate(_) => '!',
         Transition::Deescalate => '~',
-        Transition::Clear => '-',
+        Transition::Clear(_) => '-',
+        Transition::Act(_) | Transition::Backlog { .. } | Transition::Record { .. } => '?',
     };
     let one = |decision: &Decision| format!("{}{}", sign(&decision.what), decision.at.get() / 1000);
     if decisions.is_empty() { ".".to_owned() } else { decisions.iter().map(one).collect() }
@@ -152,7 +158,7 @@ fn a_new_leader_continues_where_the_former_one_was() {
             let mut former = Test::new(&members, false);
             former.choose("{}", NOTHING);
             events[..saved_after].iter().for_each(|event| drop(former.at(event)));
-            let saved = former.engine.take_unsaved(9);
+            let saved = former.engine.take_unsaved(9).0;
             let remembered = saved.into_iter().flat_map(|(_, remembered)| remembered).collect();
             let known = Known { alarms: alarms.clone(), remembered };
             // It may also read again what is saved already.
@@ -201,7 +207,7 @@ fn a_new_leader_notices_the_silence_of_a_device_that_has_just_got_its_tag() {
     let mut former = Test::new(&members, false);
     former.choose("{}", NOTHING);
     former.choose("{kind:truck}", NOTHING);
-    assert_eq!(former.engine.take_unsaved(9).len(), 1, "it is saved, if there is time");
+    assert_eq!(former.engine.take_unsaved(9).0.len(), 1, "it is saved, if there is time");
     let mut next = Test::new(&members, true);
     next.choose("{kind:truck}", NOTHING);
     next.engine.replay_choice(&truck, Source::TwinChanges, LogTime::new(50_000), &saved);
@@ -295,7 +301,7 @@ fn a_rule_with_a_window_needs_at_most_200_bytes_for_a_device() {
 fn tried(when: &str, since: u64, events: &str) -> Backtest {
     let definition = rule(&[("when", when)]);
     let rule = definition.rule().expect("it is one");
-    let mut tester = Backtester::new(rule, Share::ALL, LogTime::new(since * 1000));
+    let mut tester = Backtester::new(rule, Share::ALL, LogTime::new(since * 1000), |_, _| None);
     let (device, twin) = records("truck", "{}");
     let mut end = LogTime::new(0);
     let mut truck = tester.meet(Row { device: &device, twin: &twin }, end).expect("any device");

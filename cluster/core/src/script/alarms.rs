@@ -100,6 +100,8 @@ fn show(alarm: &Alarm) -> String {
         Response::Done => ", acted".to_owned(),
         Response::OverBudget => ", over budget".to_owned(),
         Response::Halted => ", halted".to_owned(),
+        Response::Waiting => ", waiting".to_owned(),
+        Response::Skipped => ", skipped".to_owned(),
         Response::Refused(problem) => format!(", refused: {problem}"),
     }
 }

@@ -65,6 +65,26 @@ pub struct Alarm {
     pub escalation: Escalation,
     #[n(16)]
     pub grouping: Grouping,
+    /// `Some`: it was raised by late samples, and `raised` is the time of a sample.
+    #[n(17)]
+    pub late: Option<Late>,
+    /// The first offset of the last backlog whose alarms were recorded. A repeat of that decision has no effect.
+    #[n(18)]
+    pub recorded: Option<Offset>,
+}
+
+/// How the hub has learnt of a late alarm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Late {
+    /// When it was committed.
+    #[n(0)]
+    pub noticed: LogTime,
+    /// It comes from a backlog behind the present, so it was never the open alarm of its device.
+    #[n(1)]
+    pub is_recorded: bool,
+    /// When the rule's actions stopped waiting.
+    #[n(2)]
+    pub acted: Option<LogTime>,
 }
 
 /// Whether the severity of an alarm is still that of its rule.
@@ -156,6 +176,12 @@ pub enum Response {
     /// The device could not take it, for this reason.
     #[n(4)]
     Refused(#[n(0)] String),
+    /// The alarm is late, and newer samples may still end it.
+    #[n(5)]
+    Waiting,
+    /// The alarm was late, and the problem was over.
+    #[n(6)]
+    Skipped,
 }
 
 /// How often a rule may act on one device.
@@ -244,7 +270,7 @@ named! {
         /// Its condition holds, and it is held by its group. If it turns out to be alone, it is raised later.
         #[n(8)]
         Held = "held",
-        /// The alarm of a group stands for other devices than before.
+        /// The alarm of a group stands for other devices than before, or the actions of a late alarm have stopped waiting.
         #[n(9)]
         Updated = "updated",
     }
@@ -271,7 +297,23 @@ impl Alarm {
             spending: Spending::default(),
             escalation: Escalation::None,
             grouping: Grouping::Alone,
+            late: None,
+            recorded: None,
         }
+    }
+
+    pub fn is_late(&self) -> bool {
+        self.late.is_some()
+    }
+
+    /// Whether it comes from a backlog behind the present. Its events say nothing about the open alarm of its device.
+    pub fn is_recorded(&self) -> bool {
+        self.late.is_some_and(|late| late.is_recorded)
+    }
+
+    /// When the hub raised it. People cannot have reacted earlier.
+    pub fn noticed(&self) -> LogTime {
+        self.late.map_or(self.raised, |late| late.noticed)
     }
 
     /// The group that holds it.
@@ -329,6 +371,9 @@ impl Alarm {
 
     pub(crate) fn clear(&mut self, by: &str, at: LogTime) {
         self.cleared = Some(Note { at, by: by.to_owned(), text: String::new() });
+        if self.response == Response::Waiting {
+            self.response = Response::Skipped;
+        }
     }
 
     /// A repeat changes nothing but the name and the time.
@@ -378,7 +423,8 @@ impl Alarm {
 
     fn is_remembered(&self, at: LogTime) -> bool {
         let ended = self.cleared.as_ref().filter(|_| !self.is_active);
-        ended.is_none_or(|ended| ended.at.plus_ms(REMEMBERED_MS) > at)
+        let noticed = self.late.map(|late| late.noticed).unwrap_or_default();
+        ended.is_none_or(|ended| ended.at.max(noticed).plus_ms(REMEMBERED_MS) > at)
     }
 }
 

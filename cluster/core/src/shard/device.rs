@@ -11,7 +11,7 @@ use minicbor::{Decode, Encode};
 
 use crate::document::Object;
 use crate::encoding::encoded_as;
-use crate::ids::{DeviceId, Etag, GenerationId, LogTime, ModuleId, SessionEpoch};
+use crate::ids::{DeviceId, Etag, GenerationId, LogTime, ModuleId, Offset, SessionEpoch};
 use crate::mailbox;
 use crate::named::named;
 pub use crate::presence::{Channel, Presence, Qos, Subscriptions};
@@ -139,6 +139,9 @@ pub struct Device {
     /// `None`: the device has not registered by itself.
     #[n(13)]
     pub registration: Option<Box<Registration>>,
+    /// The offset after its last import.
+    #[n(14)]
+    pub imported: Option<Offset>,
 }
 
 /// Whether an update ended the live connection's right to send.
@@ -221,6 +224,7 @@ impl Device {
             mailbox: mailbox::Head::default(),
             modules: BTreeSet::new(),
             uploads: Uploads::default(),
+            imported: None,
             registration: None,
         }
     }

@@ -17,6 +17,8 @@ pub enum Item {
     Telemetry(Message),
     /// Something that happened to a device.
     Event(Event),
+    /// Readings that a person has imported for a device.
+    Import(Message),
 }
 
 /// An item as it stands in its shard's stream.
@@ -41,7 +43,7 @@ pub struct StoredMessage {
     pub authentication: AuthenticationKind,
     #[n(7)]
     pub source: Source,
-    /// Encoded: the message if it is telemetry, otherwise the event.
+    /// Encoded: the message if it is telemetry or an import, otherwise the event.
     #[cbor(n(8), decode_with = "decode_message")]
     pub message: Message,
 }
@@ -110,6 +112,16 @@ named! {
         /// Campaigns offer firmware to devices, and devices install it or fail.
         #[n(7)]
         Firmware = "firmware",
+        /// Readings that a person has imported, in messages like those of devices.
+        #[n(8)]
+        Imports = "imports",
+    }
+}
+
+impl Source {
+    /// Whether its items are messages with a body, and not events.
+    pub fn has_samples(self) -> bool {
+        Sources::SAMPLES.has(self)
     }
 }
 
@@ -121,8 +133,10 @@ pub struct Sources(#[n(0)] u32);
 impl Sources {
     pub const NONE: Self = Self(0);
     pub const TELEMETRY: Self = Self::of(Source::Telemetry);
-    /// All but telemetry.
-    pub const EVENTS: Self = Self(Self::ALL.0 & !Self::TELEMETRY.0);
+    /// Telemetry and imports.
+    pub const SAMPLES: Self = Self::TELEMETRY.and(Self::of(Source::Imports));
+    /// All others.
+    pub const EVENTS: Self = Self(Self::ALL.0 & !Self::SAMPLES.0);
     pub const ALL: Self = Self((1 << Source::ALL.len()) - 1);
 
     pub const fn of(source: Source) -> Self {

@@ -13,7 +13,7 @@ use crate::stream::Stream;
 pub struct Retention {
     /// Older messages are dropped. `None`: there is no limit by age.
     pub age_ms_max: Option<u64>,
-    /// Messages with this many bytes of newer ones after them are dropped. `None`: there is no limit by size.
+    /// Messages are dropped when newer ones take this much disk. `None`: there is no limit by size.
     pub bytes_max: Option<u64>,
 }
 
@@ -29,6 +29,8 @@ pub struct ChunkSummary {
     pub runs: Vec<(DeviceId, u64)>,
     /// The same bytes by source.
     pub sources: BTreeMap<Source, u64>,
+    /// The disk that it takes on this replica: less than its bytes if it is compressed.
+    pub stored: u64,
 }
 
 /// A plan to drop messages.
@@ -45,10 +47,12 @@ pub(crate) fn bytes_of(runs: &[(DeviceId, u64)]) -> u64 {
 
 impl Retention {
     /// Plans which messages to drop: the longest prefix of chunks each of which is older than `age_ms_max`, or is followed by at
-    /// least `bytes_max` bytes (I-8). `chunks` are the stream's oldest, in order; later ones need not be given.
+    /// least `bytes_max` stored bytes (I-8). `stored` is the disk that the whole stream takes. `chunks` are its oldest, in order;
+    /// later ones need not be given.
     pub fn plan(
         &self,
         stream: &Stream,
+        mut stored: u64,
         chunks: impl IntoIterator<Item = ChunkSummary>,
         now: LogTime,
     ) -> Option<Cut> {
@@ -56,11 +60,11 @@ impl Retention {
         let mut taken = Vec::new();
         let mut bytes: u64 = 0;
         for chunk in chunks {
-            let through = bytes.saturating_add(bytes_of(&chunk.runs));
-            if !self.is_old(chunk.at, now) && !self.leaves_enough(stream, through) {
+            stored = stored.saturating_sub(chunk.stored);
+            if !self.is_old(chunk.at, now) && !self.is_reached_by(stored) {
                 break;
             }
-            bytes = through;
+            bytes = bytes.saturating_add(bytes_of(&chunk.runs));
             dropped = Some(chunk.end);
             taken.extend(chunk.runs);
         }
@@ -72,10 +76,9 @@ impl Retention {
         self.age_ms_max.is_some_and(|age_ms| at.plus_ms(age_ms) < now)
     }
 
-    /// Whether the stream still has `bytes_max` bytes after this many are dropped.
-    pub(crate) fn leaves_enough(&self, stream: &Stream, dropped_bytes: u64) -> bool {
-        let kept_bytes = stream.bytes.saturating_sub(dropped_bytes);
-        self.bytes_max.is_some_and(|bytes| kept_bytes >= bytes)
+    /// Whether this many stored bytes reach the limit by size.
+    pub fn is_reached_by(&self, stored: u64) -> bool {
+        self.bytes_max.is_some_and(|bytes| stored >= bytes)
     }
 }
 
@@ -95,9 +98,9 @@ mod tests {
         let policy = Retention { age_ms_max: None, bytes_max: None };
         let [first, end] = [0, 1].map(Offset::new);
         let at = LogTime::new(0);
-        let chunk =
-            ChunkSummary { first, end, at, runs: vec![(pump(), 1)], sources: BTreeMap::new() };
-        assert_eq!(policy.plan(&stream(0, 9, 9), [chunk], LogTime::new(u64::MAX)), None);
+        let (runs, sources) = (vec![(pump(), 1)], BTreeMap::new());
+        let chunk = ChunkSummary { first, end, at, runs, sources, stored: 1 };
+        assert_eq!(policy.plan(&stream(0, 9, 9), 9, [chunk], LogTime::new(u64::MAX)), None);
     }
 
     fn pump() -> DeviceId {
@@ -106,14 +109,14 @@ mod tests {
 
     /// Chunks of one message each, oldest first, with rising times.
     fn chunks() -> impl Strategy<Value = Vec<ChunkSummary>> {
-        prop::collection::vec((0_u64..50, 0_u64..50), 0..20).prop_map(|steps| {
+        prop::collection::vec((0_u64..50, 0_u64..50, 0_u64..50), 0..20).prop_map(|steps| {
             let mut at = LogTime::default();
             let mut end = Offset::default();
-            let mut chunk = |(ms, bytes)| {
+            let mut chunk = |(ms, bytes, stored)| {
                 let first = end;
                 (at, end) = (at.plus_ms(ms), end.next());
                 let (runs, sources) = (vec![(pump(), bytes)], BTreeMap::new());
-                ChunkSummary { first, end, at, runs, sources }
+                ChunkSummary { first, end, at, runs, sources, stored }
             };
             steps.into_iter().map(&mut chunk).collect()
         })
@@ -130,7 +133,8 @@ mod tests {
             let mut stream = stream(0, chunks.len() as u64, total);
             let now = LogTime::new(now);
             let policy = Retention { age_ms_max: age_ms, bytes_max };
-            let dropped = match policy.plan(&stream, chunks.iter().cloned(), now) {
+            let stored_after = |n: usize| -> u64 { chunks[n..].iter().map(|chunk| chunk.stored).sum() };
+            let dropped = match policy.plan(&stream, stored_after(0), chunks.iter().cloned(), now) {
                 Some(cut) => {
                     crate::testing::apply_stream(&mut stream, &cut.change).0.outcome.expect("total");
                     stream.first.get() as usize
@@ -140,7 +144,7 @@ mod tests {
             let kept_after = |n: usize| -> u64 { bytes(&chunks[n..]) };
             let may_go = |n: usize| {
                 age_ms.is_some_and(|age| now > chunks[n].at.plus_ms(age))
-                    || bytes_max.is_some_and(|bytes| kept_after(n + 1) >= bytes)
+                    || bytes_max.is_some_and(|bytes| stored_after(n + 1) >= bytes)
             };
             prop_assert!((0..dropped).all(may_go), "something went too early");
             prop_assert!(dropped == chunks.len() || !may_go(dropped), "something was forgotten");

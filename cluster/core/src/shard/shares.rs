@@ -57,16 +57,12 @@ impl Shares {
 }
 
 impl Retention {
-    /// Whether the stream is larger than its size limit.
-    pub fn is_exceeded(&self, stream: &Stream) -> bool {
-        self.leaves_enough(stream, 0)
-    }
-
     /// Plans which messages of heavy devices to drop: all of them in the longest prefix of these chunks that leaves the stream at
-    /// least `bytes_max` bytes (I-8).
+    /// least `bytes_max` of its `stored` bytes (I-8).
     pub fn plan_thinning(
         &self,
         stream: &Stream,
+        mut stored: u64,
         devices: BTreeSet<DeviceId>,
         chunks: &[ChunkSummary],
     ) -> Option<Cut> {
@@ -76,7 +72,9 @@ impl Retention {
         for chunk in chunks {
             let theirs = chunk.runs.iter().filter(|(device, _)| devices.contains(device));
             let theirs: Vec<_> = theirs.cloned().collect();
-            if !self.leaves_enough(stream, bytes_of(&taken) + bytes_of(&theirs)) {
+            let freed = chunk.stored.saturating_mul(bytes_of(&theirs));
+            stored = stored.saturating_sub(freed / bytes_of(&chunk.runs).max(1));
+            if !self.is_reached_by(stored) {
                 break;
             }
             if !theirs.is_empty() {
@@ -144,8 +142,8 @@ mod tests {
                 let end = first.plus(runs.len() as u64);
                 model.stream.next = end;
                 model.stream.bytes += bytes_of(&runs);
-                let (at, sources) = (LogTime::new(0), BTreeMap::new());
-                model.chunks.push(ChunkSummary { first, end, at, runs, sources });
+                let (at, sources, stored) = (LogTime::new(0), BTreeMap::new(), bytes_of(&runs));
+                model.chunks.push(ChunkSummary { first, end, at, runs, sources, stored });
             }
             model
         }
@@ -158,13 +156,14 @@ mod tests {
             if heavy.is_empty() {
                 // Only a few, as a leader reads them.
                 let oldest = self.chunks.iter().take(3).cloned();
-                return policy.plan(&self.stream, oldest, LogTime::new(0));
+                return policy.plan(&self.stream, self.stream.bytes, oldest, LogTime::new(0));
             }
             let is_theirs =
                 |chunk: &ChunkSummary| chunk.runs.iter().any(|(id, _)| heavy.contains(id));
             let from = self.chunks.iter().position(is_theirs)?;
             let some = self.chunks[from..].len().min(3);
-            policy.plan_thinning(&self.stream, heavy, &self.chunks[from..from + some])
+            let theirs = &self.chunks[from..from + some];
+            policy.plan_thinning(&self.stream, self.stream.bytes, heavy, theirs)
         }
 
         fn carry_out(&mut self, cut: &Cut) {
@@ -177,6 +176,7 @@ mod tests {
             for chunk in &mut self.chunks {
                 if (from..before).contains(&chunk.first) {
                     chunk.runs.retain(|(device, _)| !devices.contains(device));
+                    chunk.stored = bytes_of(&chunk.runs);
                 }
             }
         }

@@ -26,6 +26,16 @@ pub struct SourceCut {
 }
 
 impl SourceLimit {
+    /// The same limit in bytes as they were sent, for a stream that takes `stored` bytes of disk. A source counts as compressed
+    /// like the whole stream.
+    pub fn uncompressed(mut self, stream: &Stream, stored: u64) -> Self {
+        let scaled = |bytes| u128::from(bytes) * u128::from(stream.bytes) / u128::from(stored);
+        if let Some(bytes) = self.retention.bytes_max.as_mut().filter(|_| stored > 0) {
+            *bytes = scaled(*bytes).try_into().unwrap_or(u64::MAX);
+        }
+        self
+    }
+
     /// Plans the longest prefix of `chunks` that the source must leave. They begin where it may still have messages. `bytes` is
     /// what it has in the whole stream, and matters only if there is a limit by size.
     pub fn plan(
@@ -65,7 +75,7 @@ mod tests {
             let source = if is_third { Source::Connections } else { Source::Telemetry };
             let (first, at) = (Offset::new(number), LogTime::new(number * 1_000));
             let sources = [(source, 10)].into();
-            ChunkSummary { first, end: first.next(), at, runs: Vec::new(), sources }
+            ChunkSummary { first, end: first.next(), at, runs: Vec::new(), sources, stored: 10 }
         };
         (0..12).map(chunk).collect()
     }

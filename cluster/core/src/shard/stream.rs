@@ -57,6 +57,9 @@ pub struct Stream {
     /// How many ids of firmware actions it has issued.
     #[n(12)]
     pub actions: Option<u32>,
+    /// The cut that was the last erasure.
+    #[n(13)]
+    pub erased: Option<CutCount>,
 }
 
 /// How far the rules of a shard are.

@@ -131,9 +131,13 @@ impl<'a> Subject<'a> {
 
     /// Appends telemetry to the stream.
     pub(crate) fn append(&mut self, messages: &[Message]) {
+        self.append_as(Item::Telemetry, messages);
+    }
+
+    pub(crate) fn append_as(&mut self, item: fn(Message) -> Item, messages: &[Message]) {
         let grown = self.stream.append(messages);
         self.tell(grown);
-        self.applied.appended.extend(messages.iter().cloned().map(Item::Telemetry));
+        self.applied.appended.extend(messages.iter().cloned().map(item));
     }
 
     /// Adds changes of other identities, to be applied next in the same entry.

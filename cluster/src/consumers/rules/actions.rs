@@ -1,11 +1,12 @@
 //! What a decision does to a device, as a change of its shard.
 
 use bytes::Bytes;
+use drover_core::definitions::Rule;
 use drover_core::document::Value;
 use drover_core::ids::{CommandId, DeviceId};
 use drover_core::mailbox::{Ack, Expiry, NewCommand};
-use drover_core::operations::{Decide, Raise, Verdict};
-use drover_core::rules::{Decision, Transition};
+use drover_core::operations::{Decide, Raise, Recorded, Verdict};
+use drover_core::rules::{Decision, Timing, Transition};
 
 use crate::config::CommandSettings;
 use crate::wire::json;
@@ -20,27 +21,48 @@ pub(super) fn decide(
     group: Option<DeviceId>,
     commands: &CommandSettings,
     is_halted: bool,
-) -> (DeviceId, Decide) {
+) -> Option<(DeviceId, Decide)> {
     let Decision { device, rule, origin, cause, what, .. } = decision;
+    let alarm = |rule: &Rule, text: &str| Raise {
+        severity: rule.severity,
+        text: text.to_owned(),
+        advice: rule.advice.clone(),
+        command: None,
+        desired: None,
+        at_most: rule.at_most,
+        is_halted,
+        group: group.clone(),
+    };
+    let with_actions = |rule: &Rule, text: &str| Raise {
+        command: rule.command.as_ref().map(|body| Box::new(command(decision, body, commands))),
+        desired: rule.desired.clone(),
+        ..alarm(rule, text)
+    };
+    let mut cause = *cause;
     let verdict = match what {
-        Transition::Raise { rule, text } => {
-            let command = rule.command.as_ref().map(|body| command(decision, body, commands));
-            Verdict::Raise(Box::new(Raise {
+        Transition::Raise { rule, text, timing } => match timing {
+            Timing::Now => Verdict::Raise(Box::new(with_actions(rule, text))),
+            Timing::Over => Verdict::Raise(Box::new(alarm(rule, text))),
+            Timing::Late(at) => Verdict::RaiseLate(Box::new(alarm(rule, text)), *at, rule.acts()),
+        },
+        Transition::Act(rule) => Verdict::Act(Box::new(with_actions(rule, ""))),
+        Transition::Record { rule, first, periods } => {
+            cause = *first;
+            Verdict::Record(Box::new(Recorded {
                 severity: rule.severity,
-                text: text.clone(),
+                text: rule.text.clone(),
                 advice: rule.advice.clone(),
-                command: command.map(Box::new),
-                desired: rule.desired.clone(),
-                at_most: rule.at_most,
-                is_halted,
-                group,
+                has_actions: rule.acts(),
+                periods: periods.clone(),
             }))
         }
         Transition::Deescalate => Verdict::Deescalate,
         Transition::Escalate(severity) => Verdict::Escalate(*severity),
-        Transition::Clear => Verdict::Clear,
+        Transition::Clear(late) => late.map_or(Verdict::Clear, Verdict::ClearLate),
+        // Its review has taken its place.
+        Transition::Backlog { .. } => return None,
     };
-    (device.clone(), Decide { rule: rule.clone(), origin: *origin, cause: *cause, verdict })
+    Some((device.clone(), Decide { rule: rule.clone(), origin: *origin, cause, verdict }))
 }
 
 fn command(decision: &Decision, body: &Value, commands: &CommandSettings) -> NewCommand {
@@ -77,12 +99,13 @@ mod tests {
     use std::sync::Arc;
 
     use drover_core::change::{Change, StreamChange};
-    use drover_core::definitions::{ACTIONS_BYTES_MAX, RULES_MAX, Rule, STATES_MAX};
+    use drover_core::definitions::{ACTIONS_BYTES_MAX, RULES_MAX, STATES_MAX};
     use drover_core::ids::{Etag, LogTime, Offset};
     use drover_core::query::baseline::Baseline;
     use drover_core::query::baseline::extremes::Extremes;
     use drover_core::query::rule_condition::Memory;
     use drover_core::query::window::State;
+    use drover_core::rules::timeline::{Disorder, Stall, Stretch, Timeline};
     use drover_core::run::{Remembered, Run};
 
     use super::super::reading::{ACTION_BYTES_AT_ONCE, STATES_AT_ONCE};
@@ -125,9 +148,9 @@ mod tests {
                 origin: Etag::new(LARGE),
                 at: LogTime::new(LARGE),
                 cause: Offset::new(LARGE),
-                what: Transition::Raise { rule, text: String::new() },
+                what: Transition::Raise { rule, text: String::new(), timing: Timing::Now },
             };
-            let decided = decide(&decision, group, &CommandSettings::default(), true);
+            let decided = decide(&decision, group, &CommandSettings::default(), true).expect("one");
             let count = (ACTIONS_BYTES_MAX + ACTION_BYTES_AT_ONCE) / decision.action_bytes();
             let bytes = bytes(vec![decided; count], Vec::new());
             assert!(bytes <= Limits::default().entry_bytes_max, "{bytes} bytes with {members:.20}");
@@ -163,15 +186,31 @@ mod tests {
         ] {
             *number = 1.5;
         }
-        let remembered = |states| Remembered {
+        let (message, lag_ms) = ((Offset::new(LARGE), at), LARGE);
+        let disorder = Disorder {
+            stall: Some(Stall { last: at, lag_ms, steady_ms: 1 << 20, total_ms: 1 << 20 }),
+            distrust: None,
+            backlog: Some(Stretch {
+                first: message,
+                last: message,
+                latest: at,
+                oldest: at,
+                samples: 1 << 20,
+            }),
+        };
+        let remembered = |states, disorder| Remembered {
             rule: Etag::new(LARGE),
             through: Offset::new(LARGE),
             at,
             when: Memory(vec![State::Baseline(Box::new(baseline.clone())); states]),
             until: Memory::default(),
+            timeline: Some(Timeline { latest: at, lag_s: i32::MAX, disorder }),
         };
-        let mut devices = vec![(longest_id(), vec![remembered(1)]); STATES_AT_ONCE - 1];
-        devices.push((longest_id(), vec![remembered(STATES_MAX / RULES_MAX); RULES_MAX]));
+        let mut devices = vec![(longest_id(), vec![remembered(1, None)]); STATES_AT_ONCE - 1];
+        devices.push((
+            longest_id(),
+            vec![remembered(STATES_MAX / RULES_MAX, Some(disorder)); RULES_MAX],
+        ));
         let bytes = bytes(Vec::new(), devices);
         assert!(bytes <= Limits::default().entry_bytes_max, "{bytes} bytes");
     }

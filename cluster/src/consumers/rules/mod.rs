@@ -4,6 +4,7 @@
 //! The next one begins at the committed position, after it has read again what the rules look back at.
 
 mod actions;
+mod backlog;
 mod reading;
 pub(crate) mod runner;
 

@@ -7,18 +7,22 @@ use std::sync::Arc;
 use drover_core::definitions::Definition;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::StoredMessage;
-use drover_core::rules::{Decision, Engine, Item, Known, Transition};
+use drover_core::rules::review::Review;
+use drover_core::rules::{Decision, Engine, Known, Transition};
 use drover_core::run::{Remembered, Saved};
 use drover_core::stream::RulesProgress;
 use drover_proto::record;
+use tracing::warn;
 
 use super::Rules;
+use super::backlog::Telemetry;
 use crate::apply::stream_tail::StreamTail;
 use crate::consumers::twins::{Records, Twins};
 use crate::storage::stream::{self, PageLimit};
 use crate::storage::{Error, Storage, rules, state};
-use crate::wire::conditions::with_message;
+use crate::wire::conditions::{Body, with_item};
 use crate::wire::record::{places, run_messages, source_from_record};
+use crate::wire::zones;
 
 /// Items that are read at once.
 const ITEMS_AT_ONCE: usize = 1_000;
@@ -29,7 +33,7 @@ const DEVICES_AT_ONCE: usize = 1_000;
 const DECISIONS_AT_ONCE: usize = 32;
 pub(super) const ACTION_BYTES_AT_ONCE: usize = 64 * 1024;
 /// States of functions over time that are saved together. Each has up to 300 bytes.
-pub(super) const STATES_AT_ONCE: usize = 500;
+pub(super) const STATES_AT_ONCE: usize = 400;
 
 #[derive(Debug)]
 pub(super) struct Reading<'s> {
@@ -38,6 +42,8 @@ pub(super) struct Reading<'s> {
     shard: ShardId,
     engine: Engine,
     twins: Twins,
+    /// Whether the feature level allows late alarms.
+    pub(super) has_device_time: bool,
     /// The number of runs that are committed.
     pub(super) runs: u64,
     /// The next item to read.
@@ -91,8 +97,10 @@ impl<'s> Reading<'s> {
         shard: ShardId,
         rules: &Rules,
         progress: RulesProgress,
+        now: LogTime,
     ) -> Result<Self, Error> {
-        let engine = Engine::new(rules.definitions.iter().cloned(), true);
+        let engine = Engine::new(rules.definitions.iter().cloned(), true, zones::local_time)
+            .starting_at(now);
         let (live_from, noticed) = (progress.next.unwrap_or_default(), progress.until);
         let looks_back_to = noticed.minus_ms(engine.reach_ms(&[]));
         let saved = rules::saved(storage, shard)?;
@@ -113,6 +121,7 @@ impl<'s> Reading<'s> {
             shard,
             engine,
             twins: Twins::default(),
+            has_device_time: false,
             runs: progress.runs,
             next: next.min(live_from),
             live_from,
@@ -175,16 +184,17 @@ impl<'s> Reading<'s> {
     }
 
     /// Passes the next chunks, as long as they are in memory and nothing follows from them. This takes one look for each run.
-    pub(super) fn skip(&mut self) {
+    pub(super) fn skip(&mut self) -> Result<(), Error> {
         while let Some(chunk) = self.tail.at(self.next)
             && self.is_live
             && self.decisions.is_empty()
             && self.due().is_none_or(|due| due.get() > chunk.at_ms)
             && !chunk.runs.iter().any(|run| self.wants(run))
         {
-            self.notice(LogTime::new(chunk.at_ms));
+            self.notice(LogTime::new(chunk.at_ms))?;
             self.pass(chunk.runs.iter().map(places).sum());
         }
+        Ok(())
     }
 
     /// Reads on. Answers whether there may be more to read.
@@ -199,11 +209,11 @@ impl<'s> Reading<'s> {
             return Ok(true);
         }
         if !self.is_live && self.next >= self.live_from {
-            self.go_live();
+            self.go_live()?;
         }
         // All that came until then has been read, and what follows is not earlier.
         if self.is_live && self.next == now.next {
-            self.notice(now.at);
+            self.notice(now.at)?;
         }
         let has_more = self.next != before;
         if !has_more && !self.is_live {
@@ -220,7 +230,7 @@ impl<'s> Reading<'s> {
             && let Some(chunk) = self.tail.at(self.next)
         {
             let at = LogTime::new(chunk.at_ms);
-            self.notice(at);
+            self.notice(at)?;
             for run in &chunk.runs {
                 if !self.wants(run) {
                     self.pass(places(run));
@@ -248,7 +258,7 @@ impl<'s> Reading<'s> {
         self.in_vain += self.left(page.next) as usize;
         for stored in &page.messages {
             if !self.is_live && stored.offset >= self.live_from {
-                self.go_live();
+                self.go_live()?;
             }
             self.take(stored)?;
             if self.has_enough() {
@@ -274,20 +284,50 @@ impl<'s> Reading<'s> {
         self.decisions.len() >= DECISIONS_AT_ONCE
     }
 
-    fn go_live(&mut self) {
-        self.notice(self.noticed.max(self.engine.now()));
+    fn go_live(&mut self) -> Result<(), Error> {
+        self.notice(self.noticed.max(self.engine.now()))?;
         self.decisions.extend(self.engine.go_live(&self.saved.rules, self.live_from));
         self.is_live = true;
+        Ok(())
     }
 
-    fn notice(&mut self, at: LogTime) {
-        self.decisions.extend(self.engine.advance(at, self.next));
+    fn notice(&mut self, at: LogTime) -> Result<(), Error> {
         self.noticed = at;
+        self.advance(at, self.next)
+    }
+
+    /// Fires the timers, and reviews the backlogs that have ended.
+    fn advance(&mut self, at: LogTime, cause: Offset) -> Result<(), Error> {
+        let decided = self.engine.advance(at, cause);
+        for together in
+            decided.chunk_by(|one, next| (&one.device, one.at) == (&next.device, next.at))
+        {
+            let (device, mut decisions) = (&together[0].device, together.to_vec());
+            let mut review = Review::of(&self.engine, &mut decisions);
+            if let Some(stretch) = review.stretch()
+                && let Some(records) = self.row(device)?
+            {
+                let Self { storage, shard, .. } = *self;
+                let generation = records.0.generation;
+                Telemetry { storage, shard, device, generation }.review(&mut review, stretch)?;
+                let (recorded, omitted) = review.finish(records.row());
+                decisions.extend(recorded);
+                self.warn_of_omitted(device, omitted);
+            }
+            self.decisions.extend(decisions);
+        }
+        Ok(())
+    }
+
+    fn warn_of_omitted(&self, device: &DeviceId, count: u64) {
+        if count > 0 {
+            warn!(shard = %self.shard, %device, count, "too many alarms have ended at once, and some are not recorded: drover rules test shows them");
+        }
     }
 
     fn take(&mut self, stored: &StoredMessage) -> Result<(), Error> {
-        let StoredMessage { device, source, at, offset, .. } = stored;
-        self.decisions.extend(self.engine.advance(*at, *offset));
+        let StoredMessage { device, source, at, offset, generation, .. } = stored;
+        self.advance(*at, *offset)?;
         self.noticed = if self.is_live { *at } else { self.noticed };
         if !self.engine.knows(device) || self.engine.chooses_by(*source) {
             self.choose(device, *at, *offset)?;
@@ -304,11 +344,18 @@ impl<'s> Reading<'s> {
         }
         let row = if needs.twin { self.row(device)? } else { None };
         let row = row.as_ref().map(Records::row);
-        let decided = with_message(stored, needs.body, row, |message| {
-            self.engine.take(device, Item { source: *source, message }, *at, *offset)
-        });
+        let samples = if self.has_device_time { Body::Samples } else { Body::SamplesAsReceived };
+        let Self { storage, shard, .. } = *self;
+        let decided =
+            with_item(stored, if needs.body { samples } else { Body::Unread }, row, |item| {
+                if self.engine.must_recall(device, item, *at) {
+                    let telemetry = Telemetry { storage, shard, device, generation: *generation };
+                    telemetry.recall(&mut self.engine, (*offset, *at), item.samples[0].time)?;
+                }
+                Ok::<_, Error>(self.engine.take(device, item, *at, *offset))
+            });
         // An item that this build cannot read tells the rules nothing.
-        self.decisions.extend(decided.into_iter().flatten());
+        self.decisions.extend(decided.transpose()?.into_iter().flatten());
         Ok(())
     }
 
@@ -359,6 +406,9 @@ impl<'s> Reading<'s> {
     }
 
     pub(super) fn take_over_budget(&mut self) -> Vec<(Arc<Definition>, DeviceId)> {
+        if let Some((device, count)) = self.engine.take_omitted() {
+            self.warn_of_omitted(&device, count);
+        }
         self.engine.take_over_budget()
     }
 
@@ -381,10 +431,7 @@ impl<'s> Reading<'s> {
 
     /// A part of what the rules remember and is not saved, and whether it is the last.
     pub(super) fn take_unsaved(&mut self) -> (Vec<(DeviceId, Vec<Remembered>)>, bool) {
-        let remembered = self.engine.take_unsaved(STATES_AT_ONCE);
-        let all = remembered.iter().flat_map(|(_, rules)| rules);
-        let states: usize = all.map(|rule| rule.when.0.len() + rule.until.0.len()).sum();
-        let is_last = states < STATES_AT_ONCE;
+        let (remembered, is_last) = self.engine.take_unsaved(STATES_AT_ONCE);
         if is_last {
             (self.saved.from, self.has_new) = (self.next, false);
         }

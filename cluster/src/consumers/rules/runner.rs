@@ -5,6 +5,7 @@ use std::time::Duration;
 use drover_core::change::{Change, StreamChange};
 use drover_core::definitions::Kind;
 use drover_core::ids::LogTime;
+use drover_core::readings;
 use drover_core::run::Run;
 use drover_core::stream::Stream;
 use tokio::time::{Instant, sleep};
@@ -83,12 +84,16 @@ impl Runner {
             return Ok(Ended::Overtaken);
         }
         let (mut end, tail) = (self.leader.stream_end(), self.leader.stream_tail());
-        let mut reading =
-            at_length(|| Reading::begin(store, tail, self.leader.shard, &self.rules, progress))?;
+        let now = self.leader.shared.clock.now();
+        let mut reading = at_length(|| {
+            Reading::begin(store, tail, self.leader.shard, &self.rules, progress, now)
+        })?;
         // The first position is noted at once. Otherwise, each of many changes of rules would read the same items again.
         let (mut note_at, mut saved_at) = (Instant::now(), Instant::now());
         loop {
-            reading.skip();
+            reading.has_device_time =
+                reading.has_device_time || self.leader.shared.check_level(readings::LEVEL).is_ok();
+            reading.skip()?;
             let is_busy = reading.left(*end.borrow_and_update()) >= BUSY_ITEMS;
             let is_due = reading.due().is_some_and(|due| due <= self.leader.shared.clock.now());
             // Handing this thread's other tasks over takes longer than a few items do.
@@ -173,6 +178,7 @@ impl Runner {
             Ok(actions::decide(decision, group, commands, self.rules.is_halted))
         };
         let decisions = decisions.iter().map(decide).collect::<Result<Vec<_>, storage::Error>>()?;
+        let decisions: Vec<_> = decisions.into_iter().flatten().collect();
         metrics::rules_decided(decisions.len());
         Ok(self.propose_next(reading, Run { next: Some(next), until, decisions, ..run(0) }).await)
     }
@@ -185,9 +191,7 @@ impl Runner {
             let Due { next, until, .. } = reading.take_due();
             let saved = is_last.then(|| saved.clone());
             let mut run = Run { next: Some(next), until, remembered, saved, ..run(0) };
-            if self.leader.shared.check_level(run.level_needed()).is_err() {
-                run.downgrade();
-            }
+            run.downgrade(|level| self.leader.shared.check_level(level).is_ok());
             let is_committed = self.propose_next(reading, run).await;
             if is_last || !is_committed {
                 return is_committed;

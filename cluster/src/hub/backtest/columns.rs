@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use drover_core::definitions::Rule;
 use drover_core::ids::{DeviceId, LogTime, Offset};
-use drover_core::message::{Source, Sources};
+use drover_core::message::Sources;
 use drover_core::query::rule_condition::Condition;
 use drover_core::query::signal::{Column, Key};
 
@@ -20,7 +20,7 @@ pub(super) struct Wanted {
     allows_gaps: bool,
 }
 
-/// The telemetry of a segment.
+/// The samples of a segment.
 pub(super) struct Table {
     /// The rows of each device, in the order of the stream. No range is empty.
     pub(super) devices: Vec<(DeviceId, Range<usize>)>,
@@ -34,12 +34,12 @@ impl Wanted {
         let names: Option<Vec<_>> = rule.conditions().map(Condition::readings).collect();
         let names = names?.into_iter().flatten().collect();
         let allows_gaps = rule.conditions().all(Condition::ignores_other_types);
-        (rule.source == Source::Telemetry).then_some(Self { names, allows_gaps })
+        rule.reads_samples().then_some(Self { names, allows_gaps })
     }
 
     /// The rows with these offsets. `None`: read the messages. That also reports a damaged segment, and asks another replica.
     pub(super) fn read(&self, segment: &Segment<'_>, offsets: &Range<Offset>) -> Option<Table> {
-        if !segment.has_all(Sources::TELEMETRY) {
+        if !segment.has_all(Sources::SAMPLES) {
             return None;
         }
         let (mut numbers, all) = (segment.numbers().ok()?, segment.all_rows());
@@ -77,7 +77,7 @@ impl Wanted {
 
 fn devices(segment: &Segment<'_>) -> Option<Vec<(DeviceId, Range<usize>)>> {
     let runs = segment.runs().ok()?.into_iter();
-    let runs = runs.filter(|run| source_from_record(run.source()) == Source::Telemetry);
+    let runs = runs.filter(|run| source_from_record(run.source()).has_samples());
     runs.map(|run| {
         let rows = run.row as usize..run.row.checked_add(run.count)? as usize;
         let device = DeviceId::from_key(&run.device).ok()?;

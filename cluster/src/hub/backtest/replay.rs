@@ -1,7 +1,10 @@
 //! Feeds the stream of one shard to a [`Backtester`]: the columns of segments where they are enough, and messages elsewhere.
+//!
+//! A device whose samples have not arrived in the order of time is then read again from its history, and sorted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::{iter, mem};
 
 use drover_core::change::Refusal;
 use drover_core::definitions::Rule;
@@ -11,7 +14,9 @@ use drover_core::message::{Sources, StoredMessage};
 use drover_core::query::fleet::Row;
 use drover_core::query::rule_condition::Condition;
 use drover_core::query::signal::{Cached, Cells};
-use drover_core::rules::backtest::{Backtester, TestedDevice};
+use drover_core::readings;
+use drover_core::readings::clock::AHEAD_MS_MAX;
+use drover_core::rules::backtest::{Backtester, Sorted, TestedDevice};
 use drover_core::twin::Twin;
 
 use super::columns::{Table, Wanted};
@@ -21,11 +26,13 @@ use crate::hub::cluster::Cluster;
 use crate::hub::streams::ReadLimits;
 use crate::reads::devices::ListDevices;
 use crate::storage::{Storage, at_length, state, stream};
-use crate::wire::conditions::with_message;
+use crate::wire::conditions::{Body, with_item};
 
 const ITEMS_AT_ONCE: u64 = 10_000;
 const BYTES_AT_ONCE: u32 = 4 * 1024 * 1024;
 const DEVICES_AT_ONCE: u32 = 1_000;
+const HISTORY_AT_ONCE: u32 = 1_000;
+const NEVER: LogTime = LogTime::new(u64::MAX);
 
 type Records = Box<(Device, Twin)>;
 
@@ -34,6 +41,7 @@ pub(super) struct Replay<'a> {
     shard: ShardId,
     /// The end of the test.
     end: Offset,
+    until: LogTime,
     /// This node's replica, if it has applied everything up to the end.
     current: Option<&'a dyn Storage>,
     rule: &'a Rule,
@@ -46,49 +54,120 @@ fn row((device, twin): &(Device, Twin)) -> Row<'_> {
     Row { device, twin }
 }
 
+/// Shows the samples of an item from a time on, or the item itself if the rule reads no samples.
+fn with_samples(
+    rule: &Rule,
+    stored: &StoredMessage,
+    twin: Option<Row<'_>>,
+    from: LogTime,
+    mut look: impl FnMut(&Cached<'_, '_>, LogTime),
+) {
+    let body =
+        if rule.conditions().any(Condition::needs_body) { Body::Samples } else { Body::Unread };
+    with_item(stored, body, twin, |item| {
+        for (at, sample) in item.samples(stored.at).filter(|(at, _)| *at >= from) {
+            look(&sample, at);
+        }
+    });
+}
+
 impl<'a> Replay<'a> {
     pub(super) fn new(
         cluster: &'a Cluster,
         shard: ShardId,
-        end: Offset,
+        (end, until): (Offset, LogTime),
         rule: &'a Rule,
         tester: &'a mut Backtester,
     ) -> Self {
         let current = cluster
             .local_store(shard)
             .filter(|store| state::stream(*store, shard).is_ok_and(|stream| stream.next >= end));
-        Self { cluster, shard, end, current, rule, tester, devices: BTreeMap::new() }
+        Self { cluster, shard, end, until, current, rule, tester, devices: BTreeMap::new() }
     }
 
-    /// `until`: the time of the end.
-    pub(super) async fn run(mut self, until: LogTime) -> Result<(), Error> {
-        let looks_back_to = self.tester.looks_back_to();
+    pub(super) async fn run(mut self) -> Result<(), Error> {
+        let (looks_back_to, until) = (self.tester.looks_back_to(), self.until);
         if self.rule.conditions().any(Condition::notices_silence) {
             let kept_from = self.kept_from(until).await?;
             self.meet_all(looks_back_to.max(kept_from)).await?;
         }
+        for offsets in self.offsets(looks_back_to).await? {
+            self.take_range(offsets.start..offsets.end.min(self.end)).await?;
+        }
+        for (id, met) in mem::take(&mut self.devices) {
+            let Some((mut device, records)) = met else { continue };
+            if device.is_disordered() {
+                let sorted = self.sorted(&id, looks_back_to).await?;
+                at_length(|| self.tester.retake(&mut device, sorted, records.as_deref().map(row)));
+            }
+            self.tester.leave(device, until);
+        }
+        Ok(self.tester.check()?)
+    }
+
+    fn sources(&self) -> Sources {
+        if self.rule.reads_samples() { Sources::SAMPLES } else { Sources::of(self.rule.source) }
+    }
+
+    /// The parts of the stream that may have items from this time on.
+    async fn offsets(&self, from: LogTime) -> Result<Vec<Range<Offset>>, Error> {
+        if self.rule.reads_samples() && self.cluster.shared.check_level(readings::LEVEL).is_ok() {
+            return self.cluster.measured_offsets(self.shard, from..NEVER).await;
+        }
+        let start = self.cluster.offset_at(self.shard, from.minus_ms(AHEAD_MS_MAX)).await?;
+        Ok(iter::once(start..self.end).collect())
+    }
+
+    async fn take_range(&mut self, Range { start, end }: Range<Offset>) -> Result<(), Error> {
         let wanted = Wanted::of(self.rule);
-        let mut next = self.cluster.offset_at(self.shard, looks_back_to).await?;
-        // The end of the last segment that was opened.
-        let mut opened = next;
-        while next < self.end {
+        // `opened` is the end of the last segment that was opened.
+        let (mut next, mut opened) = (start, start);
+        while next < end {
             let wanted = wanted.as_ref().filter(|_| next >= opened);
-            let found = wanted.and_then(|wanted| at_length(|| self.segment(wanted, next)));
+            let found = wanted.and_then(|wanted| at_length(|| self.segment(wanted, next..end)));
             opened = found.as_ref().map_or(opened, |(end, _)| *end);
             next = match found.and_then(|(_, table)| table) {
                 Some(table) => self.take_table(&table).await.map(|()| opened)?,
                 // The columns of the next segment may be enough again.
-                None if next < opened => self.take_page(next..opened.min(self.end)).await?,
-                None => self.take_page(next..self.end).await?,
+                None if next < opened => self.take_page(next..opened.min(end)).await?,
+                None => self.take_page(next..end).await?,
             };
             self.tester.check()?;
             // Nothing above has to wait, and a caller that has gone must be able to end the test.
             tokio::task::yield_now().await;
         }
-        for (device, _) in self.devices.into_values().flatten() {
-            self.tester.leave(device, until);
+        Ok(())
+    }
+
+    /// All samples of a device from a time on.
+    async fn sorted(&self, id: &DeviceId, from: LogTime) -> Result<Sorted, Error> {
+        let (mut sorted, mut after) = (Sorted::new(self.rule), None);
+        loop {
+            let times = from.minus_ms(AHEAD_MS_MAX)..NEVER;
+            let page = self.cluster.history(id, times, after, HISTORY_AT_ONCE, self.sources());
+            let mut page = page.await?;
+            after = page.last().map(|last| last.offset);
+            page.retain(|stored| stored.offset < self.end);
+            if page.is_empty() {
+                return Ok(sorted);
+            }
+            let mut has_room = true;
+            at_length(|| {
+                for stored in &page {
+                    with_samples(self.rule, stored, None, from, |sample, at| {
+                        has_room = has_room && sorted.add(sample, at, stored.at);
+                    });
+                }
+            });
+            if !has_room {
+                let problem = format!(
+                    "{id} has too many samples out of order to sort them: test a shorter time"
+                );
+                return Err(Error::Invalid { field: "since".to_owned(), problem });
+            }
+            metrics::tested_messages(page.len());
+            tokio::task::yield_now().await;
         }
-        Ok(self.tester.check()?)
     }
 
     /// From when on the stream is kept. Messages that retention has deleted are no silence.
@@ -100,24 +179,26 @@ impl<'a> Replay<'a> {
         Ok(if page.first == Offset::default() { LogTime::default() } else { oldest })
     }
 
-    /// The end of the segment with this offset, and its rows from there on if columns are enough.
-    fn segment(&self, wanted: &Wanted, from: Offset) -> Option<(Offset, Option<Table>)> {
+    /// The end of the segment with the first offset, and its rows within the offsets if columns are enough.
+    fn segment(&self, wanted: &Wanted, offsets: Range<Offset>) -> Option<(Offset, Option<Table>)> {
         let store = self.cluster.local_store(self.shard)?;
-        let segment = stream::segment_at(store, self.shard, from).ok()??;
-        Some((segment.end(), wanted.read(&segment, &(from..self.end))))
+        let segment = stream::segment_at(store, self.shard, offsets.start).ok()??;
+        Some((segment.end(), wanted.read(&segment, &offsets)))
     }
 
     async fn take_table(&mut self, table: &Table) -> Result<(), Error> {
-        let Table { devices, times, columns } = table;
-        for (id, rows) in devices {
-            self.meet(id, times[rows.start]).await?;
+        let (Table { devices, times, columns }, from) = (table, self.tester.looks_back_to());
+        for (id, _) in devices {
+            self.meet(id, self.until).await?;
         }
         at_length(|| {
             for (id, rows) in devices {
                 let Some(Some((device, records))) = self.devices.get_mut(id) else { continue };
                 let twin = records.as_deref().map(row);
                 for (row, at) in rows.clone().zip(&times[rows.clone()]) {
-                    self.tester.take(device, &Cells { columns, row, twin }, *at);
+                    if *at >= from {
+                        self.tester.take(device, &Cells { columns, row, twin }, *at);
+                    }
                 }
             }
         });
@@ -131,26 +212,27 @@ impl<'a> Replay<'a> {
             messages_max: ITEMS_AT_ONCE.min(end.get() - start.get()) as u32,
             bytes_max: BYTES_AT_ONCE,
             wait_ms: 0,
-            sources: Sources::of(self.rule.source),
+            sources: self.sources(),
         };
         let mut page = self.cluster.read_stream(self.shard, start, limits).await?;
         page.messages.retain(|stored| stored.offset < end);
         for stored in &page.messages {
-            self.meet(&stored.device, stored.at).await?;
+            self.meet(&stored.device, self.until).await?;
         }
-        at_length(|| page.messages.iter().for_each(|stored| self.take(stored)));
+        let from = self.tester.looks_back_to();
+        at_length(|| page.messages.iter().for_each(|stored| self.take(stored, from)));
         metrics::tested_messages(page.messages.len());
         Ok(if page.next > start { page.next.min(end) } else { end })
     }
 
-    fn take(&mut self, stored: &StoredMessage) {
+    fn take(&mut self, stored: &StoredMessage, from: LogTime) {
         let Some(Some((device, records))) = self.devices.get_mut(&stored.device) else { return };
-        with_message(stored, self.tester.needs().body, records.as_deref().map(row), |message| {
-            self.tester.take(device, &Cached::new(message), stored.at);
+        with_samples(self.rule, stored, records.as_deref().map(row), from, |sample, at| {
+            self.tester.take(device, sample, at);
         });
     }
 
-    /// Begins to watch a device that is new to the test, if the rule concerns it as it is now.
+    /// Begins to watch a device that is new to the test, if the rule concerns it as it is now. Its first sample may be earlier.
     async fn meet(&mut self, id: &DeviceId, at: LogTime) -> Result<(), Error> {
         if !self.devices.contains_key(id) {
             let met = self.records(id).await?.map(Box::new).and_then(|records| {

@@ -96,6 +96,7 @@ async fn a_replica_that_catches_up_forgets_what_rules_knew_of_a_deleted_device()
         at: LogTime::new(1),
         when: Memory::default(),
         until: Memory::default(),
+        timeline: None,
     };
     let remembered = vec![(id("pump"), vec![known])];
     let (next, until) = (Some(Offset::new(0)), LogTime::new(1));

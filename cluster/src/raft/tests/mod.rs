@@ -3,6 +3,7 @@
 mod changes;
 mod cluster;
 mod cuts;
+mod device_time;
 mod groups;
 mod mailbox_cost;
 mod peers;

@@ -9,7 +9,7 @@ use drover_core::ids::{DeviceId, Etag, GroupId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage, StreamPage};
 use drover_core::operations::Telemetry;
 use drover_core::query::Path;
-use drover_core::readings::{self, Bucket, Grid};
+use drover_core::readings::{Bucket, Buckets, Grid};
 use drover_core::shard_operations::{Retain, Thin};
 use openraft::storage::RaftStateMachine;
 use proptest::prelude::*;
@@ -17,7 +17,8 @@ use proptest::prelude::*;
 use super::changes::create;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::{Entry, EntryPayload, Proposal, log_id};
-use crate::storage::readings::{Wanted, series};
+use crate::storage::buckets::Chart;
+use crate::storage::readings::Subject;
 use crate::storage::segments::rewrite;
 use crate::storage::segments::seal::{self, Seal, Sealing};
 use crate::storage::simulated::{Behaviour, SimulatedDisk, SimulatedStorage};
@@ -29,7 +30,12 @@ use crate::wire::record;
 const DISK: Behaviour = Behaviour { sync_us_max: 0, failing_syncs_per_mille: 0 };
 const DEVICES: [&str; 3] = ["meter", "pump", "pump-2"];
 /// Readings that a column of doubles does not have as they were written.
-const ODD_READINGS: [&str; 7] = [
+const ODD_READINGS: [&str; 12] = [
+    r#"{"temperature":"21.5","on":-0.00}"#,
+    r#"[{"ts":0.1,"temperature":1.25},{"ts":0.05,"temperature":nan,"on":true},{}]"#,
+    r#"{"on":false,"all":[{"time":"1970-01-01T01:00:00.070+01:00","temperature":-3.0}]}"#,
+    r#"{"serial":1e300,"2":"-7,2 2.:007"}"#,
+    "7",
     r#"{"temperature":21.50,"on":true}"#,
     r#"{"temperature":2.0e1,"on":false}"#,
     r#"{"on":1}"#,
@@ -98,21 +104,21 @@ fn sources() -> impl Strategy<Value = Sources> {
     prop_oneof![Just(Sources::ALL), one(Source::Telemetry), one(Source::Lifecycle)]
 }
 
-struct Replica {
-    machine: StateMachine,
-    storage: SimulatedStorage,
+pub(super) struct Replica {
+    pub(super) machine: StateMachine,
+    pub(super) storage: SimulatedStorage,
     index: u64,
-    at: u64,
+    pub(super) at: u64,
 }
 
 impl Replica {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let storage = SimulatedDisk::new(1, DISK).open();
         let opened = StateMachine::open(Arc::new(storage.clone()), GroupId::Shard(ShardId::FIRST));
         Self { machine: opened.expect("an empty group").0, storage, index: 0, at: 0 }
     }
 
-    async fn apply(&mut self, change: Change) {
+    pub(super) async fn apply(&mut self, change: Change) {
         self.index += 1;
         let batch = Batch { at: LogTime::new(self.at), changes: vec![change] };
         let payload = EntryPayload::Normal(Proposal(record::encode(&batch)));
@@ -121,7 +127,7 @@ impl Replica {
         self.machine.apply(entries).await.expect("the store works");
     }
 
-    fn stream(&self) -> drover_core::stream::Stream {
+    pub(super) fn stream(&self) -> drover_core::stream::Stream {
         state::stream(&self.storage, ShardId::FIRST).expect("readable")
     }
 
@@ -137,30 +143,44 @@ impl Replica {
     }
 
     fn seal(&mut self, messages_max: u64) {
-        let sealing = Sealing { after_ms: 10, span_ms: 100, messages_max, ..Sealing::default() };
+        // Segments of 240 ms are merged.
+        let span_ms = if messages_max.is_multiple_of(2) { 100 } else { 10 };
+        self.seal_by(Sealing { after_ms: 10, span_ms, messages_max, ..Sealing::default() });
+    }
+
+    /// Seals, rewrites and merges all that is due.
+    pub(super) fn seal_by(&mut self, sealing: Sealing) {
         loop {
             seal::clean(&self.storage, ShardId::FIRST).expect("readable");
             let next = seal::next(&self.storage, ShardId::FIRST, &sealing, LogTime::new(self.at));
             let Some(next) = next.expect("readable") else { break };
             self.put(next);
         }
-        let mut from = Some(Offset::default());
-        while let Some(offset) = from {
-            let found = rewrite::next(&self.storage, ShardId::FIRST, offset).expect("readable");
-            if let Some(segment) = found.0 {
-                self.put(segment);
+        for is_merge in [false, true] {
+            let mut from = Some(Offset::default());
+            while let Some(offset) = from {
+                let (storage, now) = (&self.storage, LogTime::new(self.at));
+                let found = if is_merge {
+                    rewrite::merge(storage, ShardId::FIRST, &sealing, now, offset)
+                } else {
+                    rewrite::next(storage, ShardId::FIRST, offset)
+                };
+                let (segment, next) = found.expect("readable");
+                if let Some(segment) = segment {
+                    self.put(segment);
+                }
+                from = next;
             }
-            from = found.1;
         }
     }
 
     fn put(&mut self, segment: Seal) {
-        for step in segment.encode().expect("encoded").steps {
+        for step in segment.encode(&self.storage).expect("encoded").steps {
             assert!(self.machine.seal(step).expect("written"), "nothing has changed it");
         }
     }
 
-    fn page(&self, from: Offset, messages: usize, sources: Sources) -> StreamPage {
+    pub(super) fn page(&self, from: Offset, messages: usize, sources: Sources) -> StreamPage {
         let limit = PageLimit { messages, bytes: usize::MAX, sources };
         stream::read(&self.storage, ShardId::FIRST, from, limit).expect("readable")
     }
@@ -204,7 +224,7 @@ impl Replica {
         }
     }
 
-    fn buckets(
+    pub(super) fn buckets(
         &self,
         device: &str,
         name: &str,
@@ -213,14 +233,16 @@ impl Replica {
     ) -> Vec<Bucket> {
         let device: DeviceId = device.parse().expect("a legal id");
         let path = &Path::parse(name).expect("a legal name").segments;
-        let (mut all, mut after) = (Vec::new(), None);
+        let subject = Subject::new(&self.storage, ShardId::FIRST, &device).expect("readable");
+        let chart = Chart { path, times: times.clone(), grid: Grid::new(every_ms).expect("not 0") };
+        let (mut all, mut after, mut progress) = (Buckets::default(), None, None);
         loop {
-            let (times, grid) = (times.clone(), Grid::new(every_ms));
-            let wanted = Wanted { name, path, times, after, grid, limit: 0 };
-            let page = series(&self.storage, ShardId::FIRST, &device, wanted).expect("readable");
-            readings::extend(&mut all, page.buckets);
-            let Some(next) = page.next else { return all };
-            after = Some(next);
+            let page = subject.buckets(&chart, after, progress).expect("readable");
+            all.extend(page.buckets);
+            (after, progress) = (page.next, page.progress);
+            if after.is_none() {
+                return all.into_vec();
+            }
         }
     }
 
@@ -295,7 +317,8 @@ fn no_record_of_a_segment_is_written_after_another_has_taken_its_place() {
     let [mut replica, _] = futures::executor::block_on(both(vec![send(1), send(1), send(500)]));
     let late =
         seal::next(&replica.storage, ShardId::FIRST, &Sealing::default(), LogTime::new(1 << 40));
-    let late = late.expect("readable").expect("old enough").encode().expect("encoded");
+    let late =
+        late.expect("readable").expect("old enough").encode(&replica.storage).expect("encoded");
     replica.seal(100);
     for step in late.steps {
         assert!(!replica.machine.seal(step).expect("readable"));

@@ -1,15 +1,16 @@
-//! Cuts: what retention removes from segments.
+//! Cuts: what retention and erasure remove from segments.
 //!
 //! A file is never changed. A segment notes which devices and sources have lost messages, and readers leave these out.
 
 use drover_core::change::Thinning;
-use drover_core::ids::{DeviceId, Offset, ShardId};
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::Sources;
 use drover_proto::record;
 use prost::Message as _;
 
-use super::seal::run_key;
 use super::{corrupt, runs_of};
+use crate::storage::keys::Shelf;
+use crate::storage::occupancy::stored_part;
 use crate::storage::{Error, Storage, Table, Write, keys};
 use crate::wire::record::source_from_record;
 
@@ -27,10 +28,28 @@ pub fn drop_segment(
     Ok(writes)
 }
 
+pub(super) fn shelf(run: &record::SegmentRun) -> Shelf {
+    Shelf::of(source_from_record(run.source()))
+}
+
+/// The key of a sealed run in the history of its device.
+pub(super) fn run_key(shard: ShardId, run: &record::SegmentRun) -> Vec<u8> {
+    let (at, first) = (LogTime::new(run.first_at_ms), Offset::new(run.first_offset));
+    keys::history(shard, &run.device, shelf(run).sealed(), at, first)
+}
+
 /// The writes that delete runs from the history.
 pub(super) fn delete_runs(shard: ShardId, runs: &[record::SegmentRun]) -> Vec<Write> {
     let delete = |run| Write::Delete { table: Table::History, key: run_key(shard, run) };
     runs.iter().map(delete).collect()
+}
+
+/// Why messages are removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    Retention,
+    /// The file must be written anew.
+    Erasure,
 }
 
 /// The writes that remove the messages of some devices or sources.
@@ -39,20 +58,37 @@ pub fn thin_segment(
     shard: ShardId,
     chunk: &record::Chunk,
     thinning: &Thinning,
+    cause: Cause,
 ) -> Result<Vec<Write>, Error> {
     let (first, segment) = segment(shard, chunk)?;
     if segment.end <= thinning.from.get() || thinning.before <= first {
         return Ok(Vec::new());
     }
+    let is_meant =
+        |run: &record::SegmentRun| thinning.removes(&run.device, source_from_record(run.source()));
+    let runs = runs_of(storage, shard, first, segment.version)?;
+    // Retention may have removed their runs already, and left their rows in the file.
+    let hides_them = |removal: &record::Removal| {
+        let is_theirs = |id: &String| thinning.devices.contains(id.as_str());
+        removal.devices.is_empty() || removal.devices.iter().any(is_theirs)
+    };
+    let has_rows = runs.iter().any(is_meant) || segment.removals.iter().any(hides_them);
+    if cause == Cause::Erasure && !has_rows {
+        return Ok(Vec::new());
+    }
     let mut segment = segment.clone();
-    let removal = add(&mut segment.removals, thinning);
+    let mut thinning = thinning.clone();
+    if cause == Cause::Erasure {
+        segment.has_erased = true;
+        // The stream may begin within this segment, whose file still has the earlier rows.
+        thinning.from = thinning.from.min(first);
+    }
+    let removal = add(&mut segment.removals, &thinning);
     // What has been removed in several steps has no run any more, either.
     let is_whole = removal.from <= first.get() && segment.end <= removal.before;
-    let is_removed = |run: &record::SegmentRun| {
-        is_whole && thinning.removes(&run.device, source_from_record(run.source()))
-    };
-    let runs = runs_of(storage, shard, first, segment.version)?;
-    let (removed, runs): (Vec<_>, Vec<_>) = runs.into_iter().partition(is_removed);
+    let (removed, runs): (Vec<_>, Vec<_>) =
+        runs.into_iter().partition(|run| is_whole && is_meant(run));
+    segment.weight = segment.weight.map(|weight| weight_of(&runs, weight));
     let mut writes = delete_runs(shard, &removed);
     let put = |table, key, value: Vec<u8>| Write::Put { table, key, value: value.into() };
     let index = keys::segment_runs(shard, first, segment.version);
@@ -60,6 +96,14 @@ pub fn thin_segment(
     let chunk = record::Chunk { segment: Some(segment), ..chunk.clone() };
     writes.push(put(Table::Stream, keys::chunk(shard, first), chunk.encode_to_vec()));
     Ok(writes)
+}
+
+/// The runs that are left count with their share of the file, although it shrinks only when it is written anew.
+fn weight_of(runs: &[record::SegmentRun], former: record::Weight) -> record::Weight {
+    let imports = runs.iter().filter(|run| run.source() == record::Source::Imports);
+    let item_bytes = runs.iter().map(|run| run.bytes).sum();
+    let import_bytes = imports.map(|run| run.bytes).sum();
+    record::Weight { stored_bytes: stored_part(former, item_bytes), item_bytes, import_bytes }
 }
 
 /// Notes what is removed, and answers it together with an earlier removal that it continues.

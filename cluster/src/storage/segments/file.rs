@@ -1,31 +1,24 @@
-//! Writes messages into a Parquet file, and reads them back byte for byte.
+//! Writes messages into a Parquet file: one row for each sample, and at least one for each item.
 
 use std::ops::Range;
-use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
-use drover_core::change::Message;
-use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, SessionEpoch, ShardId};
-use drover_core::message::authentication_kind;
-use drover_core::message::{Source, StoredMessage};
-use parquet::column::reader::ColumnReaderImpl;
+use bytes::Bytes;
+use drover_core::ids::LogTime;
+use drover_core::message::StoredMessage;
+use drover_core::readings::samples::Sample;
 use parquet::data_type::{ByteArray, ByteArrayType, DataType, DoubleType, Int64Type};
 use parquet::errors::ParquetError;
-use parquet::file::metadata::{
-    PageIndexPolicy, ParquetMetaData, ParquetMetaDataOptions, ParquetMetaDataReader,
-    ParquetStatisticsPolicy,
-};
-use parquet::file::page_index::offset_index::PageLocation;
-use parquet::file::serialized_reader::SerializedPageReader;
 use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 
-use super::pieces::Pieces;
-use super::readings::{Readings, Series};
-use super::schema::{self, Leaf};
+use super::deltas;
+pub use super::reader::Reader;
+use super::readings::{self, Collector, Readings, Series};
+use super::schema::{self, Form};
+use super::shapes::{Known, Shaper};
 use crate::wire::message::{Content, Property};
 use crate::wire::notifications;
 
-/// Limit of the properties in one file. Writing takes more than 100 bytes of memory for each, however short it is.
+/// Limit of the properties in one file, and of its JSON objects. Writing takes more than 100 bytes of memory for each.
 pub(crate) const PROPERTIES_MAX: usize = 512 * 1024;
 
 /// A file, and where its index begins.
@@ -33,76 +26,221 @@ pub struct File {
     pub bytes: Bytes,
     /// Everything from here on describes the columns.
     pub index_at: usize,
+    /// The rows of each message.
+    pub(super) rows: Vec<Range<usize>>,
+    /// The time of each row.
+    pub(super) times: Vec<LogTime>,
 }
 
-/// Writes messages in this order into a file.
+/// Sees each sample while a file is written.
+pub(super) type Look<'a> = &'a mut dyn FnMut(&StoredMessage, &Sample);
+
+/// Writes messages in this order as the file of a segment.
 pub fn write(messages: &[StoredMessage]) -> Result<File, ParquetError> {
-    let rows: Vec<_> = messages.iter().map(Row::of).collect();
-    let json = rows.iter().enumerate().filter(|(_, row)| row.is_telemetry);
-    let readings = Readings::of(json.filter_map(|(place, row)| Some((place, row.content.json()?))));
-    let schema = schema::schema(&readings.names)?;
+    write_as(Form::Segment, messages, &mut |_, _| {})
+}
+
+/// Writes messages in this order as a file for other programs.
+pub fn archive(messages: &[StoredMessage]) -> Result<Bytes, ParquetError> {
+    Ok(write_as(Form::Archive, messages, &mut |_, _| {})?.bytes)
+}
+
+pub(super) fn write_as(
+    form: Form,
+    messages: &[StoredMessage],
+    look: Look<'_>,
+) -> Result<File, ParquetError> {
+    let table = Table::of(form, messages, look);
+    let Readings { names, series, .. } = &table.readings;
+    let (schema, properties) = (schema::schema(form, names)?, schema::properties(form, names)?);
     let mut bytes = Vec::new();
-    let mut file = SerializedFileWriter::new(&mut bytes, schema, schema::properties()?.into())?;
+    let mut file = SerializedFileWriter::new(&mut bytes, schema, properties.into())?;
     let mut group = file.next_row_group()?;
-    write_facts(&mut group, messages, &rows)?;
-    for series in &readings.series {
-        write_reading(&mut group, series, rows.len())?;
-    }
+    table.write_facts(&mut group)?;
+    let decimals = series.iter().map(|series| table.write_reading(&mut group, series));
+    let decimals = decimals.collect::<Result<Vec<_>, _>>()?;
     group.close()?;
     let index_at = file.bytes_written();
-    for fact in readings.metadata() {
-        file.append_key_value_metadata(fact);
+    if form == Form::Segment {
+        for fact in table.readings.metadata(&decimals) {
+            file.append_key_value_metadata(fact);
+        }
     }
     file.close()?;
-    Ok(File { bytes: bytes.into(), index_at })
+    let rows = table.items.into_iter().map(|item| item.rows).collect();
+    Ok(File { bytes: bytes.into(), index_at, rows, times: table.times })
 }
 
-/// The content of a message, for the columns that people read.
-struct Row {
-    is_telemetry: bool,
+struct Item<'a> {
+    stored: &'a StoredMessage,
     content: Content,
     /// The stored bytes, if the content does not reproduce them.
     encoded: Option<Bytes>,
+    rows: Range<usize>,
 }
 
-impl Row {
-    fn of(stored: &StoredMessage) -> Self {
-        let content = notifications::content(stored).unwrap_or_default();
-        let is_telemetry = stored.source == Source::Telemetry;
-        let is_complete = is_telemetry && content.clone().encode().0 == stored.message.0;
-        let encoded = (!is_complete).then(|| stored.message.0.clone());
-        Self { is_telemetry, content, encoded }
-    }
-
-    fn body(&self, is_text: bool) -> Option<ByteArray> {
-        let body = &self.content.body;
-        (std::str::from_utf8(body).is_ok() == is_text).then(|| body.clone().into())
-    }
+struct Table<'a> {
+    form: Form,
+    items: Vec<Item<'a>>,
+    times: Vec<LogTime>,
+    readings: Readings,
 }
 
 type RowGroup<'a, 'b> = SerializedRowGroupWriter<'a, &'b mut Vec<u8>>;
 
-fn write_facts(
-    group: &mut RowGroup<'_, '_>,
-    messages: &[StoredMessage],
-    rows: &[Row],
-) -> Result<(), ParquetError> {
-    let text = |text: &'static str| Some(ByteArray::from(Bytes::from(text)));
-    let number = |number: u64| Some(number.cast_signed());
-    let all = messages.iter();
-    column::<ByteArrayType>(group, all.clone().map(|one| Some(one.device.as_str().into())))?;
-    column::<Int64Type>(group, all.clone().map(|one| number(one.at.get())))?;
-    column::<Int64Type>(group, all.clone().map(|one| number(one.offset.get())))?;
-    column::<ByteArrayType>(group, all.clone().map(|one| text(one.source.name())))?;
-    column::<ByteArrayType>(group, rows.iter().map(|row| row.body(true)))?;
-    column::<ByteArrayType>(group, rows.iter().map(|row| row.body(false)))?;
-    properties(group, rows.iter().map(|row| &*row.content.system))?;
-    properties(group, rows.iter().map(|row| &*row.content.application))?;
-    column::<Int64Type>(group, all.clone().map(|one| number(one.generation.get())))?;
-    let connection = |one: &StoredMessage| one.epoch.and_then(|epoch| number(epoch.get()));
-    column::<Int64Type>(group, all.clone().map(connection))?;
-    column::<ByteArrayType>(group, all.map(|one| text(one.authentication)))?;
-    column::<ByteArrayType>(group, rows.iter().map(|row| row.encoded.clone().map(ByteArray::from)))
+impl<'a> Table<'a> {
+    fn of(form: Form, messages: &'a [StoredMessage], look: Look<'_>) -> Self {
+        let (mut times, mut readings) = (Vec::with_capacity(messages.len()), Collector::default());
+        let item = |stored: &'a StoredMessage| {
+            let is_shown = form == Form::Archive || stored.source.has_samples();
+            let content = is_shown.then(|| notifications::content(stored).ok()).flatten();
+            let mut content = content.unwrap_or_default();
+            let first = times.len();
+            for sample in content.samples(stored.at, stored.source) {
+                readings.add(times.len(), &sample.values);
+                times.push(sample.time);
+                look(stored, &sample);
+            }
+            times.resize(times.len().max(first + 1), stored.at);
+            let is_complete =
+                stored.source.has_samples() && content.clone().encode().0 == stored.message.0;
+            if !is_complete && form == Form::Segment {
+                content = Content::default();
+            }
+            let encoded = (!is_complete).then(|| stored.message.0.clone());
+            Item { stored, content, encoded, rows: first..times.len() }
+        };
+        let items = messages.iter().map(item).collect();
+        Self { form, items, times, readings: readings.finish() }
+    }
+
+    /// The item of each row.
+    fn all(&self) -> impl Iterator<Item = &Item<'a>> {
+        self.items.iter().flat_map(|item| std::iter::repeat_n(item, item.rows.len()))
+    }
+
+    /// The item of each row that is the first of its item.
+    fn firsts(&self) -> impl Iterator<Item = Option<&Item<'a>>> {
+        self.all().enumerate().map(|(row, item)| (row == item.rows.start).then_some(item))
+    }
+
+    fn write_facts(&self, group: &mut RowGroup<'_, '_>) -> Result<(), ParquetError> {
+        let text = |text: &'static str| Some(ByteArray::from(Bytes::from(text)));
+        let all = || self.all().map(|item| item.stored);
+        let mut former = ByteArray::from("");
+        let device = |stored: &StoredMessage| {
+            if former.data() != stored.device.as_str().as_bytes() {
+                former = stored.device.as_str().into();
+            }
+            Some(former.clone())
+        };
+        column::<ByteArrayType>(group, all().map(device))?;
+        self.integers(group, self.times.iter().map(|time| Some(time.get())))?;
+        self.integers(group, all().map(|one| Some(one.offset.get())))?;
+        column::<ByteArrayType>(group, all().map(|one| text(one.source.name())))?;
+        let body = |is_text: bool| {
+            self.firsts().map(move |item| {
+                let body = &item?.content.body;
+                (str::from_utf8(body).is_ok() == is_text).then(|| ByteArray::from(body.clone()))
+            })
+        };
+        match self.form {
+            Form::Segment => column::<ByteArrayType>(group, self.shapes())?,
+            Form::Archive => column::<ByteArrayType>(group, body(true))?,
+        }
+        column::<ByteArrayType>(group, body(false))?;
+        properties(
+            group,
+            self.firsts().map(|item| item.map_or(&[][..], |item| &item.content.system)),
+        )?;
+        properties(
+            group,
+            self.firsts().map(|item| item.map_or(&[][..], |item| &item.content.application)),
+        )?;
+        self.integers(group, all().map(|one| Some(one.generation.get())))?;
+        self.integers(group, all().map(|one| Some(one.epoch?.get())))?;
+        column::<ByteArrayType>(group, all().map(|one| text(one.authentication)))?;
+        column::<ByteArrayType>(
+            group,
+            self.firsts().map(|item| item?.encoded.clone().map(ByteArray::from)),
+        )?;
+        let since = |time: &LogTime| if self.form == Form::Segment { time.get() } else { 0 };
+        self.integers(
+            group,
+            all().zip(&self.times).map(|(one, time)| Some(one.at.get().wrapping_sub(since(time)))),
+        )?;
+        self.integers(
+            group,
+            self.all().enumerate().map(|(row, item)| Some((row - item.rows.start) as u64)),
+        )
+    }
+
+    /// The shape of each row. Those of a body that is not text are null.
+    fn shapes(&self) -> impl Iterator<Item = Option<ByteArray>> {
+        let (series, mut shaper) = (&self.readings.series, Shaper::default());
+        let mut next = vec![0; series.len()];
+        self.items.iter().flat_map(move |item| {
+            let known = |row| {
+                let numbers =
+                    series.iter().zip(&mut next).zip(0..).filter_map(|((series, next), column)| {
+                        let is_there = series.rows.get(*next) == Some(&row);
+                        *next += usize::from(is_there);
+                        is_there.then(|| (column, series.numbers[*next - 1]))
+                    });
+                Known { time: self.times[row], numbers: numbers.collect() }
+            };
+            let rows: Vec<_> = item.rows.clone().map(known).collect();
+            let shapes = str::from_utf8(&item.content.body).map(|body| shaper.shapes(body, &rows));
+            let shapes = shapes.unwrap_or_default().into_iter().map(|shape| Some(shape.into()));
+            shapes.chain(std::iter::repeat(None)).take(rows.len())
+        })
+    }
+
+    fn integers(
+        &self,
+        group: &mut RowGroup<'_, '_>,
+        values: impl Iterator<Item = Option<u64>>,
+    ) -> Result<(), ParquetError> {
+        let (mut present, levels) = split(values.map(|value| value.map(u64::cast_signed)));
+        if self.form == Form::Segment {
+            deltas::encode(&mut present, (0..levels.len()).filter(|row| levels[*row] > 0));
+        }
+        levels_and_values::<Int64Type>(group, &present, &levels, None)
+    }
+
+    /// Returns the column's [`Series::decimals`].
+    fn write_reading(
+        &self,
+        group: &mut RowGroup<'_, '_>,
+        series: &Series,
+    ) -> Result<Option<u8>, ParquetError> {
+        let mut levels = vec![0; self.times.len()];
+        for row in &series.rows {
+            levels[*row] = 1;
+        }
+        if self.form == Form::Archive {
+            return levels_and_values::<DoubleType>(group, &series.numbers, &levels, None)
+                .map(|()| None);
+        }
+        let decimals = series.decimals();
+        let mut integers: Vec<_> = series
+            .numbers
+            .iter()
+            .filter_map(|number| readings::integer(*number, decimals))
+            .collect();
+        deltas::encode(&mut integers, series.rows.iter().copied());
+        levels_and_values::<Int64Type>(group, &integers, &levels, None).map(|()| decimals)
+    }
+}
+
+/// The values that are not null, and the definition level of each.
+fn split<T>(values: impl Iterator<Item = Option<T>>) -> (Vec<T>, Vec<i16>) {
+    let (mut present, mut levels) = (Vec::new(), Vec::new());
+    for value in values {
+        levels.push(i16::from(value.is_some()));
+        present.extend(value);
+    }
+    (present, levels)
 }
 
 /// Writes the next column. `None` is null, which a required column never has.
@@ -110,11 +248,7 @@ fn column<T: DataType>(
     group: &mut RowGroup<'_, '_>,
     values: impl Iterator<Item = Option<T::T>>,
 ) -> Result<(), ParquetError> {
-    let (mut present, mut levels) = (Vec::new(), Vec::new());
-    for value in values {
-        levels.push(i16::from(value.is_some()));
-        present.extend(value);
-    }
+    let (present, levels) = split(values);
     levels_and_values::<T>(group, &present, &levels, None)
 }
 
@@ -129,7 +263,7 @@ fn levels_and_values<T: DataType>(
     column.close()
 }
 
-fn general(problem: impl ToString) -> ParquetError {
+pub(super) fn general(problem: impl ToString) -> ParquetError {
     ParquetError::General(problem.to_string())
 }
 
@@ -158,222 +292,4 @@ fn properties<'a>(
     }
     levels_and_values::<ByteArrayType>(group, &keys, &key_levels, Some(&repetitions))?;
     levels_and_values::<ByteArrayType>(group, &values, &value_levels, Some(&repetitions))
-}
-
-fn write_reading(
-    group: &mut RowGroup<'_, '_>,
-    series: &Series,
-    rows: usize,
-) -> Result<(), ParquetError> {
-    let mut levels = vec![0; rows];
-    for row in &series.rows {
-        levels[*row] = 1;
-    }
-    levels_and_values::<DoubleType>(group, &series.numbers, &levels, None)
-}
-
-/// An open file. The caller loads the pieces of the rows that it reads.
-pub(super) struct Reader {
-    pub(super) pieces: Arc<Pieces>,
-    /// What the end of the file says about its columns and pages.
-    pub(super) columns: Arc<ParquetMetaData>,
-}
-
-/// Parses the index of a file, which `pieces` must contain.
-pub(super) fn footer(pieces: &Pieces) -> Result<ParquetMetaData, ParquetError> {
-    let without_statistics = ParquetMetaDataOptions::new()
-        .with_column_stats_policy(ParquetStatisticsPolicy::SkipAll)
-        .with_encoding_stats_policy(ParquetStatisticsPolicy::SkipAll)
-        .with_size_stats_policy(ParquetStatisticsPolicy::SkipAll);
-    ParquetMetaDataReader::new()
-        .with_offset_index_policy(PageIndexPolicy::Required)
-        .with_metadata_options(Some(without_statistics))
-        .parse_and_finish(pieces)
-}
-
-impl Reader {
-    fn pages(&self, leaf: usize) -> Option<&Vec<PageLocation>> {
-        Some(self.columns.offset_index()?.first()?.get(leaf)?.page_locations())
-    }
-
-    /// Where the dictionary of a column is in the file, and where its pages with these rows are.
-    #[expect(clippy::cast_sign_loss, reason = "places and sizes in a file are not negative")]
-    pub(super) fn bytes_of(&self, leaf: usize, rows: &Range<usize>) -> [Range<usize>; 2] {
-        let (start, length) = self.columns.row_group(0).column(leaf).byte_range();
-        let pages = self.pages(leaf).map_or(&[][..], Vec::as_slice);
-        let begun_before =
-            |row| pages.partition_point(|page| (page.first_row_index as usize) < row);
-        let place = |page: usize| {
-            pages.get(page).map_or((start + length) as usize, |page| page.offset as usize)
-        };
-        let first = begun_before(rows.start + 1).saturating_sub(1);
-        [start as usize..place(0), place(first)..place(begun_before(rows.end))]
-    }
-
-    /// The messages in these rows, in the order of the rows.
-    pub(super) fn messages(
-        &self,
-        shard: ShardId,
-        rows: Range<usize>,
-    ) -> Result<Vec<StoredMessage>, ParquetError> {
-        let facts = Facts::read(self, &rows)?;
-        let mut encoded = self.encoded(&rows)?.into_iter();
-        let mut device: Option<DeviceId> = None;
-        let mut messages = Vec::with_capacity(rows.len());
-        for row in 0..rows.len() {
-            let name = facts.devices[row].as_utf8()?;
-            let device = match device.take_if(|last| last.as_str() == name) {
-                Some(last) => device.insert(last),
-                None => device.insert(DeviceId::from_key(name).map_err(general)?),
-            };
-            let source = Source::from_name(facts.sources[row].as_utf8()?);
-            messages.push(StoredMessage {
-                shard,
-                offset: Offset::new(facts.offsets[row].cast_unsigned()),
-                at: LogTime::new(facts.times[row].cast_unsigned()),
-                device: device.clone(),
-                generation: GenerationId::new(facts.generations[row].cast_unsigned()),
-                epoch: facts.connections[row].map(|epoch| SessionEpoch::new(epoch.cast_unsigned())),
-                authentication: authentication_kind(facts.authentications[row].as_utf8()?),
-                source: source.ok_or_else(|| general("there is no such source"))?,
-                message: encoded.next().ok_or_else(|| general("a message is missing"))?,
-            });
-        }
-        Ok(messages)
-    }
-
-    /// The messages as they were stored before.
-    fn encoded(&self, rows: &Range<usize>) -> Result<Vec<Message>, ParquetError> {
-        let text = self.optional::<ByteArrayType>(Leaf::Body.index(), rows)?;
-        let binary = self.optional::<ByteArrayType>(Leaf::BinaryBody.index(), rows)?;
-        let system = self.map(Leaf::SystemKey, Leaf::SystemValue, rows)?;
-        let application = self.map(Leaf::PropertyKey, Leaf::PropertyValue, rows)?;
-        let whole = self.optional::<ByteArrayType>(Leaf::Encoded.index(), rows)?;
-        let mut bytes = BytesMut::new();
-        let mut ends = Vec::with_capacity(rows.len());
-        let bodies = text.into_iter().zip(binary).zip(whole);
-        for (((text, binary), whole), (system, application)) in
-            bodies.zip(system.into_iter().zip(application))
-        {
-            if let Some(whole) = whole {
-                bytes.extend_from_slice(whole.data());
-            } else {
-                let body = text.or(binary).map(|body| Bytes::copy_from_slice(body.data()));
-                let content = Content { body: body.unwrap_or_default(), system, application };
-                bytes.extend_from_slice(&content.encode().0);
-            }
-            ends.push(bytes.len());
-        }
-        let (bytes, mut start) = (bytes.freeze(), 0);
-        let message = |end| Message(bytes.slice(std::mem::replace(&mut start, end)..end));
-        Ok(ends.into_iter().map(message).collect())
-    }
-
-    pub(super) fn required<T: DataType>(
-        &self,
-        leaf: Leaf,
-        rows: &Range<usize>,
-    ) -> Result<Vec<T::T>, ParquetError> {
-        self.read::<T>(leaf.index(), rows).map(|column| column.values)
-    }
-
-    pub(super) fn optional<T: DataType>(
-        &self,
-        leaf: usize,
-        rows: &Range<usize>,
-    ) -> Result<Vec<Option<T::T>>, ParquetError> {
-        let column = self.read::<T>(leaf, rows)?;
-        let mut values = column.values.into_iter();
-        Ok(column
-            .definitions
-            .iter()
-            .map(|level| (*level > 0).then(|| values.next()).flatten())
-            .collect())
-    }
-
-    fn map(
-        &self,
-        keys: Leaf,
-        values: Leaf,
-        rows: &Range<usize>,
-    ) -> Result<Vec<Vec<Property>>, ParquetError> {
-        let keys = self.read::<ByteArrayType>(keys.index(), rows)?;
-        let values = self.read::<ByteArrayType>(values.index(), rows)?;
-        let (mut names, mut texts) = (keys.values.iter(), values.values.iter());
-        let text = |text: Option<&ByteArray>| {
-            text.ok_or_else(|| general("a property is missing"))?.as_utf8().map(str::to_owned)
-        };
-        let mut maps: Vec<Vec<Property>> = Vec::with_capacity(rows.len());
-        for (level, repetition) in values.definitions.iter().zip(&keys.repetitions) {
-            if *repetition == 0 {
-                maps.push(Vec::new());
-            }
-            if *level > 0 {
-                let key = text(names.next())?;
-                let value = (*level > 1).then(|| text(texts.next())).transpose()?;
-                if let Some(map) = maps.last_mut() {
-                    map.push((key, value));
-                }
-            }
-        }
-        Ok(maps)
-    }
-
-    fn read<T: DataType>(
-        &self,
-        leaf: usize,
-        rows: &Range<usize>,
-    ) -> Result<Column<T>, ParquetError> {
-        let group = self.columns.row_group(0);
-        let total = usize::try_from(group.num_rows()).map_err(general)?;
-        let pages = self.pages(leaf).cloned();
-        let reader =
-            SerializedPageReader::new(Arc::clone(&self.pieces), group.column(leaf), total, pages)?;
-        let description = self.columns.file_metadata().schema_descr().column(leaf);
-        let mut reader = ColumnReaderImpl::<T>::new(description, Box::new(reader));
-        reader.skip_records(rows.start)?;
-        let mut column =
-            Column { values: Vec::new(), definitions: Vec::new(), repetitions: Vec::new() };
-        let (read, ..) = reader.read_records(
-            rows.len(),
-            Some(&mut column.definitions),
-            Some(&mut column.repetitions),
-            &mut column.values,
-        )?;
-        if read != rows.len() {
-            return Err(general(format!("column {leaf} has {read} of {} rows", rows.len())));
-        }
-        Ok(column)
-    }
-}
-
-struct Column<T: DataType> {
-    values: Vec<T::T>,
-    definitions: Vec<i16>,
-    repetitions: Vec<i16>,
-}
-
-/// What the hub itself says about the messages.
-struct Facts {
-    devices: Vec<ByteArray>,
-    times: Vec<i64>,
-    offsets: Vec<i64>,
-    sources: Vec<ByteArray>,
-    generations: Vec<i64>,
-    connections: Vec<Option<i64>>,
-    authentications: Vec<ByteArray>,
-}
-
-impl Facts {
-    fn read(file: &Reader, rows: &Range<usize>) -> Result<Self, ParquetError> {
-        Ok(Self {
-            devices: file.required::<ByteArrayType>(Leaf::Device, rows)?,
-            times: file.required::<Int64Type>(Leaf::Time, rows)?,
-            offsets: file.required::<Int64Type>(Leaf::Offset, rows)?,
-            sources: file.required::<ByteArrayType>(Leaf::Source, rows)?,
-            generations: file.required::<Int64Type>(Leaf::Generation, rows)?,
-            connections: file.optional::<Int64Type>(Leaf::Connection.index(), rows)?,
-            authentications: file.required::<ByteArrayType>(Leaf::Authentication, rows)?,
-        })
-    }
 }

@@ -11,8 +11,9 @@ use prost::Message as _;
 
 use super::{Segment, corrupt};
 use crate::storage::keys::Shelf;
-use crate::storage::stream::{View, earliest_stamp};
+use crate::storage::stream::earliest_stamp;
 use crate::storage::{Error, Order, Record, ScanLimit, Storage, Table, keys};
+use crate::wire::record::source_from_record;
 
 /// Rows read at once for a page.
 const ROWS_AT_ONCE: usize = 1_024;
@@ -30,17 +31,6 @@ pub struct Sealed<'a> {
     shelves: Vec<Runs>,
     /// The runs of the segment that is being read.
     open: Option<Open<'a>>,
-}
-
-/// A device's telemetry in one segment.
-pub struct Rows<'a> {
-    pub segment: Segment<'a>,
-    /// Never empty.
-    pub rows: Range<usize>,
-    /// No row is older.
-    pub first_at: LogTime,
-    /// No row is newer.
-    pub last_at: LogTime,
 }
 
 struct Run {
@@ -121,35 +111,6 @@ impl<'a> Sealed<'a> {
         Ok(Self { storage, shard, stream, sources, times, from, shelves, open: None })
     }
 
-    /// Telemetry after an offset, for [`Self::next_rows`]. `None`: none of it is sealed, or the log's time was set back, so that the
-    /// stamps of a run say nothing about its rows.
-    pub(in crate::storage) fn telemetry(
-        storage: &'a dyn Storage,
-        shard: ShardId,
-        view: &'a View,
-        device: &DeviceId,
-        times: &Range<LogTime>,
-        after: Option<Offset>,
-    ) -> Result<Option<Self>, Error> {
-        let (stream, from) = (&view.stream, view.following(after));
-        let open =
-            || Self::new(storage, shard, stream, device, Sources::TELEMETRY, times.clone(), from);
-        (from < view.sealed.until && stream.regressions.is_empty()).then(open).transpose()
-    }
-
-    /// The wanted rows of the next segment. A device has one run of telemetry in a segment.
-    pub(in crate::storage) fn next_rows(&mut self) -> Result<Option<Rows<'a>>, Error> {
-        while let Some((segment, runs)) = self.next_segment()? {
-            let Some(run) = runs.first() else { continue };
-            let rows = self.wanted(&segment, run)?;
-            if !rows.is_empty() {
-                let (first_at, last_at) = (run.first_at, LogTime::new(run.record.last_at_ms));
-                return Ok(Some(Rows { segment, rows, first_at, last_at }));
-            }
-        }
-        Ok(None)
-    }
-
     pub fn next_message(&mut self) -> Result<Option<StoredMessage>, Error> {
         loop {
             if let Some(open) = &mut self.open {
@@ -171,6 +132,10 @@ impl<'a> Sealed<'a> {
     /// The next segment with messages of the device, and their runs. `None` after the last.
     fn next_segment(&mut self) -> Result<Option<(Segment<'a>, Vec<Run>)>, Error> {
         while let Some((first, mut runs)) = self.next_runs()? {
+            runs.retain(|run| self.sources.has(source_from_record(run.record.source())));
+            if runs.is_empty() {
+                continue;
+            }
             let segment = Segment::at(self.storage, self.shard, first)?;
             if let Some(segment) = segment.filter(|segment| self.from < segment.end()) {
                 runs.retain(|run| run.record.version == segment.version());
@@ -235,7 +200,7 @@ impl Open<'_> {
     }
 }
 
-fn rows(run: &record::HistoryRun) -> Range<usize> {
+pub(in crate::storage) fn rows(run: &record::HistoryRun) -> Range<usize> {
     run.row as usize..(run.row + run.count) as usize
 }
 

@@ -1,10 +1,11 @@
 //! Segments: old parts of a shard's stream, each in one Parquet file (`docs/decisions/0017`).
 //!
-//! A segment takes the place of the chunks that it was made from, and has the same first key. Its rows are sorted by device, so a
-//! device's messages stand together, and the history names their rows. Each replica seals on its own. That changes no offset and
+//! A segment takes the place of the chunks that it was made from, and has the same first key. A device's messages stand
+//! together, and the history names their rows. Each replica seals on its own. That changes no offset and
 //! no byte that a reader gets.
 
 pub mod cut;
+mod deltas;
 pub mod file;
 mod footers;
 pub mod history;
@@ -12,10 +13,13 @@ pub mod numbers;
 pub mod parts;
 mod pieces;
 mod read_ahead;
+mod reader;
 mod readings;
 pub mod rewrite;
 mod schema;
 pub mod seal;
+mod shapes;
+pub mod steps;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,13 +32,12 @@ use drover_proto::record;
 use parquet::errors::ParquetError;
 use prost::Message as _;
 
-use self::file::Reader;
 use self::footers::FileId;
 pub use self::footers::Footers;
 use self::pieces::{Pieces, UNSTATED_PIECE_BYTES};
 pub use self::read_ahead::ReadAhead;
+use self::reader::Reader;
 pub use self::readings::ReadingColumns;
-use self::schema::Leaf;
 use super::{Error, Storage, Table, Write, keys, stream};
 
 /// How far a stream is sealed.
@@ -42,6 +45,8 @@ use super::{Error, Storage, Table, Write, keys, stream};
 pub struct SealState {
     /// The first offset that is not sealed.
     pub until: Offset,
+    /// The first offset whose samples are not in the rollups. It is behind `until` only after an upgrade to feature level 4.
+    pub rolled: Offset,
     /// How often a segment was put in place. A read that saw another number may have missed records.
     changes: u64,
 }
@@ -50,17 +55,19 @@ impl SealState {
     pub fn of(storage: &dyn Storage, shard: ShardId) -> Result<Self, Error> {
         let value = storage.get(Table::Segment, &keys::sealed(shard))?;
         let Some(value) = value else { return Ok(Self::default()) };
-        let numbers = value.split_first_chunk::<8>().and_then(|(until, changes)| {
-            Some((u64::from_be_bytes(*until), u64::from_be_bytes(changes.try_into().ok()?)))
-        });
-        let numbers = numbers.ok_or_else(|| corrupt(shard, "how far it is sealed cannot be read"));
-        let (until, changes) = numbers?;
-        Ok(Self { until: Offset::new(until), changes })
+        let (until, changes, rolled) = match value.as_chunks::<8>() {
+            (&[until, changes], []) => (until, changes, [0; 8]),
+            (&[until, changes, rolled], []) => (until, changes, rolled),
+            _ => return Err(corrupt(shard, "how far it is sealed cannot be read")),
+        };
+        let [until, changes, rolled] = [until, changes, rolled].map(u64::from_be_bytes);
+        Ok(Self { until: Offset::new(until), rolled: Offset::new(rolled), changes })
     }
 
-    /// The write after another segment was put in place.
-    fn advanced(self, shard: ShardId, until: Offset) -> Write {
-        let numbers = [until.get(), self.changes + 1].map(u64::to_be_bytes);
+    /// The write after a segment with this end was put in place.
+    fn advanced(self, shard: ShardId, end: Offset) -> Write {
+        let [until, rolled] = [self.until, self.rolled].map(|offset| offset.max(end).get());
+        let numbers = [until, self.changes + 1, rolled].map(u64::to_be_bytes);
         Write::Put {
             table: Table::Segment,
             key: keys::sealed(shard),
@@ -98,6 +105,7 @@ fn runs_of(
 }
 
 /// A sealed part of a stream.
+#[derive(Clone)]
 pub struct Segment<'a> {
     storage: &'a dyn Storage,
     shard: ShardId,
@@ -113,7 +121,11 @@ impl<'a> Segment<'a> {
     }
 
     /// The segment that begins at this offset. `None`: there is none, or its sealing has not been finished.
-    fn at(storage: &'a dyn Storage, shard: ShardId, first: Offset) -> Result<Option<Self>, Error> {
+    pub(super) fn at(
+        storage: &'a dyn Storage,
+        shard: ShardId,
+        first: Offset,
+    ) -> Result<Option<Self>, Error> {
         let chunk = storage.get(Table::Stream, &keys::chunk(shard, first))?;
         let chunk = chunk.map(stream::decode_chunk).transpose()?;
         Ok(chunk.and_then(|chunk| Self::of(storage, shard, &chunk)))
@@ -141,8 +153,28 @@ impl<'a> Segment<'a> {
         self.record.removals.iter().all(|removal| removal.sources & sources.bits() == 0)
     }
 
+    /// A segment from before feature level 4 has no stored weight, and its list of runs must be read.
+    pub fn weight(&self) -> Result<record::Weight, Error> {
+        if let Some(weight) = self.record.weight {
+            return Ok(weight);
+        }
+        let item_bytes = self.runs()?.iter().map(|run| run.bytes).sum();
+        Ok(record::Weight { stored_bytes: self.record.file_bytes, item_bytes, import_bytes: 0 })
+    }
+
     pub fn all_rows(&self) -> Range<usize> {
         0..self.record.rows as usize
+    }
+
+    /// The rows that may have samples from a period.
+    pub fn rows_measured(&self, times: &Range<LogTime>) -> Range<usize> {
+        let Some(prompt) = &self.record.prompt else { return self.all_rows() };
+        let has = |section: Option<&record::Section>| {
+            section.and_then(|section| section.measured).is_some_and(|it| overlaps(it, times))
+        };
+        let (middle, end) = (prompt.rows as usize, self.all_rows().end);
+        let start = if has(Some(prompt)) { 0 } else { middle };
+        start..if has(self.record.late.as_ref()) { end } else { middle }
     }
 
     /// All messages that are left, by offset.
@@ -173,25 +205,20 @@ impl<'a> Segment<'a> {
         }
     }
 
-    /// The messages in these rows of the file that are left.
+    /// The messages that begin in these rows of the file, and are left.
     pub fn rows(&self, rows: Range<usize>) -> Result<Vec<StoredMessage>, Error> {
-        if rows.is_empty() {
-            return Ok(Vec::new());
-        }
-        let mut file = self.open()?;
-        for leaf in 0..Leaf::Readings.index() {
-            self.load_rows(&mut file, leaf, &rows)?;
-        }
-        let mut messages = file.messages(self.shard, rows).map_err(|error| self.damaged(&error))?;
+        let mut file = self.numbers()?;
+        let rows = file.item_from(rows.start)?..file.item_from(rows.end)?;
+        let mut messages = file.read(0.., &rows, |file, rows| file.messages(self.shard, rows))?;
         let thinnings = cut::thinnings(self.shard, &self.record)?;
         messages.retain(|message| !is_removed(&thinnings, message));
         Ok(messages)
     }
 
-    /// Offset and time of each message in these rows, removed ones included.
+    /// Offset and stamp of the message in each of these rows, removed ones included.
     pub fn places(&self, rows: Range<usize>) -> Result<Vec<(Offset, LogTime)>, Error> {
         let mut numbers = self.numbers()?;
-        Ok(numbers.offsets(&rows)?.into_iter().zip(numbers.times(&rows)?).collect())
+        Ok(numbers.offsets(&rows)?.into_iter().zip(numbers.received(&rows)?).collect())
     }
 
     /// Where the messages of each device are.
@@ -206,7 +233,7 @@ impl<'a> Segment<'a> {
         let mut pieces = Pieces::new(length, piece_bytes as usize);
         let columns = self.storage.read_ahead().footers.get(self.file_id(), || {
             self.load(&mut pieces, self.record.index_at as usize..length)?;
-            file::footer(&pieces).map_err(|error| self.damaged(&error))
+            reader::footer(&pieces).map_err(|error| self.damaged(&error))
         })?;
         Ok(Reader { pieces: Arc::new(pieces), columns })
     }
@@ -235,6 +262,11 @@ impl<'a> Segment<'a> {
     fn damaged(&self, error: &ParquetError) -> Error {
         corrupt(self.shard, format!("the file from offset {}: {error}", self.first))
     }
+}
+
+/// Whether samples between these bounds may be in a period.
+pub(super) fn overlaps(measured: record::Measured, times: &Range<LogTime>) -> bool {
+    measured.earliest_ms < times.end.get() && times.start.get() <= measured.latest_ms
 }
 
 fn is_removed(thinnings: &[Thinning], message: &StoredMessage) -> bool {

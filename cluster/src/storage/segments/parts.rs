@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
-use drover_core::message::Sources;
+use drover_core::message::{Source, Sources};
 use drover_proto::engine::{self, Projection};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::ParquetMetaData;
 
-use super::file::footer;
 use super::footers::{FileId, Footers};
-use super::history::Sealed;
 use super::pieces::Pieces;
-use super::schema::READINGS;
+use super::reader::{Reader, footer};
+use super::schema::{LAG, READINGS, TIME};
 use super::{Segment, corrupt};
+use crate::storage::measured::{Opened, Runs, Wanted};
 use crate::storage::stream::{self, between_cuts};
 use crate::storage::{Error, Storage};
 
@@ -25,6 +25,8 @@ const BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The column with the offset of each row.
 pub const OFFSET: &str = "stream_offset";
+/// In a projection: the columns that [`Reader::received`] needs.
+pub const RECEIVED: &str = "received";
 
 /// Whether a projection has the column with this path. `is_cut`: only some offsets of the segment are wanted, so they are needed.
 pub fn selects(projection: &Projection, path: &[String], is_cut: bool) -> bool {
@@ -32,12 +34,15 @@ pub fn selects(projection: &Projection, path: &[String], is_cut: bool) -> bool {
         [group, name] if group == READINGS => {
             projection.all_readings || projection.readings.contains(name)
         }
+        [name] if [TIME, LAG].contains(&name.as_str()) => {
+            projection.columns.iter().any(|wanted| wanted == name || wanted == RECEIVED)
+        }
         [name] => is_cut && name == OFFSET || projection.columns.contains(name),
         _ => false,
     }
 }
 
-/// Rows of a segment that has lost no telemetry. Rows of events may be ones that retention has removed.
+/// Rows of a segment that has lost no samples. Rows of events may be ones that retention has removed.
 #[derive(Debug, Clone)]
 pub struct SealedPart {
     /// Of the whole segment.
@@ -58,6 +63,11 @@ impl SealedPart {
         let mut pieces = Pieces::new(file.len(), file.len());
         pieces.add(0, file);
         Ok(Self { offsets, rows, columns: Arc::new(footer(&pieces)?), file: pieces })
+    }
+
+    /// Decodes the columns with numbers, in the part's rows.
+    pub fn reader(&self) -> Reader {
+        Reader { pieces: Arc::new(self.file.clone()), columns: Arc::clone(&self.columns) }
     }
 
     /// Opens what [`at`] or [`of_device`] has returned.
@@ -84,37 +94,42 @@ impl SealedPart {
     }
 }
 
-/// The whole segment that has the first of these offsets. `None`: the messages must be read.
+/// The segment that has the first of these offsets. `None`: the messages must be read.
+///
+/// With `measured`, the part has only the rows that may have samples from this period. It may have no rows then.
 pub fn at(
     storage: &dyn Storage,
     shard: ShardId,
     offsets: &Range<Offset>,
+    measured: Option<&Range<LogTime>>,
     columns: &Projection,
 ) -> Result<Option<engine::SealedPart>, Error> {
     let Some(segment) = stream::segment_at(storage, shard, offsets.start)? else { return Ok(None) };
     let is_cut = segment.first < offsets.start || offsets.end < segment.end();
-    part(&segment, segment.all_rows(), |path| selects(columns, path, is_cut))
+    let rows = measured.map_or(segment.all_rows(), |times| segment.rows_measured(times));
+    part(&segment, rows, |path| selects(columns, path, is_cut))
 }
 
-/// The next telemetry of a device after an offset, without a gap. Empty: the messages must be read.
+/// The next rows of a device and source after an offset that may have samples from a period. It skips no such row.
+/// Empty: the messages must be read.
 pub fn of_device(
     storage: &dyn Storage,
     shard: ShardId,
     device: &DeviceId,
-    times: &Range<LogTime>,
+    source: Source,
+    measured: &Range<LogTime>,
     after: Option<Offset>,
     columns: &Projection,
 ) -> Result<Vec<engine::SealedPart>, Error> {
     between_cuts(storage, shard, |view| {
         let (mut parts, mut bytes) = (Vec::new(), 0);
-        let Some(mut sealed) = Sealed::telemetry(storage, shard, view, device, times, after)?
-        else {
-            return Ok(parts);
-        };
+        let wanted =
+            Wanted { device, source, times: measured.clone(), from: view.following(after) };
+        let mut runs = Runs::new(storage, shard, view, wanted)?;
         while parts.len() < PARTS_MAX
             && bytes < BYTES_MAX
-            && let Some(run) = sealed.next_rows()?
-            && let Some(part) = part(&run.segment, run.rows, |path| selects(columns, path, false))?
+            && let Some((_, Opened::Rows(segment, rows))) = runs.next_opened()?
+            && let Some(part) = part(&segment, rows, |path| selects(columns, path, false))?
         {
             bytes += part.pieces.len() * part.piece_bytes as usize;
             parts.push(part);
@@ -128,13 +143,13 @@ fn part(
     rows: Range<usize>,
     columns: impl Fn(&[String]) -> bool,
 ) -> Result<Option<engine::SealedPart>, Error> {
-    if !segment.has_all(Sources::TELEMETRY) {
+    if segment.record.prompt.is_none() || !segment.has_all(Sources::SAMPLES) {
         return Ok(None);
     }
     let mut file = segment.open()?;
     let schema = file.columns.file_metadata().schema_descr_ptr();
     for (leaf, column) in schema.columns().iter().enumerate() {
-        if columns(column.path().parts()) {
+        if !rows.is_empty() && columns(column.path().parts()) {
             segment.load_rows(&mut file, leaf, &rows)?;
         }
     }

@@ -8,10 +8,9 @@ use drover_core::readings;
 use parquet::file::metadata::{FileMetaData, KeyValue};
 
 use super::schema::Leaf;
-use crate::wire::json::parse_value;
 
 /// Readings with a column of their own, the most frequent ones. Others are only in the bodies.
-const READINGS_MAX: usize = 64;
+pub(super) const READINGS_MAX: usize = 64;
 /// Names that are counted. One body can have a hundred thousand.
 const NAMES_MAX: usize = 4_096;
 /// Metadata of the file: the columns that have every reading of their name, by their numbers among the readings.
@@ -20,6 +19,9 @@ const WHOLE_READINGS: &str = "drover.whole_readings";
 const OTHER_READINGS: &str = "drover.other_readings";
 /// Metadata of the file: a letter for the [`Kind`] of each column of readings, or `-` if it has none.
 const READING_KINDS: &str = "drover.reading_kinds";
+/// Metadata of the file: for each column of readings, the digit that is its [`Series::decimals`], or `-`. Only segments
+/// with samples have it.
+const READING_DECIMALS: &str = "drover.reading_decimals";
 
 /// The type of all readings in a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,11 +78,42 @@ impl Series {
         match readings::number(value).filter(|_| self.rows.last() != Some(&row)) {
             Some(number) => {
                 self.rows.push(row);
-                self.numbers.push(number);
+                // The sum turns a minus zero into a zero, which an integer can stand for.
+                self.numbers.push(number + 0.0);
+                self.is_whole &= value.as_text().is_none();
             }
             None => self.is_whole = false,
         }
         self.kind.take_if(|kind| !self.is_whole || Kind::of(value) != Some(*kind));
+    }
+
+    /// The fewest decimals that make integers of all numbers. `None`: there are none such, and their bits are stored.
+    pub(super) fn decimals(&self) -> Option<u8> {
+        let is_enough =
+            |count: &u8| self.numbers.iter().all(|number| integer(*number, Some(*count)).is_some());
+        (0..=9).find(is_enough)
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "a double has these powers exactly")]
+pub(super) fn power_of_ten(exponent: u8) -> f64 {
+    10_u64.pow(exponent.into()) as f64
+}
+
+/// A number as a segment stores it.
+pub(super) fn integer(number: f64, decimals: Option<u8>) -> Option<i64> {
+    match decimals {
+        Some(decimals) => readings::scaled(number, power_of_ten(decimals)),
+        None => Some(number.to_bits().cast_signed()),
+    }
+}
+
+/// Reverses [`integer`].
+#[expect(clippy::cast_precision_loss, reason = "the integer came from a double")]
+pub(super) fn number(decimals: Option<u8>) -> impl Fn(i64) -> f64 {
+    let scale = decimals.map(power_of_ten);
+    move |integer| {
+        scale.map_or(f64::from_bits(integer.cast_unsigned()), |scale| integer as f64 / scale)
     }
 }
 
@@ -91,24 +124,25 @@ pub(super) struct Readings {
     has_others: bool,
 }
 
-impl Readings {
-    /// `bodies` come with their rows, ascending.
-    pub(super) fn of<'a>(bodies: impl Iterator<Item = (usize, &'a [u8])>) -> Self {
-        let mut found: BTreeMap<String, Series> = BTreeMap::new();
-        for (row, body) in bodies {
-            let Ok(body) = parse_value(body) else { continue };
-            readings::visit(&body, &mut |name, value| {
-                let has_room = found.len() < NAMES_MAX;
-                match found.get_mut(name) {
-                    Some(series) => series.add(row, value),
-                    None if has_room => {
-                        drop(found.insert(name.to_owned(), Series::new(row, value)));
-                    }
-                    None => {}
-                }
-                ControlFlow::Continue(())
-            });
-        }
+/// Collects the readings of rows, which come in ascending order.
+#[derive(Default)]
+pub(super) struct Collector(BTreeMap<String, Series>);
+
+impl Collector {
+    pub(super) fn add(&mut self, row: usize, values: &Value) {
+        readings::visit(values, &mut |name, value| {
+            let has_room = self.0.len() < NAMES_MAX;
+            match self.0.get_mut(name) {
+                Some(series) => series.add(row, value),
+                None if has_room => drop(self.0.insert(name.to_owned(), Series::new(row, value))),
+                None => {}
+            }
+            ControlFlow::Continue(())
+        });
+    }
+
+    pub(super) fn finish(self) -> Readings {
+        let found = self.0;
         let has_others =
             found.len() > READINGS_MAX || found.values().any(|series| !series.is_whole);
         let mut found: Vec<_> =
@@ -117,10 +151,13 @@ impl Readings {
         found.truncate(READINGS_MAX);
         found.sort_by(|one, other| one.0.cmp(&other.0));
         let (names, series) = found.into_iter().unzip();
-        Self { names, series, has_others }
+        Readings { names, series, has_others }
     }
+}
 
-    pub(super) fn metadata(&self) -> [KeyValue; 3] {
+impl Readings {
+    pub(super) fn metadata(&self, decimals: &[Option<u8>]) -> [KeyValue; 4] {
+        let digit = |count: &Option<u8>| count.map_or('-', |count| char::from(b'0' + count));
         let whole = self.series.iter().enumerate().filter(|(_, series)| series.is_whole);
         let whole: Vec<_> = whole.map(|(number, _)| number.to_string()).collect();
         let kinds = self.series.iter().map(|series| series.kind.map_or('-', Kind::letter));
@@ -128,6 +165,7 @@ impl Readings {
             (WHOLE_READINGS, whole.join(",")),
             (OTHER_READINGS, self.has_others.to_string()),
             (READING_KINDS, kinds.collect()),
+            (READING_DECIMALS, decimals.iter().map(digit).collect()),
         ]
         .map(|(key, value)| KeyValue::new(key.to_owned(), value))
     }
@@ -145,6 +183,7 @@ pub struct ReadingColumns {
 impl ReadingColumns {
     /// `None`: the metadata of the file does not say it.
     pub fn of(file: &FileMetaData) -> Option<Self> {
+        fact(file, READING_DECIMALS)?;
         let whole = fact(file, WHOLE_READINGS)?.split(',').filter(|number| !number.is_empty());
         let whole = whole.map(|number| names(file).nth(number.parse().ok()?).map(str::to_owned));
         Some(Self {
@@ -154,12 +193,23 @@ impl ReadingColumns {
     }
 }
 
-/// The leaf column of a reading, and its kind if it has one.
+/// Whether the rows of a file are samples. Before feature level 4 they were items, and all times were those of arrival.
+pub(super) fn has_samples(file: &FileMetaData) -> bool {
+    fact(file, READING_DECIMALS).is_some()
+}
+
+/// The [`Series::decimals`] of each column of readings.
+pub(super) fn decimals(file: &FileMetaData) -> impl Iterator<Item = Option<u8>> {
+    let digits = fact(file, READING_DECIMALS).unwrap_or_default().chars();
+    digits.map(|digit| digit.to_digit(10).map(|count| count as u8))
+}
+
+/// The place of a reading among the columns of readings, and its kind if it has one.
 pub(super) fn column(file: &FileMetaData, name: &str) -> Option<(usize, Option<Kind>)> {
-    let number = names(file).position(|column| column == name)?;
+    let number = names(file).position(|column| column == name).filter(|_| has_samples(file))?;
     let letter = fact(file, READING_KINDS).and_then(|kinds| kinds.chars().nth(number));
     let kind = [Kind::Number, Kind::Flag].into_iter().find(|kind| Some(kind.letter()) == letter);
-    Some((Leaf::Readings.index() + number, kind))
+    Some((number, kind))
 }
 
 fn names(file: &FileMetaData) -> impl Iterator<Item = &str> {

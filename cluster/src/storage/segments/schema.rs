@@ -1,7 +1,7 @@
 //! The columns of a segment's file, in the order in which they are written.
 //!
-//! Every column has a field id, so that Apache Iceberg can adopt the files without rewriting them (Iceberg: column projection).
-//! The ids and names never change their meaning.
+//! Every column has a field id, so that Apache Iceberg can adopt archives without rewriting them (Iceberg: column projection).
+//! An id never changes its meaning.
 
 use std::sync::Arc;
 
@@ -13,10 +13,20 @@ use parquet::errors::ParquetError;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::{ColumnPath, Type, TypePtr};
 
+/// Who reads a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    /// Only the hub. Numbers are [differences](super::deltas), and bodies are [shapes](super::shapes).
+    Segment,
+    /// Other programs.
+    Archive,
+}
+
 /// The leaf columns before those of the readings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Leaf {
     Device,
+    /// When the sample was measured.
     Time,
     Offset,
     Source,
@@ -32,6 +42,10 @@ pub(super) enum Leaf {
     Authentication,
     /// The stored bytes of whatever the other columns do not describe completely: all events.
     Encoded,
+    /// In a segment: how long after `Time`. Files from before feature level 4 have neither this column nor the next.
+    Received,
+    /// The number of the row within its item.
+    Sample,
     /// The first reading. The others follow.
     Readings,
 }
@@ -44,27 +58,38 @@ impl Leaf {
 
 /// The group that has a column for each reading.
 pub(super) const READINGS: &str = "readings";
+pub(super) const TIME: &str = "time";
+pub(super) const LAG: &str = "lag";
 /// Ids of readings begin here. Each follows from the reading's name.
 const FIRST_READING_ID: i32 = 1 << 16;
 
 const PAGE_BYTES: usize = 64 * 1024;
-const PAGE_ROWS: usize = 8 * 1024;
+const PAGE_ROWS: usize = 4 * 1024;
+/// Whoever reads one shape loads the whole dictionary.
+const SHAPES_BYTES: usize = 32 * 1024;
 /// Level 3 is the default of Zstandard.
 const ZSTD_LEVEL: i32 = 3;
 
 /// The schema of a file with columns for these readings.
-pub(super) fn schema(readings: &[String]) -> Result<TypePtr, ParquetError> {
+pub(super) fn schema(form: Form, readings: &[String]) -> Result<TypePtr, ParquetError> {
     let instant = LogicalType::Timestamp(TimestampType {
         is_adjusted_to_u_t_c: true,
         unit: TimeUnit::MILLIS,
     });
     let long = |name, id| Column { name, id, physical: Physical::INT64, logical: None };
+    let moment = |name, id| Column { logical: Some(instant.clone()), ..long(name, id) };
+    let (time, body, received, number) = match form {
+        Form::Segment => (long(TIME, 18), binary("shape", 20), long(LAG, 21), Physical::INT64),
+        Form::Archive => {
+            (moment(TIME, 18), text("body", 5), moment("received", 2), Physical::DOUBLE)
+        }
+    };
     let mut fields = vec![
         text("device", 1).required()?,
-        Column { logical: Some(instant), ..long("time", 2) }.required()?,
+        time.required()?,
         long("stream_offset", 3).required()?,
         text("source", 4).required()?,
-        text("body", 5).optional()?,
+        body.optional()?,
         binary("binary_body", 6).optional()?,
         map("system_properties", 7)?,
         map("properties", 10)?,
@@ -72,11 +97,13 @@ pub(super) fn schema(readings: &[String]) -> Result<TypePtr, ParquetError> {
         long("connection", 14).optional()?,
         text("authentication", 15).required()?,
         binary("encoded", 16).optional()?,
+        received.required()?,
+        long("sample", 19).required()?,
     ];
     if !readings.is_empty() {
         let column = |name: &String| {
             let id = reading_id(name);
-            Column { name, id, physical: Physical::DOUBLE, logical: None }.optional()
+            Column { name, id, physical: number, logical: None }.optional()
         };
         let columns = readings.iter().map(column).collect::<Result<_, _>>()?;
         fields.push(group(READINGS, 17, Repetition::REQUIRED, None, columns)?);
@@ -149,27 +176,46 @@ fn group(
 }
 
 /// How the columns are encoded. Rows are sorted by device, so neighbouring values are alike.
-pub(super) fn properties() -> Result<WriterProperties, ParquetError> {
+pub(super) fn properties(
+    form: Form,
+    readings: &[String],
+) -> Result<WriterProperties, ParquetError> {
     let path = |name: &str| ColumnPath::new(vec![name.to_owned()]);
     let mut properties = WriterProperties::builder()
         .set_compression(Compression::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL)?))
         .set_data_page_size_limit(PAGE_BYTES)
         .set_data_page_row_count_limit(PAGE_ROWS)
-        .set_statistics_enabled(EnabledStatistics::Chunk)
         .set_created_by("drover".to_owned());
-    for name in ["time", "stream_offset", "generation", "connection"] {
+    let integers = [TIME, "received", LAG, "sample", "stream_offset", "generation", "connection"];
+    let mut integers = Vec::from(integers.map(path));
+    let encoding = match form {
+        Form::Segment => {
+            let reading = |name: &String| ColumnPath::new(vec![READINGS.to_owned(), name.clone()]);
+            integers.extend(readings.iter().map(reading));
+            properties = properties
+                .set_statistics_enabled(EnabledStatistics::None)
+                .set_column_dictionary_page_size_limit(path("shape"), SHAPES_BYTES);
+            // Small differences leave most bytes zero, and Zstandard codes the others by their frequency.
+            Encoding::BYTE_STREAM_SPLIT
+        }
+        Form::Archive => {
+            // Readers skip the pages of other devices and times.
+            properties = properties
+                .set_statistics_enabled(EnabledStatistics::Chunk)
+                .set_column_statistics_enabled(path("device"), EnabledStatistics::Page)
+                .set_column_statistics_enabled(path(TIME), EnabledStatistics::Page);
+            Encoding::DELTA_BINARY_PACKED
+        }
+    };
+    for path in integers {
         properties = properties
-            .set_column_dictionary_enabled(path(name), false)
-            .set_column_encoding(path(name), Encoding::DELTA_BINARY_PACKED);
+            .set_column_dictionary_enabled(path.clone(), false)
+            .set_column_encoding(path, encoding);
     }
     for name in ["body", "binary_body", "encoded"] {
         properties = properties
             .set_column_dictionary_enabled(path(name), false)
             .set_column_statistics_enabled(path(name), EnabledStatistics::None);
-    }
-    // Readers skip the pages of other devices and times.
-    for name in ["device", "time"] {
-        properties = properties.set_column_statistics_enabled(path(name), EnabledStatistics::Page);
     }
     Ok(properties.build())
 }

@@ -1,28 +1,34 @@
 //! Sealing: turns the oldest chunks of a stream into a segment, in three steps.
 //!
 //! 1. [`next`] finds chunks that are old enough, and [`Seal::encode`] makes their file.
-//! 2. The state machine writes it in parts that readers do not see, and then puts it in the place of the chunks ([`Step`]). It refuses
+//! 2. The state machine writes it in parts that readers do not see, and then puts it in the place of the chunks ([`super::steps`]). It refuses
 //!    each part if a cut or a snapshot has changed the stream.
 //! 3. [`clean`] deletes the chunks' entries in the history, which readers ignore since the second step.
 //!
 //! A crash between the steps leaves records that no reader uses. The next attempt replaces them.
 
+use std::ops::Range;
+
 use drover_core::ids::{CutCount, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
+use drover_core::readings::clock::late_since;
+use drover_core::readings::rollup::DAY_MS;
 use drover_core::stream::Stream;
 use drover_proto::record;
 use prost::Message as _;
 
+use super::cut::{run_key, shelf};
+use super::file::{self, File};
 use super::pieces::PIECE_BYTES;
-use super::{SealState, Segment, corrupt, file, sealed_until};
-use crate::storage::keys::Shelf;
+use super::schema::Form;
+pub use super::steps::Step;
+use super::steps::{self, Replacement, WRITES_AT_ONCE};
+use super::{SealState, Segment, corrupt, rewrite, sealed_until};
+use crate::storage::rollups::Roller;
 use crate::storage::state::decoded;
 use crate::storage::stream::{View, between_cuts};
 use crate::storage::{Batch, Error, Order, ScanLimit, Storage, Table, Write, keys, stream};
 use crate::wire;
-
-/// Writes in one batch: others must not wait for long.
-const WRITES_AT_ONCE: usize = 256;
 
 /// When chunks become a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +40,10 @@ pub struct Sealing {
     pub messages_max: u64,
     /// The size of its messages, before they are compressed.
     pub bytes_max: u64,
+    /// The longest period of a merged segment, in milliseconds. Retention drops whole segments, so it may be late by this much.
+    pub merge_ms_max: u64,
+    /// How long rollups are kept, in milliseconds.
+    pub rollups_ms: u64,
 }
 
 impl Default for Sealing {
@@ -43,6 +53,8 @@ impl Default for Sealing {
             span_ms: 3_600_000,
             messages_max: 128 * 1024,
             bytes_max: 32 * 1024 * 1024,
+            merge_ms_max: 7 * DAY_MS,
+            rollups_ms: 3_653 * DAY_MS,
         }
     }
 }
@@ -52,7 +64,7 @@ impl Sealing {
         at.get() / self.span_ms
     }
 
-    fn is_old(&self, at: LogTime, now: LogTime) -> bool {
+    pub(super) fn is_old(&self, at: LogTime, now: LogTime) -> bool {
         at.plus_ms(self.after_ms) <= now
     }
 
@@ -66,8 +78,7 @@ impl Sealing {
 #[derive(Debug)]
 pub struct Seal {
     pub(super) shard: ShardId,
-    /// Where the stream was sealed before.
-    pub(super) from: Offset,
+    pub(super) sealed: SealState,
     /// The key of the first chunk.
     pub(super) first: Offset,
     pub(super) first_at: LogTime,
@@ -75,8 +86,8 @@ pub struct Seal {
     pub(super) last_at: LogTime,
     pub(super) cuts: CutCount,
     pub(super) messages: Vec<StoredMessage>,
-    /// What a segment that is written anew leaves behind.
-    pub(super) former: Option<Vec<Write>>,
+    /// Whether it replaces segments, and not chunks.
+    pub(super) is_renewal: bool,
 }
 
 /// Finds the messages of the next segment. `None`: the stream is sealed as far as it should be.
@@ -94,10 +105,13 @@ fn find(
     shard: ShardId,
     sealing: &Sealing,
     now: LogTime,
-    View { stream, sealed }: &View,
+    view: &View,
 ) -> Result<Option<Seal>, Error> {
-    let from = sealed.until;
-    let start = from.max(stream.first);
+    let View { stream, sealed } = view;
+    if sealed.rolled.max(stream.first) < sealed.until {
+        return rewrite::without_rollups(storage, shard, view);
+    }
+    let start = sealed.until.max(stream.first);
     let Some(oldest) = stream::chunk_before(storage, shard, start.next())? else { return Ok(None) };
     let at = |chunk: &record::Chunk| {
         stream.regressions.appended(Offset::new(chunk.first_offset), LogTime::new(chunk.at_ms))
@@ -109,26 +123,26 @@ fn find(
     }
     let mut seal = Seal {
         shard,
-        from,
+        sealed: *sealed,
         first: Offset::new(oldest.first_offset),
         first_at: LogTime::new(oldest.at_ms),
         end: start,
         last_at: first_at,
         cuts: stream.cuts,
         messages: Vec::new(),
-        former: None,
+        is_renewal: false,
     };
-    let (mut bytes, mut properties) = (0, 0);
+    let mut size = Size::default();
     while seal.end < stream.next {
         let before = seal.end;
         for chunk in stream::chunks_from(storage, shard, seal.end)? {
             let (at, end) = (at(&chunk), wire::record::chunk_end(&chunk));
             let count = end.get().saturating_sub(seal.first.get());
-            bytes += size(&chunk);
-            properties += count_properties(&chunk);
-            let is_full = count > sealing.messages_max
-                || bytes > sealing.bytes_max
-                || properties > file::PROPERTIES_MAX;
+            for run in &chunk.runs {
+                let source = wire::record::source_from_record(run.source());
+                run.messages.iter().for_each(|message| size.add(source, message));
+            }
+            let is_full = count > sealing.messages_max || size.exceeds(sealing);
             let is_next = sealing.period(at) != sealing.period(first_at);
             if seal.end > start && (is_full || is_next) {
                 return Ok(Some(seal));
@@ -156,100 +170,184 @@ fn may_be_full(stream: &Stream, start: Offset, sealing: &Sealing) -> bool {
     count > sealing.messages_max || count.saturating_mul(average) > sealing.bytes_max / 4 * 5
 }
 
-fn count_properties(chunk: &record::Chunk) -> usize {
-    let telemetry = chunk.runs.iter().filter(|run| run.source() == record::Source::Telemetry);
-    telemetry.flat_map(|run| &run.messages).map(|one| wire::message::count_properties(one)).sum()
+/// What the messages of a segment cost while its file is written.
+#[derive(Debug, Default)]
+pub(super) struct Size {
+    bytes: u64,
+    properties: usize,
+    /// No body has more samples.
+    objects: usize,
 }
 
-fn size(chunk: &record::Chunk) -> u64 {
-    chunk.runs.iter().flat_map(|run| &run.messages).map(|message| message.len() as u64).sum()
+impl Size {
+    #[expect(clippy::naive_bytecount, reason = "a library would save little of the sealing")]
+    pub(super) fn add(&mut self, source: Source, message: &[u8]) {
+        self.bytes += message.len() as u64;
+        if source.has_samples() {
+            self.properties += wire::message::count_properties(message);
+            self.objects += message.iter().filter(|byte| **byte == b'{').count();
+        }
+    }
+
+    pub(super) fn exceeds(&self, sealing: &Sealing) -> bool {
+        self.bytes > sealing.bytes_max || self.properties.max(self.objects) > file::PROPERTIES_MAX
+    }
 }
 
 impl Seal {
-    fn version(&self) -> u64 {
-        self.cuts.get()
-    }
-
-    /// Makes the file and the runs of its history. This is most of the work, and needs no store.
-    pub fn encode(mut self) -> Result<Encoded, Error> {
-        sort(&mut self.messages);
-        let runs = runs(&self.messages);
+    /// Makes the file, the runs of its history, and the rollups that it changes. This is most of the work.
+    pub fn encode(mut self, storage: &dyn Storage) -> Result<Encoded, Error> {
+        let (shard, first, end) = (self.shard, self.first, self.end);
+        let prompt = self.arrange();
         let mut chunk = record::Chunk {
-            first_offset: self.first.get(),
+            first_offset: first.get(),
             at_ms: self.first_at.get(),
-            runs: Vec::new(),
-            segment: None,
+            ..Default::default()
         };
-        let mut writes = Vec::new();
+        let mut roller = Roller::new(storage, shard, self.sealed.rolled..end);
+        let (mut records, mut history) = (Vec::new(), Vec::new());
         if self.messages.is_empty() {
-            let removed = self.end.get() - self.first.get();
-            chunk.runs.push(record::Run { removed, ..record::Run::default() });
+            chunk.runs.push(record::Run { removed: end.get() - first.get(), ..Default::default() });
         } else {
-            let (segment, records) = self.file(&runs)?;
-            (chunk.segment, writes) = (Some(segment), records);
+            let file = file::write_as(Form::Segment, &self.messages, &mut |stored, sample| {
+                roller.add(stored, sample);
+            });
+            let file = file.map_err(|error| corrupt(shard, error))?;
+            let segment = self.segment(&file, prompt);
+            (records, history) = self.records(&file, segment.version);
+            chunk.segment = Some(segment);
         }
-        let history: Vec<_> = runs.iter().map(|run| self.in_history(run)).collect();
-        let Self { from, end, cuts, .. } = self;
-        let shard = self.shard;
-        let bytes = writes.iter().chain(&history).map(record_bytes).sum();
-        let (former, history) = match self.former {
-            // The former runs may have the same keys, so they are replaced together with the segment.
-            Some(former) => (Some([former, history].concat()), Vec::new()),
-            None => (None, history),
-        };
-        let step = |work| Step { shard, from, cuts, work };
-        let (mut records, mut steps) = (writes.into_iter().chain(history).peekable(), Vec::new());
-        while records.peek().is_some() {
-            steps.push(step(Work::Stage(records.by_ref().take(WRITES_AT_ONCE).collect())));
+        let bytes = records.iter().chain(&history).map(record_bytes).sum();
+        if let Some(segment) = &mut chunk.segment {
+            segment.weight = Some(self.weight(bytes));
         }
-        steps.push(step(Work::Replace { end, chunk, former }));
+        // Former runs may have the same keys, so they are replaced together with their segments.
+        let (staged, history) =
+            if self.is_renewal { (Vec::new(), Some(history)) } else { (history, None) };
+        let groups =
+            records.into_iter().chain(staged).map(|write| vec![write]).chain(roller.finish()?);
+        let steps =
+            steps::of(shard, self.sealed, self.cuts, groups, Replacement { end, chunk, history });
         Ok(Encoded { steps, messages: self.messages.len() as u64, bytes, last_at: self.last_at })
     }
 
-    fn file(&self, runs: &[record::SegmentRun]) -> Result<(record::Segment, Vec<Write>), Error> {
-        let (shard, version) = (self.shard, self.version());
-        let file = file::write(&self.messages).map_err(|error| corrupt(shard, error))?;
-        let put =
-            |key, value: Vec<u8>| Write::Put { table: Table::Segment, key, value: value.into() };
-        let pieces = file.bytes.chunks(PIECE_BYTES as usize).zip(0..);
-        let mut writes: Vec<_> = pieces
-            .map(|(piece, number)| {
-                put(keys::piece(shard, self.first, version, number), piece.to_vec())
-            })
-            .collect();
-        let index = record::SegmentRuns { runs: runs.to_vec() };
-        // The first record, so that a snapshot which removes any of them removes this one.
-        writes
-            .insert(0, put(keys::segment_runs(shard, self.first, version), index.encode_to_vec()));
-        let segment = record::Segment {
-            end: self.end.get(),
-            last_at_ms: self.last_at.get(),
-            version,
-            file_bytes: file.bytes.len() as u64,
-            index_at: file.index_at as u64,
-            rows: self.messages.len() as u64,
-            removals: Vec::new(),
-            piece_bytes: Some(PIECE_BYTES),
+    /// Sorts the messages, and moves the devices with samples from before the segment to the end. Returns where they begin.
+    fn arrange(&mut self) -> usize {
+        sort(&mut self.messages);
+        let is_late = |one: &StoredMessage| {
+            let is_earlier =
+                || late_since(&one.message.0, one.at).is_some_and(|time| time < self.first_at);
+            one.source == Source::Imports || one.source == Source::Telemetry && is_earlier()
         };
-        Ok((segment, writes))
+        let devices = self.messages.chunk_by(|one, next| one.device == next.device);
+        let late: Vec<_> = devices
+            .flat_map(|all| std::iter::repeat_n(all.iter().any(is_late), all.len()))
+            .collect();
+        let mut late = late.into_iter();
+        let mut late: Vec<_> =
+            self.messages.extract_if(.., |_| late.next() == Some(true)).collect();
+        let prompt = self.messages.len();
+        self.messages.append(&mut late);
+        prompt
     }
 
-    fn in_history(&self, run: &record::SegmentRun) -> Write {
-        let value = record::HistoryRun {
-            chunk: self.first.get(),
-            count: run.count,
-            bytes: run.bytes,
-            source: run.source,
-            row: run.row,
-            version: self.version(),
-            last_at_ms: run.last_at_ms,
+    fn segment(&self, file: &File, prompt: usize) -> record::Segment {
+        let section = |places: Range<usize>| {
+            let rows = file.rows[places.clone()].iter().map(|rows| rows.len() as u64).sum();
+            Some(record::Section { rows, measured: self.measured(file, places) })
         };
-        let (key, value) = (run_key(self.shard, run), value.encode_to_vec().into());
-        Write::Put { table: Table::History, key, value }
+        record::Segment {
+            end: self.end.get(),
+            last_at_ms: self.last_at.get(),
+            // Files with one version have the same bytes, so writing one never damages another.
+            version: crc32fast::hash(&file.bytes).into(),
+            file_bytes: file.bytes.len() as u64,
+            index_at: file.index_at as u64,
+            rows: file.times.len() as u64,
+            piece_bytes: Some(PIECE_BYTES),
+            prompt: section(0..prompt),
+            late: section(prompt..self.messages.len()),
+            ..record::Segment::default()
+        }
+    }
+
+    fn weight(&self, stored_bytes: u64) -> record::Weight {
+        let bytes = |sources: Sources| {
+            let messages = self.messages.iter().filter(|stored| sources.has(stored.source));
+            messages.map(|stored| stored.message.bytes()).sum()
+        };
+        let import_bytes = bytes(Sources::of(Source::Imports));
+        record::Weight { stored_bytes, item_bytes: bytes(Sources::ALL), import_bytes }
+    }
+
+    /// The bounds of the samples in the messages at these places.
+    fn measured(&self, file: &File, places: Range<usize>) -> Option<record::Measured> {
+        let places = places.filter(|place| self.messages[*place].source.has_samples());
+        let times = places.flat_map(|place| &file.times[file.rows[place].clone()]);
+        Some(record::Measured {
+            earliest_ms: times.clone().min()?.get(),
+            latest_ms: times.max()?.get(),
+        })
+    }
+
+    /// The records of the file, and those of the history.
+    fn records(&self, file: &File, version: u64) -> (Vec<Write>, Vec<Write>) {
+        let (shard, mut place) = (self.shard, 0);
+        let (mut runs, mut history) = (Vec::new(), Vec::new());
+        for messages in self
+            .messages
+            .chunk_by(|one, next| one.device == next.device && one.source == next.source)
+        {
+            let (first, places) = (&messages[0], place..place + messages.len());
+            place = places.end;
+            let rows = file.rows[places.start].start..file.rows[places.end - 1].end;
+            let run = record::SegmentRun {
+                device: first.device.as_str().to_owned(),
+                source: wire::record::source_to_record(first.source).into(),
+                first_offset: first.offset.get(),
+                first_at_ms: first.at.get(),
+                last_at_ms: messages
+                    .iter()
+                    .map(|message| message.at.get())
+                    .max()
+                    .unwrap_or_default(),
+                row: rows.start as u64,
+                count: rows.len() as u64,
+                bytes: messages.iter().map(|message| message.message.0.len() as u64).sum(),
+            };
+            let is_one_device =
+                messages.iter().all(|message| message.generation == first.generation);
+            let value = record::HistoryRun {
+                chunk: self.first.get(),
+                count: run.count,
+                bytes: run.bytes,
+                source: run.source,
+                row: run.row,
+                version,
+                last_at_ms: run.last_at_ms,
+                measured: self.measured(file, places),
+                generation: is_one_device.then_some(first.generation.get()),
+            };
+            let (key, value) = (run_key(shard, &run), value.encode_to_vec().into());
+            history.push(Write::Put { table: Table::History, key, value });
+            runs.push(run);
+        }
+        let put =
+            |key, value: Vec<u8>| Write::Put { table: Table::Segment, key, value: value.into() };
+        // The first record, so that a snapshot which removes any of them removes this one.
+        let index = put(
+            keys::segment_runs(shard, self.first, version),
+            record::SegmentRuns { runs }.encode_to_vec(),
+        );
+        let pieces = file.bytes.chunks(PIECE_BYTES as usize).zip(0..);
+        let pieces = pieces.map(|(piece, number)| {
+            put(keys::piece(shard, self.first, version, number), piece.to_vec())
+        });
+        ([index].into_iter().chain(pieces).collect(), history)
     }
 }
 
-fn record_bytes(write: &Write) -> u64 {
+pub(super) fn record_bytes(write: &Write) -> u64 {
     if let Write::Put { key, value, .. } = write { (key.len() + value.len()) as u64 } else { 0 }
 }
 
@@ -265,100 +363,13 @@ pub struct Encoded {
     pub last_at: LogTime,
 }
 
-/// Sorts messages as the rows of a segment are.
+/// Sorts messages by device, source and offset.
 pub fn sort(messages: &mut [StoredMessage]) {
     messages.sort_unstable_by(|one, other| place(one).cmp(&place(other)));
 }
 
 fn place(message: &StoredMessage) -> (&str, Source, Offset) {
     (message.device.as_str(), message.source, message.offset)
-}
-
-/// The runs of sorted messages.
-fn runs(messages: &[StoredMessage]) -> Vec<record::SegmentRun> {
-    let is_one = |one: &StoredMessage, next: &StoredMessage| {
-        let ((device, source, _), (other, others, _)) = (place(one), place(next));
-        device == other && source == others
-    };
-    let mut row = 0;
-    let run = |messages: &[StoredMessage]| {
-        let first = &messages[0];
-        let run = record::SegmentRun {
-            device: first.device.as_str().to_owned(),
-            source: wire::record::source_to_record(first.source).into(),
-            first_offset: first.offset.get(),
-            first_at_ms: first.at.get(),
-            last_at_ms: messages.iter().map(|message| message.at.get()).max().unwrap_or_default(),
-            row,
-            count: messages.len() as u64,
-            bytes: messages.iter().map(|message| message.message.0.len() as u64).sum(),
-        };
-        row += run.count;
-        run
-    };
-    messages.chunk_by(is_one).map(run).collect()
-}
-
-fn shelf(run: &record::SegmentRun) -> Shelf {
-    Shelf::of(wire::record::source_from_record(run.source()))
-}
-
-/// The key of a sealed run in the history of its device.
-pub fn run_key(shard: ShardId, run: &record::SegmentRun) -> Vec<u8> {
-    let (at, first) = (LogTime::new(run.first_at_ms), Offset::new(run.first_offset));
-    keys::history(shard, &run.device, shelf(run).sealed(), at, first)
-}
-
-/// One batch of a segment's records.
-#[derive(Debug)]
-pub struct Step {
-    shard: ShardId,
-    from: Offset,
-    cuts: CutCount,
-    work: Work,
-}
-
-#[derive(Debug)]
-enum Work {
-    /// Records that no reader uses yet.
-    Stage(Vec<Write>),
-    /// Puts the segment in the place of its chunks. If it replaces a segment, `former` replaces the history of that, too.
-    Replace { end: Offset, chunk: record::Chunk, former: Option<Vec<Write>> },
-}
-
-impl Step {
-    /// `None`: the stream has changed since it was read. The caller must be the only one who writes to the stream.
-    pub fn writes(
-        self,
-        storage: &dyn Storage,
-        stream: &Stream,
-    ) -> Result<Option<Vec<Write>>, Error> {
-        let Self { shard, from, cuts, work } = self;
-        let sealed = SealState::of(storage, shard)?;
-        if stream.cuts != cuts || sealed.until != from {
-            return Ok(None);
-        }
-        let (end, chunk, former) = match work {
-            Work::Stage(writes) => return Ok(Some(writes)),
-            Work::Replace { end, chunk, former } => (end, chunk, former),
-        };
-        let first = Offset::new(chunk.first_offset);
-        // A snapshot that was installed meanwhile has replaced all records of the group.
-        let runs = keys::segment_runs(shard, first, cuts.get());
-        if chunk.segment.is_some() && storage.get(Table::Segment, &runs)?.is_none() {
-            return Ok(None);
-        }
-        let (key, value) = (keys::chunk(shard, first), chunk.encode_to_vec().into());
-        let chunk = Write::Put { table: Table::Stream, key, value };
-        if let Some(former) = former {
-            return Ok(Some(
-                former.into_iter().chain([chunk, sealed.advanced(shard, from)]).collect(),
-            ));
-        }
-        let range = keys::chunk(shard, first.next())..keys::chunk(shard, end);
-        let replaced = Write::DeleteRange { table: Table::Stream, range };
-        Ok(Some(vec![replaced, chunk, sealed.advanced(shard, end)]))
-    }
 }
 
 /// Deletes the runs of chunks that have become segments from the history.

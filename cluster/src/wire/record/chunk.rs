@@ -116,6 +116,7 @@ pub fn source_to_record(source: Source) -> record::Source {
         Source::Alarms => record::Source::Alarms,
         Source::Uploads => record::Source::Uploads,
         Source::Firmware => record::Source::Firmware,
+        Source::Imports => record::Source::Imports,
     }
 }
 
@@ -129,5 +130,6 @@ pub fn source_from_record(source: record::Source) -> Source {
         record::Source::Alarms => Source::Alarms,
         record::Source::Uploads => Source::Uploads,
         record::Source::Firmware => Source::Firmware,
+        record::Source::Imports => Source::Imports,
     }
 }

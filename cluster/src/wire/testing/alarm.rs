@@ -3,17 +3,20 @@
 use std::sync::Arc;
 
 use drover_core::alarm::{
-    Alarm, Alarms, Budget, Common, Escalation, Grouping, Handling, Note, Response, Severity,
+    Alarm, Alarms, Budget, Common, Escalation, Grouping, Handling, Late, Note, Response, Severity,
     Spending, Step,
 };
 use drover_core::change::{DeviceChange, StreamChange};
+use drover_core::document::Value;
 use drover_core::event::Event;
 use drover_core::ids::{Etag, LogTime, Offset};
-use drover_core::operations::{Decide, Gather, HandleAlarm, Raise, Verdict};
+use drover_core::operations::{Decide, Gather, HandleAlarm, Raise, Recorded, Verdict};
 use drover_core::query::baseline::extremes::Tuning;
 use drover_core::query::baseline::{Baseline, FACTOR, Finding, Peak};
+use drover_core::query::latest::{Kept, Latest};
 use drover_core::query::rule_condition::Memory;
-use drover_core::query::window::{Numbers, State};
+use drover_core::query::window::{Numbers, Rate, State};
+use drover_core::rules::timeline::{Disorder, Distrust, Stall, Stretch, Timeline};
 use drover_core::run::{Remembered, Run, Saved};
 use proptest::prelude::*;
 
@@ -37,7 +40,9 @@ fn response() -> impl Strategy<Value = Response> {
             Response::None,
             Response::Done,
             Response::OverBudget,
-            Response::Halted
+            Response::Halted,
+            Response::Waiting,
+            Response::Skipped,
         ]),
         ".{0,3}".prop_map(Response::Refused),
     ]
@@ -63,8 +68,11 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
         device_id().prop_map(Grouping::HeldBy),
         common().prop_map(Grouping::Common)
     ];
-    let all = (names, notes, numbers, (escalation, grouping).boxed());
-    all.prop_map(|(names, notes, numbers, (escalation, grouping))| {
+    let late = (time(), any::<bool>(), prop::option::of(time()))
+        .prop_map(|(noticed, is_recorded, acted)| Late { noticed, is_recorded, acted });
+    let rest = (escalation, grouping, prop::option::of(late), any::<Option<u64>>());
+    let all = (names, notes, numbers, rest.boxed());
+    all.prop_map(|(names, notes, numbers, (escalation, grouping, late, recorded))| {
         let (rule, text, advice, assignee, severity, response) = names;
         let (cleared, acknowledged, comments) = notes;
         let ([origin, raised, cause, since], (is_active, count), shelved_until) = numbers;
@@ -86,6 +94,8 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             spending: Spending { since: LogTime::new(since), count },
             escalation,
             grouping,
+            late,
+            recorded: recorded.map(Offset::new),
         }
     })
 }
@@ -116,6 +126,23 @@ fn raise() -> impl Strategy<Value = Raise> {
     )
 }
 
+fn late_verdict() -> impl Strategy<Value = Verdict> {
+    let periods = prop::collection::vec((time(), time()), 0..3);
+    let recorded = (severity(), ".{0,3}", ".{0,3}", any::<bool>(), periods);
+    prop_oneof![
+        (raise(), time(), any::<bool>()).prop_map(|(raise, at, waits)| Verdict::RaiseLate(
+            Box::new(raise),
+            at,
+            waits
+        )),
+        time().prop_map(Verdict::ClearLate),
+        raise().prop_map(|raise| Verdict::Act(Box::new(raise))),
+        recorded.prop_map(|(severity, text, advice, has_actions, periods)| {
+            Verdict::Record(Box::new(Recorded { severity, text, advice, has_actions, periods }))
+        }),
+    ]
+}
+
 fn decide() -> impl Strategy<Value = Decide> {
     let verdict = prop_oneof![
         raise().prop_map(|raise| Verdict::Raise(Box::new(raise))),
@@ -123,6 +150,7 @@ fn decide() -> impl Strategy<Value = Decide> {
         Just(Verdict::Clear),
         Just(Verdict::Deescalate),
         Just(Verdict::Release),
+        late_verdict().boxed(),
         (severity(), ".{0,3}", ".{0,3}", common()).prop_map(|(severity, text, advice, common)| {
             Verdict::Gather(Box::new(Gather { severity, text, advice, common }))
         }),
@@ -154,15 +182,27 @@ pub(super) fn change() -> impl Strategy<Value = DeviceChange> {
 }
 
 fn state() -> impl Strategy<Value = State> {
-    let numbers = (prop::array::uniform8(-9.0..9.0), any::<[u32; 8]>(), -9.0..9.0, time())
-        .prop_map(|(values, marks, newest, at)| Box::new(Numbers { values, marks, newest, at }));
+    let numbers = || {
+        (prop::array::uniform8(-9.0..9.0), any::<[u32; 8]>(), -9.0..9.0, time())
+            .prop_map(|(values, marks, newest, at)| Numbers { values, marks, newest, at })
+    };
+    let kept = prop_oneof![
+        (-9.0..9.0).prop_map(Kept::Number),
+        any::<bool>().prop_map(Kept::Flag),
+        ".{0,3}".prop_map(|text| Kept::Text(Box::new(Value::Text(text)))),
+        Just(Kept::Unset),
+    ];
+    let latest = (time(), kept).prop_map(|(at, value)| Latest { at, value });
     prop_oneof![
         Just(State::Unknown),
         prop::option::of(time()).prop_map(State::Held),
         time().prop_map(State::Seen),
         (any::<Option<u64>>(), time(), any::<bool>())
             .prop_map(|(value, since, is_changed)| State::Constant { value, since, is_changed }),
-        numbers.prop_map(State::Numbers),
+        numbers().prop_map(|numbers| State::Numbers(Box::new(numbers))),
+        (numbers(), (time(), -9.0..9.0))
+            .prop_map(|(numbers, base)| State::Rate(Box::new(Rate { numbers, base }))),
+        prop::option::of(latest).prop_map(State::Latest),
         baseline().prop_map(|baseline| State::Baseline(Box::new(baseline))),
     ]
 }
@@ -214,15 +254,31 @@ fn baseline() -> impl Strategy<Value = Baseline> {
     )
 }
 
+fn timeline() -> impl Strategy<Value = Timeline> {
+    let stall = (time(), any::<[u64; 3]>()).prop_map(|(last, [lag_ms, steady_ms, total_ms])| {
+        Stall { last, lag_ms, steady_ms, total_ms }
+    });
+    let distrust = (time(), time()).prop_map(|(claimed, since)| Distrust { claimed, since });
+    let message = || (any::<u64>().prop_map(Offset::new), time());
+    let stretch = (message(), message(), time(), time(), any::<u32>()).prop_map(
+        |(first, last, latest, oldest, samples)| Stretch { first, last, latest, oldest, samples },
+    );
+    let disorder = (prop::option::of(stall), prop::option::of(distrust), prop::option::of(stretch))
+        .prop_map(|(stall, distrust, backlog)| Disorder { stall, distrust, backlog });
+    (time(), any::<i32>(), prop::option::of(disorder))
+        .prop_map(|(latest, lag_s, disorder)| Timeline { latest, lag_s, disorder })
+}
+
 pub(crate) fn remembered() -> impl Strategy<Value = Remembered> {
     let memory = || prop::collection::vec(state(), 0..3).prop_map(Memory);
-    (any::<[u64; 2]>(), time(), memory(), memory()).prop_map(
-        |([rule, through], at, when, until)| Remembered {
+    (any::<[u64; 2]>(), time(), memory(), memory(), prop::option::of(timeline().boxed())).prop_map(
+        |([rule, through], at, when, until, timeline)| Remembered {
             rule: Etag::new(rule),
             through: Offset::new(through),
             at,
             when,
             until,
+            timeline,
         },
     )
 }

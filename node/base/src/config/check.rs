@@ -34,6 +34,9 @@ impl Config {
         if self.node.number == 0 {
             problems.push("node.number is 0: number the nodes from 1".to_owned());
         }
+        if !(1..=90).contains(&self.retention.disk_percent) {
+            problems.push("retention.disk_percent must be between 1 and 90".to_owned());
+        }
         let sources = Source::ALL.map(Source::name);
         for name in self.retention.sources.keys().filter(|name| !sources.contains(&name.as_str())) {
             let known = sources.join(", ");

@@ -226,12 +226,16 @@ settings! {
 
     retention: Retention {
         /// How long telemetry and events are kept.
-        age: Span = Span::days(7),
-        /// Largest size of the stream of one shard. Beyond that the oldest messages are deleted. Devices that fill the
-        /// shard lose theirs first.
-        bytes: ByteSize = ByteSize::gib(4),
+        age: Span = Span::days(400),
+        /// The part of the disk that telemetry and events may take, in percent, 1 to 90. The shards of a node share it
+        /// equally. Beyond that the oldest messages are deleted. Devices that fill a shard lose theirs first.
+        disk_percent: u32 = 50,
+        /// A fixed limit for each shard instead of its share of the disk, after compression. 0: none.
+        bytes: ByteSize = ByteSize::kib(0),
+        /// How long hourly rollups of readings are kept.
+        rollups_age: Span = Span::days(3_653),
         /// Stricter limits for single sources, each with `age`, `bytes` or both: `telemetry`, `twin-changes`,
-        /// `lifecycle`, `connections`, `commands`, `alarms`, `uploads`, `firmware`.
+        /// `lifecycle`, `connections`, `commands`, `alarms`, `uploads`, `firmware`, `imports`.
         sources: BTreeMap<String, SourceRetention> = BTreeMap::new(),
     }
 

@@ -1,13 +1,17 @@
 //! A small factory: which devices it has, what they measure, and what they do when they are told to.
 
-use std::f64::consts::TAU;
 use std::time::Duration;
 
-use serde_json::{Map, Value, json};
-use tokio::time::Instant;
+use drover_base::clock;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep_until};
 
 use super::firmware::{Flash, INITIAL, OLD};
 use super::readings;
+use super::signals::{
+    BOILER, CAPPER, COLD_ROOM, CURTAIN, GAS, LABELLER, MAST, METER, PUMP, SCALE, Signal, TANK,
+    TRUCK, rounded,
+};
 
 const INTERVAL_S: u64 = 5;
 /// A cold room warms up by this part of the distance to the outside in a second, and cools down as fast.
@@ -31,17 +35,6 @@ pub struct Part {
     pub(super) away: Option<(Duration, Duration)>,
 }
 
-/// A reading that swings around a middle value.
-#[derive(Debug)]
-struct Signal {
-    name: &'static str,
-    unit: &'static str,
-    middle: f64,
-    swing: f64,
-    /// Seconds from one peak to the next.
-    period: f64,
-}
-
 /// What makes a device special.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Habit {
@@ -54,16 +47,21 @@ enum Habit {
     Trips,
     /// Its sensor shows a little more with every hour.
     Drifts,
+    /// Writes the time into each sample, because it keeps measuring while it is away.
+    Travels,
 }
 
-const fn signal(
-    name: &'static str,
-    unit: &'static str,
-    middle: f64,
-    swing: f64,
-    period: f64,
-) -> Signal {
-    Signal { name, unit, middle, swing, period }
+impl Part {
+    /// The name of its `device-type` definition.
+    pub fn device_type(&self) -> String {
+        self.model.to_lowercase().replace(' ', "-")
+    }
+
+    /// The document of that definition.
+    pub(super) fn type_document(&self) -> Value {
+        let readings = self.signals.iter().map(|signal| (signal.name, signal.meaning()));
+        json!({ "readings": readings.collect::<Value>() })
+    }
 }
 
 const fn part(
@@ -85,27 +83,18 @@ const fn tank(id: &'static str, name: &'static str) -> Part {
 }
 
 const fn cold_room(id: &'static str, name: &'static str) -> Part {
-    Part { habit: Habit::Cooled, ..part(id, name, "Cold store", "cold room controller", &[]) }
+    Part { habit: Habit::Cooled, ..part(id, name, "Cold store", "cold room controller", COLD_ROOM) }
 }
 
-const PUMP: &[Signal] = &[
-    signal("flow", "m³/h", 42.0, 6.0, 310.0),
-    signal("pressure", "bar", 3.4, 0.3, 170.0),
-    signal("vibration", "mm/s", 2.1, 0.5, 47.0),
-];
-const TANK: &[Signal] =
-    &[signal("level", "%", 56.0, 31.0, 2_400.0), signal("temperature", "°C", 18.0, 2.5, 1_500.0)];
-const METER: &[Signal] =
-    &[signal("power", "kW", 118.0, 34.0, 620.0), signal("voltage", "V", 231.0, 2.0, 90.0)];
-const GAS: &[Signal] = &[signal("methane", "ppm", 4.0, 3.0, 260.0)];
-const BOILER: &[Signal] =
-    &[signal("steam", "t/h", 7.2, 1.4, 540.0), signal("pressure", "bar", 9.8, 0.4, 130.0)];
+const fn truck(id: &'static str, name: &'static str) -> Part {
+    Part { habit: Habit::Travels, ..part(id, name, "Dock", "truck unit", TRUCK) }
+}
 
 /// Its first device is the thermometer. The ids say what a device is, so that they can be found by a part of them.
 pub const DEVICES: &[Part] = &[
     Part {
         habit: Habit::Recorded,
-        ..part("thermometer-1", "Weather mast", "Utilities", "replayed thermometer", &[])
+        ..part("thermometer-1", "Weather mast", "Utilities", "replayed thermometer", MAST)
     },
     cold_room("cold-room-1", "Cold room 1, dairy"),
     cold_room("cold-room-2", "Cold room 2, fruit"),
@@ -128,22 +117,10 @@ pub const DEVICES: &[Part] = &[
     pump("pump-32", "Filler pump 32", "Filling"),
     Part { firmware: OLD, ..pump("pump-33", "Filler pump 33", "Filling") },
     pump("pump-34", "Filler pump 34", "Filling"),
-    part(
-        "labeller-1",
-        "Labeller 1",
-        "Filling",
-        "labeller",
-        &[signal("bottles", "1/min", 212.0, 9.0, 75.0)],
-    ),
-    part(
-        "labeller-2",
-        "Labeller 2",
-        "Filling",
-        "labeller",
-        &[signal("bottles", "1/min", 205.0, 12.0, 88.0)],
-    ),
-    part("capper-1", "Capper 1", "Filling", "capper", &[signal("torque", "N·m", 1.8, 0.1, 33.0)]),
-    part("capper-2", "Capper 2", "Filling", "capper", &[signal("torque", "N·m", 1.7, 0.2, 41.0)]),
+    part("labeller-1", "Labeller 1", "Filling", "labeller", LABELLER),
+    part("labeller-2", "Labeller 2", "Filling", "labeller", LABELLER),
+    part("capper-1", "Capper 1", "Filling", "capper", CAPPER),
+    part("capper-2", "Capper 2", "Filling", "capper", CAPPER),
     part("boiler-1", "Steam boiler 1", "Utilities", "boiler", BOILER),
     part("boiler-2", "Steam boiler 2", "Utilities", "boiler", BOILER),
     part("meter-1", "Power, cold store", "Utilities", "power meter", METER),
@@ -154,45 +131,15 @@ pub const DEVICES: &[Part] = &[
         ..part("gas-1", "Gas detector, boilers", "Utilities", "gas detector", GAS)
     },
     part("gas-2", "Gas detector, basement", "Utilities", "gas detector", GAS),
-    part("scale-1", "Truck scale", "Dock", "scale", &[signal("weight", "t", 21.0, 17.0, 400.0)]),
-    part(
-        "air-curtain-1",
-        "Air curtain, dock 1",
-        "Dock",
-        "air curtain",
-        &[signal("speed", "m/s", 9.0, 0.6, 300.0)],
-    ),
-    part(
-        "air-curtain-2",
-        "Air curtain, dock 2",
-        "Dock",
-        "air curtain",
-        &[signal("speed", "m/s", 8.7, 0.8, 280.0)],
-    ),
+    part("scale-1", "Truck scale", "Dock", "scale", SCALE),
+    part("air-curtain-1", "Air curtain, dock 1", "Dock", "air curtain", CURTAIN),
+    part("air-curtain-2", "Air curtain, dock 2", "Dock", "air curtain", CURTAIN),
     Part {
         away: Some((Duration::from_mins(4), Duration::from_secs(90))),
-        ..part(
-            "truck-7",
-            "Refrigerated truck 7",
-            "Dock",
-            "truck unit",
-            &[signal("temperature", "°C", 3.6, 0.8, 210.0)],
-        )
+        ..truck("truck-7", "Refrigerated truck 7")
     },
-    part(
-        "truck-8",
-        "Refrigerated truck 8",
-        "Dock",
-        "truck unit",
-        &[signal("temperature", "°C", 4.1, 0.7, 190.0)],
-    ),
-    part(
-        "truck-9",
-        "Refrigerated truck 9",
-        "Dock",
-        "truck unit",
-        &[signal("temperature", "°C", 2.9, 0.9, 230.0)],
-    ),
+    truck("truck-8", "Refrigerated truck 8"),
+    truck("truck-9", "Refrigerated truck 9"),
 ];
 
 /// The state of a device while the factory runs.
@@ -200,6 +147,8 @@ pub(super) struct Machine {
     pub(super) part: &'static Part,
     pub(super) interval_s: u64,
     pub(super) flash: Flash,
+    /// The samples that it has measured while it was away.
+    pub(super) backlog: Vec<Value>,
     /// Moves the swings of equal devices apart.
     phase: f64,
     begun: Instant,
@@ -223,6 +172,7 @@ impl Machine {
             part,
             interval_s,
             flash: Flash::new(part.firmware),
+            backlog: Vec::new(),
             phase,
             begun: now,
             measured: now,
@@ -234,30 +184,50 @@ impl Machine {
         }
     }
 
-    /// The readings of this moment, each with its unit.
+    /// The readings of this moment. The device type has their units.
     pub(super) fn measure(&mut self) -> Value {
         match self.part.habit {
             Habit::Recorded => return self.replay(),
             Habit::Cooled | Habit::Trips => return self.cool(),
-            Habit::Plain | Habit::Drifts => {}
+            Habit::Plain | Habit::Drifts | Habit::Travels => {}
         }
         let age = self.begun.elapsed().as_secs_f64();
         let drift = if self.part.habit == Habit::Drifts { age / 1_800.0 } else { 0.0 };
-        let mut measured = Map::new();
-        for Signal { name, unit, middle, swing, period } in self.part.signals {
-            let turn = TAU * (age / period + self.phase);
-            let value = middle + swing * (0.8 * turn.sin() + 0.2 * (turn * 7.3).sin()) + drift;
-            measured.insert((*name).to_owned(), rounded(value));
-            measured.insert(format!("{name}_unit"), json!(unit));
+        let now_ms = clock::unix_ms();
+        let value = |signal: &Signal| {
+            signal.total(now_ms).unwrap_or_else(|| signal.live(age, self.phase) + drift)
+        };
+        let readings = self.part.signals.iter().map(|it| (it.name, rounded(value(it))));
+        let time = (self.part.habit == Habit::Travels).then(|| ("ts", json!(now_ms)));
+        readings.chain(time).collect()
+    }
+
+    /// The readings of a time before the demo began.
+    pub(super) fn remember(&self, at_ms: u64) -> Value {
+        // The compressor that stops has done so for an hour every few days.
+        let is_warm = self.part.habit == Habit::Trips && (at_ms / 3_600_000).is_multiple_of(67);
+        let warming = if is_warm { 5.0 } else { 0.0 };
+        let value = |signal: &Signal| {
+            signal.total(at_ms).unwrap_or_else(|| signal.past(at_ms, self.phase) + warming)
+        };
+        self.part.signals.iter().map(|it| (it.name, rounded(value(it)))).collect()
+    }
+
+    /// Keeps measuring for this long without a connection.
+    pub(super) async fn stay_away(&mut self, length: Duration) {
+        let (back, every) = (Instant::now() + length, Duration::from_secs(self.interval_s));
+        while Instant::now() < back {
+            let sample = self.measure();
+            self.backlog.push(sample);
+            sleep_until(back.min(Instant::now() + every)).await;
         }
-        measured.into()
     }
 
     fn replay(&mut self) -> Value {
         let all = readings::all();
         let reading = all[self.recorded % all.len()];
         self.recorded += 1;
-        json!({ "temperature": reading.fahrenheit, "unit": "F", "recorded": reading.recorded })
+        json!({ "temperature": reading.fahrenheit, "recorded": reading.recorded })
     }
 
     /// The compressor keeps 2 to 6 °C, unless a command has switched it off.
@@ -273,7 +243,7 @@ impl Machine {
         let target = if self.is_on && self.is_cooling { -OUTSIDE / 4.0 } else { OUTSIDE };
         self.temperature += (target - self.temperature) * (WARMING * seconds).min(1.0);
         let compressor = if self.is_on { "on" } else { "off" };
-        json!({ "temperature": rounded(self.temperature), "unit": "°C", "compressor": compressor })
+        json!({ "temperature": rounded(self.temperature), "compressor": compressor })
     }
 
     /// Takes a desired interval between a second and an hour. What it does not know, it does not take.
@@ -299,10 +269,6 @@ impl Machine {
             }
         }
     }
-}
-
-fn rounded(value: f64) -> Value {
-    json!((value * 100.0).round() / 100.0)
 }
 
 #[cfg(test)]
@@ -340,6 +306,14 @@ mod tests {
         let warm = after(json!({ "compressor": "off" })).await;
         assert!(warm > begun + 3.0, "{begun} {warm}");
         assert!(after(json!({ "compressor": "on" })).await < warm - 3.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_truck_keeps_measuring_while_it_is_away() {
+        let mut truck = machine("truck-7");
+        truck.stay_away(Duration::from_secs(90)).await;
+        assert_eq!(truck.backlog.len(), 18);
+        assert!(truck.backlog.iter().all(|it| it["ts"].is_u64() && it["temperature"].is_number()));
     }
 
     #[test]

@@ -49,6 +49,7 @@ pub(super) async fn test(test: Test, client: &Client, out: &mut Output<'_>) -> R
     let now_ms = clock::unix_ms();
     let (since, until) = (time(&test.since, now_ms)?, time("0s", now_ms)?);
     let document = test.document.as_deref().map(object_argument).transpose()?.unwrap_or_default();
+    super::warn_of_names(client, test.name.clone(), document.clone()).await;
     let (name, began) = (test.name, Instant::now());
     // A version that is not defined yet is compared with the one that is.
     let has_other = !document.is_empty()
@@ -68,10 +69,16 @@ pub(super) async fn test(test: Test, client: &Client, out: &mut Output<'_>) -> R
     if let Some(picture) = plot::draw(&counts).filter(|_| result.alarm_count > 0) {
         picture.lines().try_for_each(|line| out.line(line))?;
     }
-    let span =
-        Duration::from_secs(u64::try_from(until.seconds - since.seconds).unwrap_or_default());
-    let took = began.elapsed().as_secs_f64();
-    out.line(&format!("{}, {} in {took:.1} s: {}", length(span), read(&result), done(&result)))?;
+    let (span, took) = (between(&since, &until), began.elapsed().as_secs_f64());
+    out.line(&format!(
+        "{}, {} in {took:.1} s: {}",
+        covered(&result, span),
+        read(&result),
+        done(&result)
+    ))?;
+    if let Some(data) = data(&result) {
+        out.line(&data)?;
+    }
     let Some(present) = &compared.present else { return Ok(()) };
     out.line(&format!("the present version: {}", done(present)))?;
     print_difference(&compared, ["new", "present"], out)
@@ -129,9 +136,33 @@ fn print_difference(
     out.table(&table)
 }
 
+fn between(from: &Timestamp, until: &Timestamp) -> Duration {
+    Duration::from_secs(u64::try_from(until.seconds - from.seconds).unwrap_or_default())
+}
+
+/// The length of a test. If the data covers less than nine tenths of it, says both.
+fn covered(result: &TestRuleResponse, span: Duration) -> String {
+    match result.data_from.zip(result.data_until).map(|(from, until)| between(&from, &until)) {
+        None => format!("no data in {}", length(span)),
+        Some(data) if data < span / 10 * 9 => {
+            format!("data for only {} of {}", length(data), length(span))
+        }
+        Some(_) => length(span),
+    }
+}
+
+/// The period that had data, and how much of it the rule could not judge.
+fn data(result: &TestRuleResponse) -> Option<String> {
+    let [from, until] = [result.data_from?, result.data_until?].map(Some).map(json::time_cell);
+    let per_cent = 100.0 * result.undefined_share;
+    Some(format!(
+        "data from {from} to {until}; the rule was undefined for {per_cent:.0} % of that time"
+    ))
+}
+
 /// In whole days if there are several, because months have no fixed length.
 fn length(span: Duration) -> String {
-    match span.as_secs() / (24 * 3_600) {
+    match (span.as_secs() + 3_600) / (24 * 3_600) {
         days @ 2.. => counted(days, "day"),
         _ => format_duration(Duration::from_secs(span.as_secs())).to_string(),
     }

@@ -34,7 +34,7 @@
 <li class:over={alarm.cleared} class:solid={isSolid} class:chosen={isChosen}>
   <Mark severity={alarm.severity} state={stateOf(alarm)} size={alarm.cleared ? 12 : 16} />
   <div class="what">
-    <a class="cut" href={address(alarm)} aria-current={isChosen ? 'true' : undefined} onclick={press}>{title(alarm)}</a>
+    <a class="cut" href={address(alarm)} aria-current={isChosen ? 'true' : undefined} onclick={press}>{#if alarm.late}<small>Late</small>{' '}{/if}{title(alarm)}</a>
     {#if !alarm.cleared}<p class="cut"><span class="mono">{short(alarm.deviceId, 60)}{alarm.moduleId && `/${alarm.moduleId}`}</span> {name}</p>{/if}
   </div>
   <div class="num value cut">{#if alarm.cleared}<span class="mono dim">{alarm.deviceId}</span>{:else}{@render value?.()}{/if}</div>
@@ -51,6 +51,7 @@
   .chosen.solid { --ring: #0000; outline: 2px solid var(--accent); outline-offset: 2px; box-shadow: none; }
   .what { min-width: 0; }
   a { display: block; font-weight: 600; }
+  small { padding: 0 4px; border: 1px solid; border-radius: 4px; font-size: 11px; font-weight: 400; }
   a::after { content: ''; position: absolute; inset: 0; }
   a:focus-visible { outline: 0; }
   li:has(a:focus-visible) { outline: 2px solid var(--accent); outline-offset: 2px; border-radius: 8px; }

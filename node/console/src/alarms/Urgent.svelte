@@ -3,6 +3,7 @@
   import { address, title, type Alarm } from '../lib/alarm';
   import { limits, reasonOf } from '../lib/condition';
   import { Measured } from '../lib/measured.svelte';
+  import { written } from '../lib/readings';
   import { rules } from '../lib/rules.svelte';
   import { Series } from '../lib/series.svelte';
   import { count, short } from '../lib/text';
@@ -20,7 +21,7 @@
   const series = new Series(() => source, () => COURSE);
   $effect(() => (range.isLive && source ? series.follow(source) : undefined));
   const until = $derived(edge(range, COURSE));
-  const value = $derived(range.isLive ? measured.main?.value : series.buckets.at(-1)?.last.toString());
+  const value = $derived(range.isLive ? measured.main?.value : written(String(series.buckets.at(-1)?.last ?? ''), measured.main ?? {}));
   const limit = $derived(rule ? limits(rule.when, reading, alarm.severity)[0]?.value : undefined);
 </script>
 
@@ -28,7 +29,7 @@
   <Mark severity={alarm.severity} size={alarm.severity === 1 ? 20 : 16} />
   <div class="what">
     <a href={address(alarm)}>{short(title(alarm), 60)}</a>
-    <p class="cut"><span class="mono">{short(alarm.deviceId, 60)}{alarm.moduleId && `/${alarm.moduleId}`}</span>{#if others.length}{' '}and {count(others.length)} more{/if}&ensp;{rule ? short(reasonOf(rule.when), 80) : name}</p>
+    <p class="cut"><span class="mono">{short(alarm.deviceId, 60)}{alarm.moduleId && `/${alarm.moduleId}`}</span>{#if others.length}{' '}and {count(others.length)} more{/if}&ensp;{alarm.late ? 'late, ' : ''}{rule ? short(reasonOf(rule.when), 80) : name}</p>
   </div>
   <div class="num">{#if measured.main && value}<b class="big">{short(value, 8)}</b> <span class="mid">{short(measured.main.unit, 8)}</span>{/if}</div>
   <div class="course">{#if series.buckets.length}<Spark buckets={series.buckets.filter(({ start }) => start >= until - range.span)} from={until - range.span} {until} {limit} />{/if}</div>

@@ -8,7 +8,6 @@
   import { hub } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { Measured } from '../lib/measured.svelte';
-  import { title as readingTitle } from '../lib/readings';
   import { device } from '../lib/route.svelte';
   import type { Rule } from '../lib/rules.svelte';
   import { Series } from '../lib/series.svelte';
@@ -24,7 +23,7 @@
     escalateAlarm: ({ severity }) => `Escalated to ${SEVERITIES[severity]}: not acknowledged in time`,
     deescalateAlarm: ({ severity }) => `De-escalated to ${SEVERITIES[severity]}`,
     holdAlarm: () => 'Held for grouping',
-    updateAlarm: ({ deviceCount }) => `Affects ${counted(deviceCount, 'device')}`,
+    updateAlarm: ({ deviceCount }) => (deviceCount ? `Affects ${counted(deviceCount, 'device')}` : 'The backlog has arrived'),
     acknowledgeAlarm: ({ acknowledged }) => `Acknowledged by ${acknowledged?.by || 'an unknown user'}`,
     clearAlarm: ({ cleared }) => (cleared?.by ? `Cleared by ${cleared.by}` : 'Returned to normal'),
     shelveAlarm: ({ shelvedUntil }) => (shelvedUntil ? `Shelved until ${time(shelvedUntil)}` : 'Unshelved'),
@@ -68,6 +67,7 @@
     const answers: Record<string, string> = {
       '': isCommon ? 'Raised one alarm for the group. See the device logs for details.' : 'None. This rule only raises alarms.', done: `Sent ${command}.`, halted: 'Not sent: automatic commands are stopped.',
       'over budget': 'Not sent: the rule reached its rate limit.',
+      waiting: 'Not sent yet: the device is still uploading its backlog.', skipped: 'Not sent: the problem was over when its samples arrived.',
     };
     return answers[alarm.response] ?? `Failed to send ${command}: ${alarm.response}.`;
   });
@@ -76,14 +76,15 @@
 <aside aria-label="Selected alarm">
   <div class="row top"><Mark severity={alarm.severity} state={stateOf(alarm)} size={18} /><h2 class="grow">{short(title(alarm), 160)}</h2></div>
   <p class="mid where"><a class="mono" href={isCommon ? undefined : device(alarm.deviceId)}>{short(alarm.deviceId, 60)}{alarm.moduleId && `/${alarm.moduleId}`}</a> &nbsp;{short([nameOf(tags), display(place)].filter(Boolean).join(', '), 120)}</p>
-  {#if name}
-    <div class="row reading"><span class="grow cut">{readingTitle(name)}</span>{#if !alarm.cleared && range.isLive}<span><b class="big">{measured.main?.value}</b> <span class="dim">{measured.main?.unit}</span></span>{/if}</div>
+  {#if measured.main}
+    {@const { label, value, unit, decimals, counter } = measured.main}
+    <div class="row reading"><span class="grow cut">{label}</span>{#if !alarm.cleared && range.isLive}<span><b class="big">{value}</b> <span class="dim">{unit}</span></span>{/if}</div>
     <Chart
-      name={readingTitle(name)} unit={measured.main?.unit} buckets={series.buckets} every={series.every} times={near} height={150} bind:width
+      {label} {unit} {decimals} {counter} buckets={series.buckets} every={series.every} keptFrom={series.keptFrom} times={near} height={150} bind:width
       limits={rule ? limits(rule.when, name, alarm.severity) : []}
     />
   {:else if measured.figures.length && range.isLive}
-    <dl>{#each measured.figures.slice(0, 8) as { name, value, unit } (name)}<dt>{readingTitle(name)}</dt><dd>{value} <span class="dim">{unit}</span></dd>{/each}</dl>
+    <dl>{#each measured.figures.slice(0, 8) as { name, label, value, unit } (name)}<dt>{label}</dt><dd>{value} <span class="dim">{unit}</span></dd>{/each}</dl>
   {/if}
 
   <ol class="life" aria-label="Alarm history">
@@ -91,12 +92,13 @@
     {#each steps as { key, at, kind, alarm: then } (key)}
       <li>
         {#if kind === 'acknowledgeAlarm' || kind === 'clearAlarm' || kind === 'escalateAlarm'}<Mark severity={then.severity} state={kind === 'escalateAlarm' ? 'new' : stateOf(then)} size={12} label={false} />{:else}<i></i>{/if}
-        <span>{WORDS[kind]?.(then) ?? kind}</span><time>{time(at, 'exact')}</time>
+        <span>{WORDS[kind]?.(then) ?? kind}</span><time>{time((kind === 'clearAlarm' && then.cleared?.time) || at, 'exact')}</time>
       </li>
     {/each}
     {#if !alarm.acknowledged && !alarm.cleared}<li class="dim"><Mark severity={alarm.severity} state="had" size={12} label={false} /><span>Not acknowledged</span></li>{/if}
     {#if !alarm.cleared}<li class="dim"><Mark severity={alarm.severity} state="back" size={12} label={false} /><span>Not cleared</span></li>{/if}
   </ol>
+  {#if alarm.late}<p class="dim again">Late: the samples arrived more than a minute after they were measured.</p>{/if}
   {#if before}<p class="dim again">Raised {counted(before, 'time')} before, since {time(Math.max(range.start, range.end - 7 * DAY))}.</p>{/if}
 
   {#if alarm.deviceCount}

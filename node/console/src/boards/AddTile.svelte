@@ -5,13 +5,14 @@
   import { hub } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { quoted, statement } from '../lib/query';
+  import { numberOf } from '../lib/readings';
 
   let { add }: { add: (tile: Tile) => void } = $props();
   let device = $state('');
   let reading = $state('');
   const devices = loaded((signal) => ask(statement('TOP 12 deviceId', `CONTAINS(deviceId, ${quoted(device)})`), signal));
   const newest = loaded((signal) => (device ? hub.readings.getNewestReadings({ deviceId: device }, { signal }) : undefined));
-  const names = $derived((newest.value?.readings ?? []).filter(({ value }) => !value.startsWith('"')).map(({ name }) => name));
+  const names = $derived((newest.value?.readings ?? []).filter(({ value }) => numberOf(value) !== undefined).map(({ name }) => name));
 
   function submit(event: SubmitEvent) {
     event.preventDefault();

@@ -8,7 +8,7 @@
   import Problem from '../parts/Problem.svelte';
   import New from './New.svelte';
 
-  let { tile, unit }: { tile: Tile; unit: string } = $props();
+  let { tile }: { tile: Tile } = $props();
   const all = loaded(boards.list);
   let error = $state.raw<unknown>();
   const isIt = ({ device, module, reading }: Tile) => device === tile.device && module === tile.module && reading === tile.reading;
@@ -27,7 +27,7 @@
     {#if !tile.module}
       <li class="row">
         <a class="grow cut" href="/">Overview, in this browser</a>
-        <button type="button" class="btn bare" onclick={() => watched.toggle({ device: tile.device, name: tile.reading, unit })}>{does(watched.has(tile.device, tile.reading))}</button>
+        <button type="button" class="btn bare" onclick={() => watched.toggle({ device: tile.device, name: tile.reading })}>{does(watched.has(tile.device, tile.reading))}</button>
       </li>
     {/if}
     {#each all.value ?? [] as board (board.name)}

@@ -6,15 +6,16 @@
   import type { Subject } from '../lib/device.svelte';
   import { lanes } from '../lib/events';
   import { Limits } from '../lib/limits.svelte';
-  import { readingsOf, title, unitOf, type Value } from '../lib/readings';
+  import { numberOf, numeral, written } from '../lib/readings';
   import { device, route } from '../lib/route.svelte';
   import { quoted } from '../lib/query';
   import { session } from '../lib/session.svelte';
   import { Series } from '../lib/series.svelte';
-  import { count } from '../lib/text';
+  import { count, digits } from '../lib/text';
   import { ms, range } from '../lib/time.svelte';
   import Chart from '../parts/Chart.svelte';
   import Problem from '../parts/Problem.svelte';
+  import Clock from './Clock.svelte';
   import CommandRow from './CommandRow.svelte';
   import Firmware from './Firmware.svelte';
   import Twin from './Twin.svelte';
@@ -22,37 +23,31 @@
   interface Props {
     subject: Subject;
     reading: Reading | undefined;
-    values: Map<string, Value>;
     numbers: Reading[];
   }
-  let { subject, reading, values, numbers }: Props = $props();
+  let { subject, reading, numbers }: Props = $props();
   const SHOWN = 12, COMMANDS = 5;
 
   let isWatching = $state(false);
   let width = $state(0);
   const name = $derived(reading?.name ?? '');
-  const unit = $derived(unitOf(name, values));
-  const series = new Series(() => (name ? { device: subject.id, module: subject.module, name } : undefined), () => Math.max(200, Math.round(width / 1.5)));
+  const meaning = $derived(subject.newest.meaning(name));
+  const source = $derived(name ? { device: subject.id, module: subject.module, name } : undefined);
+  const series = new Series(() => source, () => Math.max(200, Math.round(width / 1.5)));
   const until = $derived(range.end);
   const happened = $derived(lanes(subject.log ?? [], subject.identity?.connected ?? false, ms(subject.identity?.connectionStateUpdated) ?? Infinity, until));
   const alarmLane = $derived({ name: 'Alarms', marks: lane((subject.log ?? []).filter(({ source }) => source === 'alarms').map(({ message }) => step(message)), subject.alarms, until) });
   const limits = new Limits(() => (name && !subject.module ? { device: subject.id, name } : undefined));
-  const others = $derived(numbers.filter(({ value }) => !/^(true|false)$/.test(value)));
+  const others = $derived(numbers.filter(({ value }) => numeral(value)));
 
-  $effect(() => {
-    const take = (message: Parameters<typeof readingsOf>[0]) => {
-      const value = readingsOf(message).get(name);
-      if (value !== undefined && typeof value !== 'string') series.add(ms(message.enqueued) ?? 0, Number(value));
-    };
-    subject.onMessage.add(take);
-    return () => subject.onMessage.delete(take);
-  });
+  $effect(() => source && series.follow(source));
 </script>
 
 {#if numbers.length > 1 || reading}
   <div class="readings">
     {#each others.slice(0, SHOWN) as each (each.name)}
-      <button type="button" aria-pressed={each.name === name} onclick={() => route.set({ reading: each.name })}>{title(each.name)}{#if range.isLive}{' '}<b>{Number(each.value).toLocaleString('en', { maximumFractionDigits: 3 })}</b> <span>{unitOf(each.name, values)}</span>{/if}</button>
+      {@const { label, unit, decimals } = subject.newest.meaning(each.name)}
+      <button type="button" title={each.name} aria-pressed={each.name === name} onclick={() => route.set({ reading: each.name })}>{label}{#if range.isLive}{' '}<b>{written(each.value, { decimals: decimals ?? digits([Number(numeral(each.value))]) })}</b> <span>{unit}</span>{/if}</button>
     {/each}
     {#if others.length > SHOWN}
       <label><span class="hide">All readings</span>
@@ -64,15 +59,16 @@
     {/if}
     <span class="grow"></span>
     {#if reading && !subject.module}
-      {#if session.may('service-connect')}<a class="btn bare" href="/rules?new=1&when={encodeURIComponent(`${name} > ${reading.value}`)}&for={encodeURIComponent(`deviceId = ${quoted(subject.id)}`)}">Create rule</a>{/if}
+      {#if session.may('service-connect')}<a class="btn bare" href="/rules?new=1&when={encodeURIComponent(`${name} > ${numberOf(reading.value)}`)}&for={encodeURIComponent(`deviceId = ${quoted(subject.id)}`)}">Create rule</a>{/if}
     {/if}
     <button type="button" class="btn bare" aria-expanded={isWatching} onclick={() => (isWatching = !isWatching)}>Watch</button>
   </div>
-  {#if isWatching}<Watch tile={{ device: subject.id, module: subject.module || undefined, reading: name }} {unit} />{/if}
+  {#if isWatching}<Watch tile={{ device: subject.id, module: subject.module || undefined, reading: name }} />{/if}
 {/if}
 <Problem error={series.error} />
 <div class="chart">
-  <Chart name={name ? title(name) : 'Readings'} {unit} buckets={series.buckets} every={series.every} lanes={[alarmLane, ...happened.lanes]} limits={limits.all} away={happened.away} summary height={312} bind:width />
+  <Chart {...meaning} label={meaning.label || 'Readings'} buckets={series.buckets} every={series.every} keptFrom={series.keptFrom} lanes={[alarmLane, ...happened.lanes]} limits={limits.all} away={happened.away} summary height={312} bind:width />
+  {#if range.isLive && subject.newest.clock}<Clock clock={subject.newest.clock} measured={ms(reading?.time)} />{/if}
 </div>
 <div class="two">
   {#if subject.twin}<Twin {subject} />{:else}<div></div>{/if}

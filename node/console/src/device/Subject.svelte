@@ -10,10 +10,11 @@
   import { hub, reason } from '../lib/hub.svelte';
   import { keys } from '../lib/keys.svelte';
   import { loaded } from '../lib/loaded.svelte';
-  import { title, unitOf, valuesOf } from '../lib/readings';
+  import { numberOf, numeral, written } from '../lib/readings';
   import { device, route } from '../lib/route.svelte';
+  import { course } from '../lib/series.svelte';
   import { counted, short } from '../lib/text';
-  import { ms, range, SECOND, stamp, time } from '../lib/time.svelte';
+  import { ms, range, step, time } from '../lib/time.svelte';
   import { parse } from '../lib/twin';
   import Act from '../parts/Act.svelte';
   import Age from '../parts/Age.svelte';
@@ -36,9 +37,8 @@
   const part = $derived(route.parts[2] ?? '');
   const tags = $derived(parse(subject.twin?.tags));
   const name = $derived(nameOf(tags) || (module ? `${module} of ${id}` : id));
-  const values = $derived(valuesOf(subject.readings));
-  const numbers = $derived(subject.readings.filter(({ value }) => /^(-?\d|true|false)/.test(value)));
-  const main = $derived(numbers.find(({ name }) => name === route.get('reading')) ?? numbers.find(({ value }) => /^-?\d/.test(value)) ?? numbers[0]);
+  const numbers = $derived(subject.newest.readings.filter(({ value }) => numberOf(value) !== undefined));
+  const main = $derived(numbers.find(({ name }) => name === route.get('reading')) ?? numbers.find(({ value }) => numeral(value)) ?? numbers[0]);
   const modules = loaded((signal) => (module ? undefined : hub.modules.listModules({ deviceId: id }, { signal })));
   const waiting = $derived(subject.commands?.filter(({ state }) => state === CommandState.QUEUED || state === CommandState.LOCKED).length ?? 0);
 
@@ -46,20 +46,24 @@
   const mainName = $derived(main?.name);
   const earlier = loaded(async (signal) => {
     if (range.isLive || !mainName) return undefined;
-    const { start, end, span } = range, every = { seconds: BigInt(Math.ceil(span / 50 / SECOND)), nanos: 0 };
-    const request = { deviceId: id, moduleId: module, name: mainName, from: stamp(start), until: stamp(end), every };
-    return (await hub.readings.summarizeReadings(request, { signal })).buckets.findLast(({ count }) => count > 0n)?.last;
+    return (await course({ device: id, module, name: mainName }, range.start, range.end, step(range.span, 50), signal)).buckets.at(-1)?.last;
   });
+  /** Imported readings can be older than the device. */
+  const isImported = $derived(isMissing(subject.error) && earlier.value !== undefined && !range.isLive);
+  const meaning = $derived(subject.newest.meaning(mainName ?? ''));
+  const amount = (json: string) => `${written(json, meaning)} ${meaning.unit}`.trim();
+  const then = $derived(earlier.value === undefined ? '' : amount(String(main && !numeral(main.value) ? earlier.value > 0 : earlier.value)));
 
   const answer = $derived.by(() => {
     const { identity } = subject;
+    if (isImported) return `${meaning.label} was ${then} at ${short(name, 80)}, before it was registered.`;
     if (isMissing(subject.error)) return range.at ? `There was no device ${short(id, 60)} at ${time(range.at)}.` : `There is no device ${short(id, 60)}.`;
     if (!identity) return subject.error ? `${short(id, 60)} could not be loaded.` : '';
     const [worst, another] = subject.alarms;
     const alarm = worst ? `${short(alarmTitle(worst), 80)}, since ${time(worst.raised)}${another ? `, and ${counted(subject.alarms.length - 1, 'other alarm')}` : ''}.` : '';
     if (range.at) {
-      const place = `at ${short(name, 80)}`, value = earlier.value;
-      return `${main && value ? `${title(main.name)} was ${`${value} ${unitOf(main.name, values)}`.trim()} ${place}` : `No reading ${place} in this range`}. ${alarm}`.trim();
+      const place = `at ${short(name, 80)}`;
+      return `${then ? `${meaning.label} was ${then} ${place}` : `No reading ${place} in this range`}. ${alarm}`.trim();
     }
     const since = ms(identity.connectionStateUpdated);
     const state =
@@ -67,8 +71,7 @@
       : identity.connected ? (main ? '' : 'It is connected, and has sent no reading yet.')
       : since === undefined ? 'It has never connected.'
       : `It has been offline since ${time(since)}.`;
-    const reading = main && `${main.value} ${unitOf(main.name, values)}`.trim();
-    return main ? `${title(main.name)} ${identity.connected ? 'is' : 'was'} ${reading} at ${short(name, 80)}. ${state || alarm}`.trim() : `${short(name, 80)}: ${state.charAt(0).toLowerCase()}${state.slice(1)}`;
+    return main ? `${meaning.label} ${identity.connected ? 'is' : 'was'} ${amount(main.value)} at ${short(name, 80)}. ${state || alarm}`.trim() : `${short(name, 80)}: ${state.charAt(0).toLowerCase()}${state.slice(1)}`;
   });
   const heard = $derived(subject.lastHeard ?? ms(subject.identity?.lastActivity));
   const parts = $derived([
@@ -110,7 +113,8 @@
   {/snippet}
 </Head>
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
-{#if !isMissing(subject.error)}
+{#if isImported}<Now {subject} reading={main} {numbers} />
+{:else if !isMissing(subject.error)}
   <Problem error={subject.error} />
   {#if open === 'send'}<Send {subject} close={() => (open = '')} />{:else if open === 'call'}<Call {subject} close={() => (open = '')} />{/if}
   <nav class="tabs" aria-label="Device sections">
@@ -118,7 +122,7 @@
       <a href={device(id, path) + query} aria-current={path === part ? 'page' : undefined}>{label}{#if note}<span>{note}</span>{/if}</a>
     {/each}
   </nav>
-  {#if part === ''}<Now {subject} reading={main} {values} {numbers} />
+  {#if part === ''}<Now {subject} reading={main} {numbers} />
   {:else if part === 'messages'}<Log {subject} sources={['telemetry']} />
   {:else if part === 'commands'}<Mailbox {subject} />
   {:else if part === 'log'}<Log {subject} sources={['telemetry', 'twin-changes', 'lifecycle', 'connections', 'commands', 'alarms', 'firmware']} />

@@ -1,7 +1,7 @@
 // What a rule would have done with the stored messages. Nothing is done.
 import { ConnectError } from '@connectrpc/connect';
 
-import type { PastAlarm, TestRuleResponse } from '../gen/drover/admin/v1/alarms_pb';
+import type { CheckRuleResponse, PastAlarm, TestRuleResponse } from '../gen/drover/admin/v1/alarms_pb';
 import { hub, reason } from './hub.svelte';
 import { loaded } from './loaded.svelte';
 import { plain, type Plain } from './plain';
@@ -29,6 +29,7 @@ const LONGEST = 30 * SECOND, PAUSE = 400, BRIEF = 5 * MINUTE;
 export class Backtest {
   #draft;
   #present;
+  #names;
 
   /** `present`: the version that the hub has. */
   constructor(draft: () => Draft, present: () => Rule | undefined) {
@@ -39,19 +40,31 @@ export class Backtest {
       return rule && !isSame(rule, draft()) ? document(rule, true, 100) : '';
     });
     this.#draft = loaded((signal) => (asked ? test(asked, range.span, range.isLive ? 0 : range.end, signal) : undefined));
+    this.#names = loaded((signal) => (asked ? check(asked, signal) : undefined));
     this.#present = loaded((signal) => (compared ? test(compared, range.span, range.isLive ? 0 : range.end, signal) : undefined));
   }
 
   get draft(): Result | undefined { return this.#draft.value; }
   get present(): Result | undefined { return this.#present.value; }
+  /** About names that none of the rule's devices has sent. */
+  get warnings(): string[] { return this.#names.error ? [] : (this.#names.value?.unknownNames.map(({ warning }) => warning) ?? []); }
   get error(): unknown { return this.#draft.error; }
   get mistake(): Mistake | undefined { return this.error ? mistake(this.error) : undefined; }
 }
 
-async function test(document: string, span: number, end: number, signal: AbortSignal): Promise<Result> {
-  // While somebody types, only the last text is tested.
+/** While somebody types, only the last text is tested. */
+async function pause(signal: AbortSignal): Promise<void> {
   await new Promise((done) => setTimeout(done, PAUSE));
   signal.throwIfAborted();
+}
+
+async function check(document: string, signal: AbortSignal): Promise<CheckRuleResponse> {
+  await pause(signal);
+  return await hub.alarms.checkRule({ name: 'draft', document }, { signal });
+}
+
+async function test(document: string, span: number, end: number, signal: AbortSignal): Promise<Result> {
+  await pause(signal);
   const until = end || clock.read(), begun = performance.now();
   const result = plain(await hub.alarms.testRule({ name: 'draft', document, since: stamp(until - span) }, { signal, timeoutMs: LONGEST }));
   const alarms = result.alarms.map((each) => ({ raised: 0, ...each })).filter(({ raised }) => raised <= until);

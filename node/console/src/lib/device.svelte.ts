@@ -1,19 +1,17 @@
 // One device, or one of its modules, live or at the time of the ribbon: identity, twin, newest readings, commands, and what happened to it.
-import { create } from '@bufbuild/protobuf';
 import { untrack } from 'svelte';
 
 import { CommandState, type Command } from '../gen/drover/admin/v1/commands_pb';
 import { DeviceEventKind, type Device, type Twin } from '../gen/drover/admin/v1/devices_pb';
 import type { Message } from '../gen/drover/admin/v1/messages_pb';
 import type { DeviceThen } from '../gen/drover/admin/v1/past_pb';
-import { ReadingSchema, type Reading } from '../gen/drover/admin/v1/readings_pb';
 import { alarm, byUrgency, type Alarm } from './alarm';
 import { alarms } from './alarms.svelte';
 import { commandName, entry, type Entry } from './events';
 import { hub } from './hub.svelte';
 import { live } from './live.svelte';
 import { loaded } from './loaded.svelte';
-import { NAMES_MAX, readingsOf } from './readings';
+import { Newest } from './newest.svelte';
 import { clock, ms, range, SECOND, stamp } from './time.svelte';
 
 const EVENTS = ['twin-changes', 'lifecycle', 'connections', 'commands', 'alarms', 'firmware'];
@@ -34,7 +32,7 @@ function asOf(command: Command, at: number): Command[] {
 export class Subject {
   id: string;
   module: string;
-  readings = $state.raw<Reading[]>([]);
+  newest: Newest;
   lastHeard = $state<number>();
   /** Calls of the parts of the page that show messages. */
   onMessage = new Set<(message: Message) => void>();
@@ -46,7 +44,6 @@ export class Subject {
   #identity = loaded((signal) => (void this.#events, void live.began, this.#askIdentity(signal)));
   #twin = loaded((signal) => (void this.#twinChanges, void live.began, hub.twins.getTwin({ deviceId: this.id, moduleId: this.module }, { signal })));
   #commands = loaded((signal) => (void this.#commandChanges, void live.began, this.#askCommands(signal)));
-  #newest = loaded((signal) => (void live.began, hub.readings.getNewestReadings({ deviceId: this.id, moduleId: this.module }, { signal })));
   #log = loaded((signal) => {
     void this.#events, void this.#twinChanges, void this.#commandChanges, void this.#alarmChanges;
     // While the range is live, its beginning moves with each event; nothing else can have changed.
@@ -57,6 +54,8 @@ export class Subject {
   constructor(id: string, module: string) {
     this.id = id;
     this.module = module;
+    this.newest = new Newest(() => ({ device: id, module }));
+    $effect(() => this.newest.follow());
     $effect(() => {
       const names = { deviceId: id, moduleId: module };
       return live.follow({ messages: [names], devices: names }, ({ messages, events }) => {
@@ -68,8 +67,8 @@ export class Subject {
       });
     });
     $effect(() => {
-      const answer = this.#newest.value;
-      if (answer) untrack(() => this.#merge(answer.readings));
+      // Readings from before the stream began do not come by it.
+      if (live.began) untrack(() => this.newest.again());
     });
   }
 
@@ -103,15 +102,7 @@ export class Subject {
 
   #take(message: Message): void {
     this.lastHeard = ms(message.enqueued);
-    const found = [...readingsOf(message)].map(([name, value]) => create(ReadingSchema, { name, value: JSON.stringify(value), time: message.enqueued, offset: message.offset }));
-    this.#merge(found);
     for (const take of this.onMessage) take(message);
-  }
-
-  /** Keeps the newest reading of each name: an answer may be older than what the stream has brought meanwhile. */
-  #merge(found: Reading[]): void {
-    const all = [...this.readings, ...found].sort((a, b) => Number(a.offset - b.offset));
-    this.readings = [...new Map(all.map((reading) => [reading.name, reading])).values()].slice(-NAMES_MAX).sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 
   async #askIdentity(signal: AbortSignal): Promise<Identity> {

@@ -63,7 +63,7 @@ export const mark = (editor: EditorView, at: number | undefined): void => editor
 
 export function edit(root: ShadowRoot, { text, language: wanted, line, hint, label, names, run, changed }: Options): EditorView {
   const complete = (context: CompletionContext): CompletionResult | null => {
-    const word = context.matchBefore(/[\w.$-]+/);
+    const word = context.matchBefore(/\[\[[^\]]*|[\w.$-]+/);
     if (!word && !context.explicit) return null;
     const options = [...names().map((name) => ({ label: name, type: 'property' })), ...WORDS.split(' ').map((name) => ({ label: name, type: 'keyword', boost: -1 }))];
     return { from: word?.from ?? context.pos, options, validFor: /^[\w.$-]*$/ };

@@ -5,15 +5,15 @@ import { SvelteMap } from 'svelte/reactivity';
 
 import { hub } from './hub.svelte';
 import { live } from './live.svelte';
-import { unitOf, valuesOf } from './readings';
-import type { Bucket } from './series.svelte';
+import { meaningsOf } from './newest.svelte';
+import { meaningOf, numeral, valuesOf } from './readings';
+import { course, type Bucket } from './series.svelte';
 import { digits, number } from './text';
-import { clock, ms, range, SECOND, stamp, step } from './time.svelte';
+import { clock, range, SECOND, step } from './time.svelte';
 import { notTaken, parse } from './twin';
 
 export interface Glance {
-  name: string;
-  /** With the digits that the device has sent. */
+  label: string;
   value: string;
   unit: string;
   course: Bucket[];
@@ -78,11 +78,10 @@ async function glance(deviceId: string): Promise<Partial<Glance>> {
   const asked = time ? hub.past.getDeviceThen({ deviceId, time }).then(({ twin }) => twin) : hub.twins.getTwin({ deviceId });
   const [{ readings }, twin] = await Promise.all([hub.readings.getNewestReadings({ deviceId }), asked]);
   const behind = notTaken(parse(twin?.desired?.properties), parse(twin?.reported?.properties)).length;
-  const first = readings.find(({ value }) => /^-?\d/.test(value));
+  const first = readings.find(({ value }) => numeral(value));
   if (!first) return { notTaken: behind };
-  const every = { seconds: BigInt(step(until - from, POINTS) / SECOND), nanos: 0 };
-  const { buckets } = await hub.readings.summarizeReadings({ deviceId, name: first.name, from: stamp(from), until: stamp(until), every });
-  const course = buckets.flatMap(({ start, mean }) => (mean === undefined ? [] : [{ start: ms(start) ?? 0, count: 1, mean, least: mean, greatest: mean, last: mean }]));
-  const values = [...buckets.map(({ last }) => last), time ? '' : first.value].map(parseFloat).filter(Number.isFinite), last = values.at(-1);
-  return { name: first.name, value: last === undefined ? undefined : number(last, digits(values)), unit: unitOf(first.name, valuesOf(readings)), course, notTaken: behind };
+  const [{ buckets }, meanings] = await Promise.all([course({ device: deviceId, name: first.name }, from, until, step(until - from, POINTS)), meaningsOf(twin?.tags)]);
+  const { label, unit, decimals } = meaningOf(first.name, valuesOf(readings), meanings);
+  const values = [...buckets.map(({ last }) => last), ...(time ? [] : [Number(numeral(first.value))])], last = values.at(-1);
+  return { label, value: last === undefined ? undefined : number(last, decimals ?? digits(values)), unit, course: buckets, notTaken: behind };
 }

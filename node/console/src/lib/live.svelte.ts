@@ -4,12 +4,18 @@
 // happened in between is missed.
 import type { MessageInitShape } from '@bufbuild/protobuf';
 
-import type { FollowRequestSchema, FollowResponse } from '../gen/drover/admin/v1/views_pb';
+import type { FollowRequestSchema, FollowResponse, SentReadings } from '../gen/drover/admin/v1/views_pb';
 import { hub } from './hub.svelte';
 import { session } from './session.svelte';
 import { clock, SECOND } from './time.svelte';
 
 type Wanted = MessageInitShape<typeof FollowRequestSchema>;
+
+/** A device, or one of its modules. */
+export interface Sender {
+  device: string;
+  module?: string;
+}
 
 /** The hub sends something every ten seconds. After this long without it, the connection is dead. */
 const SILENCE_MAX = 25 * SECOND;
@@ -38,6 +44,15 @@ class Live {
       this.#wanted.delete(key);
       this.restart();
     };
+  }
+
+  /** Follows the readings of a sender. `lost` is called if the stream has left some out. */
+  readings({ device: deviceId, module: moduleId = '' }: Sender, take: (sent: SentReadings) => void, lost: () => void): () => void {
+    return this.follow({ readings: [{ deviceId, moduleId }] }, ({ readings, missed }) => {
+      const sent = readings.find((each) => each.deviceId === deviceId && each.moduleId === moduleId);
+      if (sent) take(sent);
+      if (sent?.incomplete || missed) lost();
+    });
   }
 
   /** Opens the stream that is wanted now. Changes of one moment lead to one new stream. */
@@ -94,10 +109,14 @@ class Live {
   /** Everything that the parts of the page want, as one request. */
   #request(): Wanted {
     const all = [...this.#wanted.values()].map(({ wants }) => wants);
-    const filters = new Map(all.flatMap(({ messages }) => messages ?? []).map((filter) => [JSON.stringify(filter), filter]));
-    return {
+    const filters = (kind: 'messages' | 'readings') => {
+      const distinct = new Map(all.flatMap((wants) => wants[kind] ?? []).map((filter) => [JSON.stringify(filter), filter]));
       // Sorted, so that the same filters in another order keep the stream.
-      messages: [...filters].slice(0, FILTERS_MAX).sort(([a], [b]) => (a < b ? -1 : 1)).map(([, filter]) => filter),
+      return [...distinct].slice(0, FILTERS_MAX).sort(([a], [b]) => (a < b ? -1 : 1)).map(([, filter]) => filter);
+    };
+    return {
+      messages: filters('messages'),
+      readings: filters('readings'),
       senders: all.some(({ senders }) => senders),
       cluster: all.some(({ cluster }) => cluster),
       alarms: all.some(({ alarms }) => alarms),

@@ -7,7 +7,7 @@ import { clock, SECOND } from './time.svelte';
 
 /** These pass by themselves, such as while a shard elects a leader. */
 const PASSING = [Code.Unavailable, Code.DeadlineExceeded];
-const PAUSE = 3 * SECOND;
+const PAUSE = 3 * SECOND, SOON = 2 * SECOND;
 
 export class Loaded<T> {
   value = $state.raw<T>();
@@ -15,6 +15,9 @@ export class Loaded<T> {
   /** When `value` came. */
   at = $state(0);
   #again = $state(0);
+  /** The call that has no answer yet. */
+  #pending: AbortSignal | undefined;
+  #planned: ReturnType<typeof setTimeout> | undefined;
 
   /** Asks at once, and again whenever something that `ask` reads has changed. `ask` returns nothing if there is nothing to ask. */
   constructor(ask: (signal: AbortSignal) => Promise<T> | undefined) {
@@ -26,7 +29,9 @@ export class Loaded<T> {
         if (stop.signal.aborted) return;
         [this.value, this.error, this.at] = [value, undefined, clock.read()];
       };
-      ask(stop.signal)?.then(take, (error: unknown) => {
+      const asked = ask(stop.signal);
+      this.#pending = asked && stop.signal;
+      asked?.finally(() => stop.signal.aborted || (this.#pending = undefined)).then(take, (error: unknown) => {
         if (stop.signal.aborted) return;
         this.error = error;
         if (PASSING.includes(codeOf(error))) setTimeout(() => stop.signal.aborted || document.hidden || this.again(), PAUSE);
@@ -37,6 +42,15 @@ export class Loaded<T> {
 
   again(): void {
     this.#again++;
+  }
+
+  /** Asks again in a moment. Many reasons lead to one call, and a slow call is not interrupted. */
+  soon(): void {
+    this.#planned ??= setTimeout(() => {
+      this.#planned = undefined;
+      if (this.#pending?.aborted === false) this.soon();
+      else this.again();
+    }, SOON);
   }
 }
 

@@ -1,46 +1,31 @@
 // What a device measures now, as far as it concerns an alarm.
 import type { Alarm } from './alarm';
 import { namesIn } from './condition';
-import { hub } from './hub.svelte';
-import { live } from './live.svelte';
-import { loaded } from './loaded.svelte';
-import { NAMES_MAX, readingsOf, unitOf, valuesOf, type Value } from './readings';
+import { Newest } from './newest.svelte';
+import { numeral, written, type Meaning } from './readings';
 import type { Rule } from './rules.svelte';
 
-export interface Figure {
+export interface Figure extends Meaning {
   name: string;
   value: string;
-  unit: string;
 }
 
 export class Measured {
-  #values = $state.raw(new Map<string, Value>());
   #rule: () => Rule | undefined;
-  #newest;
+  #newest: Newest;
 
   constructor(alarm: () => Pick<Alarm, 'deviceId' | 'moduleId'>, rule: () => Rule | undefined) {
     this.#rule = rule;
-    const names = $derived({ deviceId: alarm().deviceId, moduleId: alarm().moduleId });
-    // Only another device is asked, not the same one with a new comment.
-    const key = $derived(JSON.stringify(names));
-    this.#newest = loaded((signal) => hub.readings.getNewestReadings(JSON.parse(key) as typeof names, { signal }));
-    $effect(() => {
-      this.#values = valuesOf(this.#newest.value?.readings ?? []);
-    });
-    $effect(() => {
-      const { deviceId, moduleId } = JSON.parse(key) as typeof names;
-      return live.follow({ messages: [{ deviceId, moduleId }] }, ({ messages }) => {
-        for (const message of messages) {
-          if (message.deviceId !== deviceId || message.moduleId !== moduleId) continue;
-          this.#values = new Map([...new Map([...this.#values, ...readingsOf(message)])].slice(0, NAMES_MAX));
-        }
-      });
-    });
+    this.#newest = new Newest(() => ({ device: alarm().deviceId, module: alarm().moduleId }));
+    $effect(() => this.#newest.follow());
   }
 
   /** All numbers of the device. */
   get figures(): Figure[] {
-    return [...this.#values].flatMap(([name, value]) => (typeof value === 'number' ? [{ name, value: String(value), unit: unitOf(name, this.#values) }] : []));
+    return this.#newest.readings.filter(({ value }) => numeral(value)).map(({ name, value }) => {
+      const meaning = this.#newest.meaning(name);
+      return { ...meaning, name, value: written(value, meaning) };
+    });
   }
 
   /** The reading that the rule looks at. If the rule is gone, it is known only if there is a single one. */

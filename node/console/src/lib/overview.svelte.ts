@@ -8,7 +8,7 @@ import { isOffline, type Row } from './fleet';
 import { hub } from './hub.svelte';
 import { live } from './live.svelte';
 import { loaded } from './loaded.svelte';
-import { unitOf, valuesOf } from './readings';
+import { numeral } from './readings';
 import { clock, MINUTE, range, SECOND } from './time.svelte';
 import { counts } from './volume.svelte';
 import type { Watched } from './watched.svelte';
@@ -24,8 +24,8 @@ async function chooseTrends(rows: Row[], signal: AbortSignal): Promise<Watched[]
   const apart = active.filter((_, i) => i % Math.max(1, Math.floor(active.length / (2 * TRENDS))) === 0).slice(0, 2 * TRENDS);
   const found = await Promise.all(apart.map(async ({ deviceId }) => {
     const { readings } = await hub.readings.getNewestReadings({ deviceId }, { signal });
-    const first = readings.find(({ value }) => /^-?\d/.test(value));
-    return first && { device: deviceId, name: first.name, unit: unitOf(first.name, valuesOf(readings)) };
+    const first = readings.find(({ value }) => numeral(value));
+    return first && { device: deviceId, name: first.name };
   }));
   const all = found.filter((each) => each !== undefined);
   // Different things say more than the same thing four times.

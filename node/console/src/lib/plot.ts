@@ -8,7 +8,7 @@ import { drawable, fit, grid, type Scale } from './scale';
 import type { Bucket } from './series.svelte';
 import { digits, number } from './text';
 import { colour } from './theme.svelte';
-import { SECOND, ticks } from './time.svelte';
+import { HOUR, SECOND, ticks } from './time.svelte';
 
 /** Something that happened at a time or, with `until`, for a while. */
 export interface Mark {
@@ -38,6 +38,8 @@ export interface Lane {
 export interface Picture {
   buckets: Bucket[];
   every: number;
+  /** Retention has removed the messages before this time. */
+  keptFrom?: number;
   from: number;
   until: number;
   places: number;
@@ -130,21 +132,24 @@ export class Plot {
   #data(): uPlot.AlignedData {
     const { buckets, every, from, until } = this.#picture;
     const shown = buckets.filter(({ start }) => start >= from - every && start <= until);
-    const distances = shown.slice(1).map(({ start }, i) => start - (shown[i]?.start ?? start)).sort((a, b) => a - b);
-    const longest = Math.max(every, distances[Math.floor(distances.length / 2)] ?? every) * GAP;
+    const distances = shown.slice(1).map(({ start }, i) => start - (shown[i]?.start ?? start));
+    const usual = Math.max(every, distances.toSorted((a, b) => a - b)[Math.floor(distances.length / 2)] ?? every);
+    // Imported history has another pace than live readings. Two long distances in a row are a pace, not gaps.
+    const pace = (i: number) => Math.min(distances[i] ?? 0, distances[i + 1] ?? 0);
+    const longest = (i: number) => Math.max(usual, pace(i - 2), pace(i + 1), Math.min(distances[i - 1] ?? 0, distances[i + 1] ?? 0)) * GAP;
     const rows: (number | null)[][] = [[], [], [], []];
     const add = (...values: (number | null)[]) => values.forEach((value, i) => rows[i]?.push(value));
     this.#gaps = [];
     shown.forEach(({ start, mean, least, greatest }, i) => {
       const before = shown[i - 1];
-      if (before && start - before.start > longest) {
+      if (before && start - before.start > longest(i - 1)) {
         this.#gaps.push([before.start + every, start]);
         add((before.start + start) / 2, null, null, null);
       }
       add(Math.min(start + every / 2, until), ...[mean, least, greatest].map(drawable));
     });
     const last = shown.at(-1);
-    if (last && until - last.start > longest) this.#gaps.push([last.start + every, until]);
+    if (last && until - last.start > longest(distances.length)) this.#gaps.push([last.start + every, until]);
     return rows as unknown as uPlot.AlignedData;
   }
 
@@ -184,6 +189,7 @@ export class Plot {
       if (x > left + 14 && x < right - 12) context.fillText(label, x, height - 9);
     }
     for (const [begin, end] of this.#gaps) this.#drawGap(begin, end);
+    this.#drawCut();
     if (this.#picture.buckets.length) this.#drawSteps();
     for (const limit of this.#picture.limits) if (!limit.isEnd) this.#drawPassed(limit);
   }
@@ -233,7 +239,7 @@ export class Plot {
       context.fillRect(left, Math.round(y), right - left, 1);
       context.fillStyle = colour('ink3');
       const taken = [present, ...this.#picture.limits.map((limit) => limit.value)];
-      if (taken.every((other) => other === undefined || Math.abs(y - this.#y(other)) > 13)) context.fillText(number(value, places), right + 8, y);
+      if (taken.every((other) => other === undefined || Math.abs(y - this.#y(other)) > 13)) context.fillText(number(value, places), right + 8, y, RIGHT - 8);
     }
   }
 
@@ -253,6 +259,20 @@ export class Plot {
     context.fillStyle = colour('ink3');
     context.fillText(isAway ? 'not connected' : 'no data', 0, 0);
     context.restore();
+  }
+
+  /** Marks where retention has removed messages, so that the time before does not look like a silent device. */
+  #drawCut(): void {
+    const { keptFrom, from, until, every } = this.#picture, { left, top, bottom } = this.#box(), context = this.#chart.ctx;
+    if (keptFrom === undefined || keptFrom <= from) return;
+    const x = Math.round(this.#x(Math.min(keptFrom, until))), isHourly = every >= HOUR;
+    context.fillStyle = colour('sunk');
+    if (!isHourly) context.fillRect(left, top, x - left, bottom - top);
+    context.fillStyle = colour('ink3');
+    for (let y = top; y < bottom; y += 7) context.fillRect(x, y, 1, Math.min(4, bottom - y));
+    const label = isHourly ? '← only hourly rollups are kept' : '← removed by retention', hasRoom = x - left > context.measureText(label).width + 12;
+    context.textAlign = hasRoom ? 'right' : 'left';
+    context.fillText(label, hasRoom ? x - 6 : x + 6, bottom - 9);
   }
 
   /** The newest value, unless the device has been silent since. */

@@ -1,41 +1,68 @@
-// Readings in the bodies of messages, under the names that the hub gives them: temperature, weather.wind, cells[3].voltage.
-import type { Message } from '../gen/drover/admin/v1/messages_pb';
-import type { Reading } from '../gen/drover/admin/v1/readings_pb';
-import { body, short } from './text';
+// Readings as the hub lists them, and how people read them. Only the hub finds samples and their times in the bodies of messages.
+import type { DeviceClock, Reading } from '../gen/drover/admin/v1/readings_pb';
+import type { Bucket } from './series.svelte';
+import { capital, number, short } from './text';
 
 export type Value = number | boolean | string;
 
-const PLAIN = /^[\w$-]+$/;
-const DEPTH_MAX = 16, UNIT_MAX = 10;
-/** The hub lists no more readings of a device, either. */
-export const NAMES_MAX = 1000;
-
-/** Every reading of a message that has just come. */
-export function readingsOf(message: Message): Map<string, Value> {
-  const found = new Map<string, Value>();
-  try {
-    visit(JSON.parse(body(message.body)), '', found, 0);
-  } catch {
-    // A body that is not JSON has no readings.
-  }
-  return found;
+/** What a reading means to people. */
+export interface Meaning {
+  label: string;
+  unit: string;
+  /** Absent: the digits that the device sends. */
+  decimals?: number;
+  /** It only grows, until it is reset. */
+  counter: boolean;
 }
 
-function visit(value: unknown, name: string, found: Map<string, Value>, depth: number): void {
-  if (depth > DEPTH_MAX || found.size >= NAMES_MAX) return;
-  if (Array.isArray(value)) value.forEach((item, index) => visit(item, `${name}[${index}]`, found, depth + 1));
-  else if (value !== null && typeof value === 'object') {
-    for (const [key, member] of Object.entries(value)) {
-      const quoted = PLAIN.test(key) ? key : `[[${key}]]`;
-      visit(member, name ? `${name}.${quoted}` : quoted, found, depth + 1);
-    }
-  } else if (name && ((typeof value === 'number' && Number.isFinite(value)) || typeof value === 'boolean' || (typeof value === 'string' && value.length <= 128))) found.set(name, value);
+/** The member `readings` of a device type. */
+export type Meanings = Map<string, Partial<Meaning>>;
+
+/** The latest readings of a device, and the source of their times. */
+export interface Latest {
+  readings: Reading[];
+  clock?: DeviceClock;
+}
+
+const NUMBER = /^"?(-?(?:0|[1-9]\d*)(?:\.\d+)?(?:e[+-]?\d+)?)"?$/i;
+const UNITS: Record<string, string> = { C: '°C', F: '°F', celsius: '°C', fahrenheit: '°F', percent: '%' };
+const UNIT_MAX = 10, LABEL_MAX = 80;
+/** The hub lists no more readings of a device, either. */
+const NAMES_MAX = 1000;
+
+/** The digits of a JSON value that is a number, or a text with a number such as `"42.0"`. */
+export const numeral = (json: string): string | undefined => NUMBER.exec(json)?.[1];
+
+/** A JSON value as a chart draws it: a boolean is 0 or 1. */
+export function numberOf(json: string): number | undefined {
+  const value = json === 'true' ? 1 : json === 'false' ? 0 : Number(numeral(json));
+  return Number.isFinite(value) ? value : undefined;
+}
+
+/** A JSON value for people. */
+export function written(json: string, { decimals }: Pick<Meaning, 'decimals'>): string {
+  const digits = numeral(json);
+  return digits === undefined ? json : decimals === undefined ? digits : number(Number(digits), decimals);
+}
+
+/** Keeps the reading of each name that was measured last. The clock is that of the last message with such a reading. */
+export function latest(known: Latest, more: Latest): Latest {
+  const all = [...known.readings, ...more.readings].sort((a, b) => Number((a.time?.seconds ?? 0n) - (b.time?.seconds ?? 0n)) || (a.time?.nanos ?? 0) - (b.time?.nanos ?? 0) || Number(a.offset - b.offset));
+  const kept = new Set([...new Map(all.map((reading) => [reading.name, reading])).values()].slice(-NAMES_MAX));
+  return { readings: [...kept].sort((a, b) => (a.name < b.name ? -1 : 1)), clock: more.readings.some((reading) => kept.has(reading)) ? more.clock : known.clock };
+}
+
+export const valuesOf = (readings: Reading[]): Map<string, Value> => new Map(readings.map(({ name, value }) => [name, JSON.parse(numeral(value) ?? value) as Value]));
+
+export function meaningOf(name: string, values: Map<string, Value>, meanings?: Meanings): Meaning {
+  const { label, unit, decimals, counter } = meanings?.get(name) ?? {};
+  return { label: label ? short(label, LABEL_MAX) : title(name), unit: unit ?? unitOf(name, values), decimals: decimals ?? undefined, counter: counter ?? false };
 }
 
 /**
- * Messages say the unit of a reading in a text beside it: `temperature_unit` or `temperatureUnit`, or `unit` if there is one number only.
+ * Without a device type, a message can give the unit in a text beside the reading: `temperature_unit` or `temperatureUnit`, or `unit` if there is one number only.
  */
-export function unitOf(name: string, all: Map<string, Value>): string {
+function unitOf(name: string, all: Map<string, Value>): string {
   const parent = name.includes('.') ? name.slice(0, name.lastIndexOf('.') + 1) : '';
   const numbers = () => [...all].filter(([other, value]) => typeof value === 'number' && other.startsWith(parent) && !other.slice(parent.length).includes('.'));
   const names = [`${name}_unit`, `${name}Unit`, ...(all.has(`${parent}unit`) && numbers().length === 1 ? [`${parent}unit`] : [])];
@@ -43,14 +70,14 @@ export function unitOf(name: string, all: Map<string, Value>): string {
   return typeof found === 'string' ? (Object.hasOwn(UNITS, found) && UNITS[found]) || short(found, UNIT_MAX) : '';
 }
 
-/** Readings as the hub lists them, by their names. */
-export const valuesOf = (readings: Reading[]): Map<string, Value> => new Map(readings.map(({ name, value }) => [name, JSON.parse(value) as Value]));
-
-const UNITS: Record<string, string> = { C: '°C', F: '°F', celsius: '°C', fahrenheit: '°F', percent: '%' };
-
 /** `weather.wind_speed` as people read it: `Wind speed`. */
-export function title(name: string): string {
-  const last = name.replace(/\[\[|\]\]/g, '').split('.').at(-1) ?? name;
-  const words = last.replace(/[_-]+/g, ' ').replace(/([a-z])([A-Z])/g, '$1 $2').toLowerCase();
-  return words.charAt(0).toUpperCase() + words.slice(1);
+function title(name: string): string {
+  const last = name.match(/\[\[.*?\]\][^.]*|[^.]+/g)?.at(-1)?.replace(/^\[\["?|"?\]\](?=(\[\d+\])*$)/g, '') ?? name;
+  return capital(last.replace(/[_.-]+/g, ' ').replace(/([a-z])([A-Z])/g, '$1 $2').toLowerCase());
+}
+
+/** How much a counter has grown. After a reset it counts from zero. Only one reset in each bucket is seen. */
+export function increase(buckets: Bucket[]): number {
+  const turns = buckets.flatMap(({ last, least, greatest, first = last }) => [first, greatest > last ? greatest : first, least < first ? least : last, last]);
+  return turns.reduce((sum, value, i) => sum + (value < (turns[i - 1] ?? value) ? value : value - (turns[i - 1] ?? value)), 0);
 }

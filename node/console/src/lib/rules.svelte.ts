@@ -2,7 +2,7 @@
 import { severityOf, type Severity } from './alarm';
 import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
 import { hub } from './hub.svelte';
-import { ms } from './time.svelte';
+import { clock, ms } from './time.svelte';
 
 /** The members of a rule. All are texts, as somebody types them: `command` and `desired` are JSON. */
 export interface Draft {
@@ -22,6 +22,14 @@ export interface Draft {
   groupBy: string;
   groupAtLeast: string;
   groupWait: string;
+  staleAfter: string;
+  /** Of the schedule, such as `mon,tue`. */
+  days: string;
+  hoursFrom: string;
+  hoursUntil: string;
+  zone: string;
+  /** The tag in which a device can name a zone of its own. */
+  zoneTag: string;
 }
 
 export interface Rule extends Draft {
@@ -41,7 +49,7 @@ const PAGE = 1_000;
 export const SOURCES = ['telemetry', 'twin-changes', 'lifecycle', 'connections', 'commands'];
 export const NEW: Draft = {
   name: '', when: '', until: '', devices: '', source: 'telemetry', alarm: 'medium', text: '', advice: '', command: '', desired: '', atMost: '', escalateAfter: '', escalateTo: 'critical',
-  groupBy: '', groupAtLeast: '', groupWait: '',
+  groupBy: '', groupAtLeast: '', groupWait: '', staleAfter: '', days: '', hoursFrom: '', hoursUntil: '', zone: '', zoneTag: '',
 };
 
 /** The members of a JSON object as they are written, so that numbers keep their digits. */
@@ -63,10 +71,12 @@ export function rule({ name, etag, changed, document }: Pick<Definition, 'name' 
   const text = (key: string, usual = '') => String(read(key) ?? usual);
   const escalation = read('escalation') as { after: string; to: string } | null;
   const group = read('group') as { by: string; atLeast?: number; wait?: string } | null, stable = raw.get('stable');
+  const schedule = read('schedule') as { days?: string[]; from?: string; until?: string; zone?: string; zoneTag?: string } | null;
   return {
     name, etag, changed: ms(changed) ?? 0, severity: severityOf(text('alarm', 'medium')), isOn: read('enabled') !== false, share: Number(read('canary') ?? 100),
     when: text('when'), until: text('until'), devices: text('devices'), source: text('source', 'telemetry'), alarm: text('alarm', 'medium'), text: text('text'), advice: text('advice'),
     command: raw.get('command') ?? '', desired: raw.get('desired') ?? '', atMost: text('atMost'), escalateAfter: escalation?.after ?? '', escalateTo: escalation?.to ?? 'critical',
+    staleAfter: text('staleAfter'), days: schedule?.days?.join() ?? '', hoursFrom: schedule?.from ?? '', hoursUntil: schedule?.until ?? '', zone: schedule ? (schedule.zone ?? 'UTC') : '', zoneTag: schedule?.zoneTag ?? '',
     groupBy: group?.by ?? '', groupAtLeast: String(group?.atLeast ?? ''), groupWait: group?.wait ?? '', stable: stable ? rule({ name, etag, changed, document: stable }) : undefined,
   };
 }
@@ -77,15 +87,23 @@ export const document = (draft: Draft, isOn: boolean, share: number, stable?: Dr
 
 /** Members that are empty are left out. */
 function version(draft: Draft, more: string[][]): string {
-  const { when, until, devices, source, alarm, text, advice, atMost, escalateAfter, escalateTo } = draft;
-  const texts = Object.entries({ when, until, devices, source, alarm, text, advice, atMost }).filter(([key, value]) => value.trim() || key === 'when');
+  const { when, until, devices, source, alarm, text, advice, atMost, staleAfter, escalateAfter, escalateTo } = draft;
+  const texts = Object.entries({ when, until, devices, source, alarm, text, advice, atMost, staleAfter }).filter(([key, value]) => value.trim() || key === 'when');
   const written = texts.map(([key, value]) => [key, JSON.stringify(value.trim())]);
   if (draft.command.trim()) written.push(['command', json(draft.command)]);
   if (draft.desired.trim()) written.push(['desired', json(draft.desired)]);
   if (escalateAfter.trim()) written.push(['escalation', JSON.stringify({ after: escalateAfter.trim(), to: escalateTo })]);
   if (draft.groupBy.trim()) written.push(['group', JSON.stringify({ by: draft.groupBy.trim(), atLeast: draft.groupAtLeast.trim() ? Number(draft.groupAtLeast) : undefined, wait: draft.groupWait.trim() || undefined })]);
+  if (isScheduled(draft)) written.push(['schedule', schedule(draft)]);
   written.push(...more);
   return `{${written.map(([key, value]) => `${JSON.stringify(key)}:${value}`).join(',')}}`;
+}
+
+export const isScheduled = ({ days, hoursFrom, hoursUntil }: Draft): boolean => Boolean(days || hoursFrom.trim() || hoursUntil.trim());
+
+function schedule({ days, hoursFrom, hoursUntil, zone, zoneTag }: Draft): string {
+  const place = { zone: zone.trim() || clock.zone, zoneTag: zoneTag.trim() || undefined };
+  return JSON.stringify({ days: days ? days.split(',') : undefined, from: hoursFrom.trim() || undefined, until: hoursUntil.trim() || undefined, ...place });
 }
 
 /** What somebody typed as JSON; anything else is a text. */

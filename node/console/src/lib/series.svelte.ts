@@ -1,97 +1,123 @@
-// The readings of one name, in buckets. The node makes the buckets; messages that come afterwards are added here, so that a live
-// chart asks only once.
+// The readings of one name, in buckets by their own time. The node makes the buckets. Newer readings are added here, so that a live
+// chart asks only once. It asks again when a backlog fills in the past.
 import { untrack } from 'svelte';
 
 import type { Bucket as Summary } from '../gen/drover/admin/v1/readings_pb';
 import { hub } from './hub.svelte';
-import { live } from './live.svelte';
+import { live, type Sender } from './live.svelte';
 import { loaded, type Loaded } from './loaded.svelte';
 import type { Plain } from './plain';
-import { readingsOf } from './readings';
-import { clock, range, stamp, step, ms, SECOND, type Times } from './time.svelte';
+import { numberOf } from './readings';
+import { clock, HOUR, MINUTE, ms, range, SECOND, stamp, step, type Times } from './time.svelte';
 
 /** A bucket that has numbers. */
 export interface Bucket extends Required<Omit<Plain<Summary>, 'first' | 'last'>> {
+  first?: number;
   /** The newest value. */
   last: number;
 }
 
-export interface Source {
-  device: string;
-  module?: string;
+export interface Source extends Sender {
   name: string;
 }
 
-export class Series {
+interface Course {
   /** Not empty, oldest first. */
-  buckets = $state.raw<Bucket[]>([]);
-  every = $state(SECOND);
-  #loaded: Loaded<Bucket[]>;
+  buckets: Bucket[];
+  every: number;
+  /** Retention has removed the messages before this time. */
+  keptFrom?: number;
+}
+
+type Point = [at: number, value: number];
+
+/** The hub accepts the times of a clock that is this far ahead. */
+const AHEAD = 5 * MINUTE;
+const BUCKETS_MAX = 3_000, FRESH_MAX = 2_000;
+
+export async function course(source: Source, from: number, until: number, every: number, signal?: AbortSignal): Promise<Course> {
+  const request = {
+    deviceId: source.device, moduleId: source.module ?? '', name: source.name,
+    from: stamp(from), until: stamp(until), every: { seconds: BigInt(every / SECOND), nanos: 0 },
+  };
+  const answer = await hub.readings.summarizeReadings(request, { signal }), keptFrom = ms(answer.messagesKeptFrom);
+  const buckets = answer.buckets
+    .filter(({ mean }) => mean !== undefined)
+    .map(({ start, count, mean = 0, least = mean, greatest = mean, first, last }) => ({ start: ms(start) ?? 0, count: Number(count), mean, least, greatest, first: numberOf(first), last: numberOf(last) ?? mean }));
+  // Hourly rollups outlive the messages.
+  return !buckets.length && keptFrom && every < HOUR && until - from > HOUR ? await course(source, from, until, HOUR, signal) : { buckets, every, keptFrom };
+}
+
+export class Series {
+  #shown = $state.raw<Course>({ buckets: [], every: SECOND });
+  #loaded: Loaded<Course>;
   #times: () => Times;
-  /** The newest reading since the buckets were asked for. The answer may be older. */
-  #fresh: [at: number, value: number] | [] = [];
+  /** The newest readings since the buckets were asked for. The answer may be older. */
+  #fresh: Point[] = [];
 
   /** `points`: how many buckets fit into the width of the chart. */
   constructor(source: () => Source | undefined, points: () => number, times: () => Times = () => range) {
-    // The range of a live chart moves with the clock. What is new comes by messages, so only a new length asks again.
+    // The range of a live chart moves with the clock. What is new comes by the stream, so only a new length asks again.
     const span = $derived(times().span), end = $derived(times().isLive ? 0 : times().end), every = $derived(step(span, points()));
     this.#times = times;
     this.#loaded = loaded((signal) => {
       // What came before the stream began does not come by it.
       if (!end) void live.began;
-      const from = source(), until = end || clock.read() + SECOND;
+      const of = source(), now = clock.read();
       this.#fresh = [];
-      return from?.name ? this.#ask(from, until - span, until, every, signal) : undefined;
+      return of?.name ? course(of, (end || now) - span, end || now + AHEAD, every, signal) : undefined;
     });
     $effect(() => {
-      const buckets = this.#loaded.value, [at, value] = this.#fresh;
-      if (buckets) this.buckets = buckets;
-      if (at !== undefined && value !== undefined && buckets?.at(-1)?.last !== value) untrack(() => this.add(at, value));
+      const answer = this.#loaded.value;
+      if (answer) untrack(() => this.#show(answer));
     });
   }
 
-  get error(): unknown {
-    return this.#loaded.error;
-  }
-
-  get isLoaded(): boolean {
-    return this.#loaded.value !== undefined;
-  }
-
-  async #ask(source: Source, from: number, until: number, every: number, signal: AbortSignal): Promise<Bucket[]> {
-    const request = {
-      deviceId: source.device, moduleId: source.module ?? '', name: source.name,
-      from: stamp(from), until: stamp(until), every: { seconds: BigInt(every / SECOND), nanos: 0 },
-    };
-    const { buckets } = await hub.readings.summarizeReadings(request, { signal });
-    this.every = every;
-    return buckets
-      .filter(({ mean }) => mean !== undefined)
-      .map(({ start, count, mean = 0, least = mean, greatest = mean, last }) => {
-        return { start: ms(start) ?? 0, count: Number(count), mean, least, greatest, last: last.startsWith('"') ? mean : Number(JSON.parse(last)) };
-      });
-  }
+  get buckets(): Bucket[] { return this.#shown.buckets; }
+  get every(): number { return this.#shown.every; }
+  get keptFrom(): number | undefined { return this.#shown.keptFrom; }
+  get error(): unknown { return this.#loaded.error; }
+  get isLoaded(): boolean { return this.#loaded.value !== undefined; }
 
   /** Adds what the device sends from now on, until the returned function is called. */
-  follow({ device, module = '', name }: Source): () => void {
-    return live.follow({ messages: [{ deviceId: device, moduleId: module }] }, ({ messages }) => {
-      for (const message of messages) {
-        const value = message.deviceId === device && message.moduleId === module ? readingsOf(message).get(name) : undefined;
-        if (value !== undefined && typeof value !== 'string') this.add(ms(message.enqueued) ?? 0, Number(value));
-      }
-    });
+  follow(source: Source): () => void {
+    let newest: number | undefined;
+    return live.readings(source, ({ readings }) => {
+      const points = readings.flatMap(({ name, time, value }): Point[] => {
+        const number = name === source.name ? numberOf(value) : undefined;
+        return number === undefined ? [] : [[ms(time) ?? 0, number]];
+      }).sort(([a], [b]) => a - b);
+      const { isLive, end } = this.#times(), [[earliest] = [Infinity]] = points;
+      // Only the hub can put a reading among those that it has summarized.
+      const present = isLive ? Math.max(newest ?? clock.read() - MINUTE, this.buckets.at(-1)?.start ?? 0) : end;
+      if (earliest < present) this.#loaded.soon();
+      if (!isLive || !points.length) return;
+      const newer = points.filter(([at]) => at >= present);
+      newest = Math.max(newest ?? 0, ...points.map(([at]) => at));
+      this.#fresh = [...this.#fresh, ...newer].slice(-FRESH_MAX);
+      this.#add(newer);
+    }, () => this.#loaded.soon());
   }
 
-  /** Adds a reading that has just come. */
-  add(at: number, value: number): void {
-    if (!this.#times().isLive) return;
-    this.#fresh = [at, value];
-    const start = Math.floor(at / this.every) * this.every, last = this.buckets.at(-1);
-    const kept = this.buckets.length > 2_000 ? this.buckets.slice(-1_500) : this.buckets;
-    if (!last || start > last.start) this.buckets = [...kept, { start, count: 1, mean: value, least: value, greatest: value, last: value }];
-    else if (start === last.start) {
-      const count = last.count + 1, mean = last.mean + (value / count - last.mean / count);
-      this.buckets = [...kept.slice(0, -1), { start, count, mean, least: Math.min(last.least, value), greatest: Math.max(last.greatest, value), last: value }];
+  /** Shows an answer, with the readings that have overtaken it. */
+  #show(answer: Course): void {
+    const last = answer.buckets.at(-1), end = last ? last.start + answer.every : 0;
+    const within = this.#fresh.filter(([at]) => at < end).slice(-1).filter(([, value]) => value !== last?.last);
+    this.#shown = answer;
+    this.#add([...within, ...this.#fresh.filter(([at]) => at >= end)]);
+  }
+
+  #add(points: Point[]): void {
+    if (!points.length) return;
+    const { every } = this, buckets = this.buckets.slice(-BUCKETS_MAX);
+    for (const [at, value] of points) {
+      const start = Math.floor(at / every) * every, last = buckets.at(-1);
+      if (!last || start > last.start) buckets.push({ start, count: 1, mean: value, least: value, greatest: value, first: value, last: value });
+      else if (start === last.start) {
+        const count = last.count + 1, mean = last.mean + (value / count - last.mean / count);
+        buckets[buckets.length - 1] = { ...last, count, mean, least: Math.min(last.least, value), greatest: Math.max(last.greatest, value), last: value };
+      }
     }
+    this.#shown = { ...this.#shown, buckets };
   }
 }

@@ -14,6 +14,8 @@ export const SPANS: [name: string, label: string, length: number][] = [
   ['7d', '7 days', 7 * DAY],
   ['30d', '30 days', 30 * DAY],
   ['90d', '90 days', 90 * DAY],
+  ['1y', '1 year', 365 * DAY],
+  ['5y', '5 years', 1_826 * DAY],
 ];
 
 const DAYS = ['Sun', 'Mon', 'Tue', 'Wed', 'Thu', 'Fri', 'Sat'];
@@ -152,10 +154,11 @@ const iso = (at: number): string => new Date(Math.round(at / SECOND) * SECOND).t
 const parse = (text: string): number => Date.parse(text) || clock.now;
 
 /** Lengths of buckets: at multiples of them the clock shows round times. */
-const STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1_800, 3_600, 7_200, 10_800, 21_600, 43_200, 86_400].map((s) => s * SECOND);
+const STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1_800, 3_600, 7_200, 10_800, 21_600, 43_200, 86_400].map((s) => s * SECOND).concat([2, 4, 7].map((d) => d * DAY));
 
-/** The shortest step that divides a length into at most `max` buckets. */
-export const step = (length: number, max: number): number => STEPS.find((each) => length / each <= max) ?? DAY;
+/** The shortest step that divides a length into at most `max` buckets. Beyond a week it is whole hours, which the hub reads from rollups. */
+export const step = (length: number, max: number): number =>
+  STEPS.find((each) => length / each <= max && (length <= 7 * DAY || each >= HOUR)) ?? Math.ceil(length / max / (7 * DAY)) * 7 * DAY;
 
 /** The end of what is shown in so many pixels. It moves when the picture does, by a pixel at a time. */
 export function edge({ span, end, isLive }: Times, width: number): number {
@@ -214,12 +217,23 @@ export function length(duration: number): string {
 
 /** Round times for the axis of a chart, with their labels. `room`: how many labels fit. */
 export function ticks(from: number, until: number, room: number): [at: number, label: string][] {
-  const lengths = [5, 15, 30].map((s) => s * SECOND).concat([1, 5, 15, 30, 60, 180, 360, 720].map((m) => m * MINUTE), [1, 2, 7, 14, 30].map((d) => d * DAY));
-  const each = lengths.find((l) => (until - from) / l <= Math.max(1, room)) ?? 30 * DAY;
+  const lengths = [5, 15, 30].map((s) => s * SECOND).concat([1, 5, 15, 30, 60, 180, 360, 720].map((m) => m * MINUTE), [1, 2, 7, 14].map((d) => d * DAY));
+  const each = lengths.find((l) => (until - from) / l <= Math.max(1, room));
+  if (!each) return months(from, until, Math.max(1, room));
   const offset = clock.offset(until), found: [number, string][] = [];
   for (let at = Math.ceil((from + offset) / each) * each - offset; at < until; at += each) {
     const isMidnight = (at + offset) % DAY === 0;
     found.push([at, each >= DAY ? time(at, 'day') : isMidnight ? time(at, 'weekday') : time(at, each < MINUTE ? 'hms' : 'hm')]);
+  }
+  return found;
+}
+
+/** The same with the first days of months. January is labelled with its year. */
+function months(from: number, until: number, room: number): [at: number, label: string][] {
+  const least = (until - from) / (30 * DAY) / room, each = [1, 2, 3, 6].find((count) => count >= least) ?? 12 * Math.ceil(least / 12);
+  const offset = clock.offset(until), year = new Date(from).getUTCFullYear(), found: [number, string][] = [];
+  for (let month = 0, at; (at = Date.UTC(year, month) - offset) < until; month += each) {
+    if (at >= from) found.push([at, month % 12 ? (MONTHS[month % 12] ?? '') : String(year + month / 12)]);
   }
   return found;
 }

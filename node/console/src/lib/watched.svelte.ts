@@ -3,7 +3,6 @@
 export interface Watched {
   device: string;
   name: string;
-  unit: string;
 }
 
 const MOST = 8;

@@ -1,6 +1,6 @@
 <!-- For whoever is on call: nodes as rows, shards as columns, leaders filled. -->
 <script lang="ts">
-  import { MemberState, type ClusterStatus } from '../gen/drover/admin/v1/cluster_pb';
+  import { MemberState, type ClusterStatus, type RetentionStatus } from '../gen/drover/admin/v1/cluster_pb';
   import { health, number, shardsOf } from '../lib/health';
   import { hub, reason } from '../lib/hub.svelte';
   import { live } from '../lib/live.svelte';
@@ -54,6 +54,11 @@
     confirmed = '';
     return act(() => hub.members.drainNode({ number: node, keepReplicas: false }));
   }
+  function retention({ daysMax, daysThatFit, storedBytes, bytesMax }: RetentionStatus): string {
+    const days = (value: number) => (value < 1 ? 'less than a day' : value > 3_650 ? 'more than 10 years' : counted(Math.floor(value), 'day'));
+    const fit = daysThatFit === undefined ? '' : ` At the present rate, there is room for ${days(daysThatFit)}.`;
+    return `Messages take ${bytes(storedBytes)}${bytesMax ? ` of ${bytes(bytesMax)}` : ''}.${fit}${daysMax === undefined ? '' : ` They are kept for at most ${days(daysMax)}.`}`;
+  }
   const isLeaving = (state: MemberState) => state !== MemberState.ACTIVE && state !== MemberState.UNSPECIFIED;
 </script>
 
@@ -73,7 +78,8 @@
   <div class="under">
     <section>
       <div class="row"><h2 class="grow">Ingest rate</h2><span class="dim">messages and events per second</span></div>
-      <div class="received"><Chart name="Received" unit="1/s" buckets={received.value ? rates(received.value, clock.now) : []} {every} zero summary height={210} bind:width /></div>
+      <div class="received"><Chart label="Received" unit="1/s" buckets={received.value ? rates(received.value, clock.now) : []} {every} zero summary height={210} bind:width /></div>
+      {#if status.retention}<h2>Retention</h2><p class="received mid">{retention(status.retention)}</p>{/if}
       <h2>Nodes</h2>
       <div class="scroll"><table>
         <thead><tr><th>Node</th><th>State</th><th>Version</th><th class="num">Uptime</th><th class="num">fsync</th><th class="num">Timer delay</th><td></td></tr></thead>

@@ -10,7 +10,6 @@
   import { device, route } from '../lib/route.svelte';
   import { capital, count, counted, display, short, verb } from '../lib/text';
   import { be, edge, length, range, time } from '../lib/time.svelte';
-  import { title } from '../lib/readings';
   import AddDevices from '../parts/AddDevices.svelte';
   import Age from '../parts/Age.svelte';
   import Head from '../parts/Head.svelte';
@@ -129,7 +128,7 @@
               <span class="hide">{row.connectionState === 'Connected' ? 'connected' : isOffline(row) ? 'offline' : row.connectionState ? 'not connected' : 'unknown'}</span>
             </span>
             <span role="gridcell" class="cut"><a class="id mono" href={device(row.deviceId)}>{row.deviceId}</a></span>
-            <span role="gridcell" class="cut">{#if alarm}<b>{short(alarmTitle(alarm))}</b>{:else}{nameOf(row.tags) || (glance?.name ? title(glance.name) : '')}{/if}</span>
+            <span role="gridcell" class="cut">{#if alarm}<b>{short(alarmTitle(alarm))}</b>{:else}{nameOf(row.tags) || glance?.label}{/if}</span>
             <span role="gridcell" class="cut mid">{tags[0] ? display(row.tags?.[tags[0]] ?? '') : ''}</span>
             <span role="gridcell" class="num cut" class:dim={isOffline(row)}>
               {#if glance?.value !== undefined}{short(glance.value, 12)} <span class="dim">{glance.unit}</span>{/if}

@@ -94,7 +94,7 @@
       {/if}
       <h2 class="hide">Watched readings</h2>
       <div class="trends">
-        {#each trends as { device: id, name, unit } (`${id} ${name}`)}<Trend device={id} {name} {unit} label={names.get(id)} />{/each}
+        {#each trends as { device: id, name } (`${id} ${name}`)}<Trend device={id} {name} label={names.get(id)} />{/each}
       </div>
       {#if active === 1 && trends[0] && range.isLive && !rules.all?.length}
         <p class="row next">

@@ -3,17 +3,19 @@
   import { untrack } from 'svelte';
 
   import { figures, Plot, type Lane, type Limit, type Mark } from '../lib/plot';
+  import { increase, type Meaning } from '../lib/readings';
   import type { Bucket } from '../lib/series.svelte';
   import { tables } from '../lib/keys.svelte';
   import { digits, number } from '../lib/text';
   import { theme } from '../lib/theme.svelte';
   import { clock, edge, range, time, type Times } from '../lib/time.svelte';
 
-  interface Props {
-    name: string;
-    unit?: string;
+  interface Props extends Partial<Meaning> {
+    label: string;
     buckets: Bucket[];
     every: number;
+    /** Retention has removed the messages before this time. */
+    keptFrom?: number;
     lanes?: Lane[];
     /** Where rules raise alarms. */
     limits?: Limit[];
@@ -26,7 +28,7 @@
     width?: number;
     height: number;
   }
-  let { name, unit = '', buckets, every, lanes = [], limits = [], away = [], zero = false, summary = false, times = range, width = $bindable(0), height }: Props = $props();
+  let { label: name, unit = '', decimals, counter = false, buckets, every, keptFrom, lanes = [], limits = [], away = [], zero = false, summary = false, times = range, width = $bindable(0), height }: Props = $props();
 
   let box = $state<HTMLElement>();
   let at = $state<number | null>(null);
@@ -36,11 +38,14 @@
   const until = $derived(Math.max(edge(times, width), times.isLive ? (buckets.at(-1)?.start ?? 0) : 0));
   const from = $derived(until - times.span);
   const left = $derived(summary && width > 560 ? 116 : lanes.length ? 68 : 0);
-  const places = $derived(digits(buckets.slice(-200).map(({ last }) => last)));
+  const places = $derived(decimals ?? digits(buckets.slice(-200).map(({ last }) => last)));
   const said = $derived(figures(buckets, from, until));
-  const picture = $derived({ buckets, every, from, until, places, lanes, limits, away, zero, left });
+  const grown = $derived(counter ? number(increase(buckets.filter(({ start }) => start > from - every)), places) : '');
+  const picture = $derived({ buckets, every, keptFrom, from, until, places, lanes, limits, away, zero, left });
   const pointed = $derived(at === null ? undefined : buckets.findLast(({ start }) => start <= (at ?? 0) && start > (at ?? 0) - 4 * every));
-  const sentence = $derived(said ? `${name}: ${number(buckets.at(-1)?.last ?? 0, places)} ${unit}, between ${number(said.least, places)} and ${number(said.greatest, places)}` : `${name}: no readings`);
+  const extent = $derived(said && (counter ? `increased by ${grown}` : `between ${number(said.least, places)} and ${number(said.greatest, places)}`));
+  const cut = $derived(keptFrom !== undefined && keptFrom > from ? `. Retention has removed the messages before ${time(keptFrom)}` : '');
+  const sentence = $derived(`${name}: ${extent ? `${number(buckets.at(-1)?.last ?? 0, places)} ${unit}, ${extent}` : 'no readings'}${cut}`);
 
   $effect(() => {
     if (!box) return;
@@ -66,9 +71,13 @@
   {#if left > 100 && said}
     <dl>
       <dt class="name">{name}</dt><dd class="dim">{unit}</dd>
-      <dt>highest</dt><dd>{number(said.greatest, places)}</dd>
-      <dt>mean</dt><dd>{number(said.mean, places)}</dd>
-      <dt>lowest</dt><dd>{number(said.least, places)}</dd>
+      {#if counter}
+        <dt>increase</dt><dd>{grown}</dd>
+      {:else}
+        <dt>highest</dt><dd>{number(said.greatest, places)}</dd>
+        <dt>mean</dt><dd>{number(said.mean, places)}</dd>
+        <dt>lowest</dt><dd>{number(said.least, places)}</dd>
+      {/if}
     </dl>
   {/if}
   {#if at !== null && width}

@@ -17,7 +17,7 @@
   let resting: ReturnType<typeof setTimeout> | undefined;
   let typed = $state<{ from: number; until: number }>();
 
-  const whole = $derived(Math.min(range.span * 7, 365 * DAY));
+  const whole = $derived(Math.min(range.span * 7, Math.max(365 * DAY, range.span * 2)));
   const every = $derived(step(whole, BUCKETS));
   // It is asked anew when a bucket is complete, and only while somebody looks.
   const until = $derived(Math.ceil(clock.now / every) * every);

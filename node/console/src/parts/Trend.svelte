@@ -1,7 +1,7 @@
 <!-- One watched reading of one device, live: as a chart, or as a figure. -->
 <script lang="ts">
   import { Limits } from '../lib/limits.svelte';
-  import { title } from '../lib/readings';
+  import { Newest } from '../lib/newest.svelte';
   import { device as address } from '../lib/route.svelte';
   import { Series } from '../lib/series.svelte';
   import { digits, number, short } from '../lib/text';
@@ -18,12 +18,13 @@
     label?: string;
     /** In place of the names of reading and device. */
     heading?: string;
-    unit?: string;
     figure?: boolean;
   }
-  let { device, module = '', name, label = '', heading = '', unit = '', figure = false }: Props = $props();
+  let { device, module = '', name, label = '', heading = '', figure = false }: Props = $props();
   let width = $state(0);
   const series = new Series(() => ({ device, module, name }), () => Math.max(120, Math.round(width / 3)));
+  const newest = new Newest(() => ({ device, module }));
+  const meaning = $derived(newest.meaning(name));
   const limits = new Limits(() => (module || figure ? undefined : { device, name }));
   $effect(() => series.follow({ device, module, name }));
 
@@ -34,17 +35,17 @@
 </script>
 
 <section>
-  <div class="row"><h2 class="grow cut"><a {href}>{short(heading || `${title(name)}, ${label || device}`)}</a></h2>{#if !figure}<span class="dim">{unit}</span>{/if}</div>
+  <div class="row"><h2 class="grow cut"><a {href}>{short(heading || `${meaning.label}, ${label || device}`)}</a></h2>{#if !figure}<span class="dim">{meaning.unit}</span>{/if}</div>
   <Problem error={series.error} />
   {#if figure}
     <div class="row figure">
       {#if last}
-        <p><b class:dim={isOld}>{number(last.last, digits(series.buckets.map((bucket) => bucket.last)))}</b> <span class="dim">{unit}{isOld ? ` at ${time(last.start)}` : ''}</span></p>
+        <p><b class:dim={isOld}>{number(last.last, meaning.decimals ?? digits(series.buckets.map((bucket) => bucket.last)))}</b> <span class="dim">{meaning.unit}{isOld ? ` at ${time(last.start)}` : ''}</span></p>
         <Spark buckets={series.buckets.filter(({ start }) => start >= until - range.span)} from={until - range.span} {until} />
       {:else if series.isLoaded}<p class="dim">No readings in this range</p>{/if}
     </div>
   {:else}
-    <Chart name={title(name)} {unit} buckets={series.buckets} every={series.every} limits={limits.all} height={220} bind:width />
+    <Chart {...meaning} buckets={series.buckets} every={series.every} keptFrom={series.keptFrom} limits={limits.all} height={220} bind:width />
   {/if}
 </section>
 

@@ -8,8 +8,8 @@
   import { limits, namesIn } from '../lib/condition';
   import { codeOf, hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
+  import { Newest } from '../lib/newest.svelte';
   import { both, statement } from '../lib/query';
-  import { title, unitOf, valuesOf } from '../lib/readings';
   import { route } from '../lib/route.svelte';
   import { draftOf, drafts, isSame, NEW, rules, type Rule } from '../lib/rules.svelte';
   import { Series } from '../lib/series.svelte';
@@ -77,8 +77,8 @@
   });
   const shown = $derived(picked || most || (devices.value?.first ?? ''));
   const [device, module] = $derived(shown.split('/') as [string, string?]);
-  const newest = loaded((signal) => (device ? hub.readings.getNewestReadings({ deviceId: device, moduleId: module ?? '' }, { signal }) : undefined));
-  const values = $derived(valuesOf(newest.value?.readings ?? []));
+  const newest = new Newest(() => ({ device, module }));
+  const { values } = $derived(newest);
   const numbers = $derived([...values].filter(([, value]) => typeof value === 'number').map(([name]) => name));
   const reading = $derived(namesIn(draft.when).find((name) => numbers.includes(name)) ?? '');
   let width = $state(0);
@@ -95,8 +95,12 @@
     if (!draft.when.trim()) return name ? '' : 'New rule: enter a condition.';
     if (test.error) return test.mistake ? 'This rule has an error.' : 'This rule cannot be tested.';
     if (!test.draft) return '';
+    const { dataFrom } = test.draft;
+    if (dataFrom === undefined && !test.draft.alarmCount) return `${span} there was no data to test this rule on.`;
+    // Days without data say nothing about a rule.
+    const period = dataFrom !== undefined && dataFrom > range.start + range.span / 10 && dataFrom < range.end ? `With data only since ${time(dataFrom)},` : span;
     const instead = isChanged && test.present ? ` instead of ${count(test.present.alarmCount)}` : '';
-    return `${span} this would have raised ${test.draft.alarmCount ? counted(test.draft.alarmCount, 'alarm') : 'no alarm'}${instead}.`;
+    return `${period} this would have raised ${test.draft.alarmCount ? counted(test.draft.alarmCount, 'alarm') : 'no alarm'}${instead}.`;
   });
   const status = $derived(!present ? 'Not saved.' : !present.isOn ? 'Disabled.' : present.share < 100 ? `Enabled for ${present.share} % of devices.` : 'Enabled.');
 
@@ -156,7 +160,18 @@
     <section aria-label="The rule">
       <Sentence bind:draft mistake={wrong} isNew={!name} readings={numbers} attributes={(devices.value?.tags ?? []).map((tag) => `tags.${tag}`).concat('deviceId', 'moduleId')} />
       {#if devices.value && wrong?.member !== 'devices'}<div class="note fact"><b>{capital(counted(devices.value.count, 'device'))} {verb(devices.value.count, 'matches', 'match')} now.</b> New devices are included automatically.</div>{/if}
-      {#if test.draft && !wrong}<div class="note fact"><b>Tested on stored messages.</b> {counted(test.draft.items, 'message')} from {counted(test.draft.devices, 'device')}, read in {(test.draft.took / 1_000).toFixed(1)} s. Nothing was sent to any device.</div>{/if}
+      {#if draft.when.trim() && !wrong}
+        {#each test.warnings as warning, i (i)}<div class="note fact"><b>Unknown name.</b> {short(capital(warning), 400)}</div>{/each}
+      {/if}
+      {#if test.draft && !wrong}
+        {@const { items, dataFrom, dataUntil, undefinedShare, took } = test.draft}
+        <div class="note fact">
+          <b>{dataFrom === undefined || dataUntil === undefined ? 'Tested without data.' : `Tested on data from ${time(dataFrom)} to ${time(dataUntil)}.`}</b>
+          {counted(items, draft.source === 'telemetry' ? 'sample' : 'event')} from {counted(test.draft.devices, 'device')}, read in {(took / 1_000).toFixed(1)} s.
+          {#if undefinedShare > 0}The condition was undefined for {undefinedShare < 0.01 ? 'less than 1' : Math.round(undefinedShare * 100)} % of that time, because a value was missing or had expired.{/if}
+          Nothing was sent to any device.
+        </div>
+      {/if}
       {#if present}
         <p class="end">
           {#if isAsked}<span class="grow">Deleting the rule also clears its open alarms.</span><Act needs="service-connect" press={remove}>Delete {present.name}</Act><button type="button" class="btn" onclick={() => (isAsked = false)}>Cancel</button>
@@ -167,14 +182,14 @@
     <section aria-label="Test results" bind:clientWidth={width}>
       {#if present?.isOn && present.share < 100}<Canary rule={present} back={(stable) => ((draft = draftOf(stable)), put(true, 100))} />{/if}
       {#if reading}
-        <div class="row"><h2 class="grow cut">{title(reading)}, {short(shown, 60)}</h2></div>
-        <Chart name={title(reading)} unit={unitOf(reading, values)} buckets={series.buckets} every={series.every} limits={lines} summary height={268} />
+        <div class="row"><h2 class="grow cut">{newest.meaning(reading).label}, {short(shown, 60)}</h2></div>
+        <Chart {...newest.meaning(reading)} buckets={series.buckets} every={series.every} keptFrom={series.keptFrom} limits={lines} summary height={268} />
       {/if}
       {#if !draft.when.trim() && numbers.length && device}
         <h2>Latest readings of {short(device, 60)}</h2>
         <p class="mid">Choose a reading to begin with.</p>
         <ul>{#each numbers.slice(0, 16) as each (each)}
-          <li><button type="button" class="btn" onclick={() => (draft.when = `${each} > ${String(values.get(each))}`)}>{title(each)}</button> {String(values.get(each))} <span class="dim">{unitOf(each, values)}</span></li>
+          <li><button type="button" class="btn" onclick={() => (draft.when = `${each} > ${String(values.get(each))}`)}>{newest.meaning(each).label}</button> {String(values.get(each))} <span class="dim">{newest.meaning(each).unit}</span></li>
         {/each}</ul>
       {/if}
       {#if test.draft?.alarms.length}
@@ -196,7 +211,7 @@
 
 <style>
   .split { display: grid; grid-template-columns: 418px minmax(0, 1fr); gap: 32px; }
-  .fact { margin-top: 12px; font-size: 12px; line-height: 18px; }
+  .fact { overflow-wrap: anywhere; margin-top: 12px; font-size: 12px; line-height: 18px; }
   .fact b { display: block; }
   .end { display: flex; flex-wrap: wrap; gap: 8px 16px; align-items: center; margin-top: 16px; }
   .note:is(p) { margin-bottom: 14px; }

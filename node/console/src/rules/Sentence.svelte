@@ -2,7 +2,9 @@
 <script lang="ts">
   import { SEVERITIES } from '../lib/alarm';
   import type { Mistake } from '../lib/backtest.svelte';
-  import { SOURCES, type Draft } from '../lib/rules.svelte';
+  import { isScheduled, SOURCES, type Draft } from '../lib/rules.svelte';
+  import { capital } from '../lib/text';
+  import { clock } from '../lib/time.svelte';
   import Editor from '../parts/Editor.svelte';
 
   interface Props {
@@ -17,11 +19,13 @@
   const FUNCTIONS = ["for '5m'", 'missing(', 'changed(', 'avg(', 'min(', 'max(', 'count(', 'rate('];
   const WATCHED: Record<string, string> = { telemetry: 'telemetry', 'twin-changes': 'twin changes', lifecycle: 'lifecycle events', connections: 'connection events', commands: 'command events' };
   let isMore = $state(false);
-  const hasMore = $derived(isMore || Boolean(draft.desired || draft.escalateAfter || draft.groupBy || draft.source !== 'telemetry'));
+  const hasMore = $derived(isMore || Boolean(draft.desired || draft.escalateAfter || draft.groupBy || draft.staleAfter || isScheduled(draft) || draft.source !== 'telemetry'));
 
   // `4/h` as two fields.
   const most = $derived(/^\s*(\d*)\s*\/\s*([mhd])/.exec(draft.atMost));
   const limit = (count: string, unit: string) => (draft.atMost = count ? `${count}/${unit}` : '');
+  const WEEK = ['mon', 'tue', 'wed', 'thu', 'fri', 'sat', 'sun'];
+  const toggle = (day: string) => (draft.days = WEEK.filter((each) => draft.days.includes(each) !== (each === day)).join());
   const at = (member: string) => (mistake?.member === member ? (mistake.at ?? 0) : undefined);
 </script>
 
@@ -77,11 +81,37 @@
         <input id="wait" class="input figure" bind:value={draft.groupWait} placeholder="30s" spellcheck="false">
       </div>
     {/if}
+    <span>Only on</span>
+    <div class="days" role="group" aria-label="Days of the schedule. None: every day">
+      {#each WEEK as day (day)}<button type="button" class="btn" aria-pressed={draft.days.includes(day)} onclick={() => toggle(day)}>{capital(day)}</button>{/each}
+    </div>
+    <label for="from">from</label>
+    <div class="row">
+      <input id="from" class="input figure" bind:value={draft.hoursFrom} placeholder="00:00" spellcheck="false">
+      <label for="end">until</label>
+      <input id="end" class="input figure" bind:value={draft.hoursUntil} placeholder="24:00" spellcheck="false">
+    </div>
+    {#if isScheduled(draft)}
+      <label for="zone">in zone</label>
+      <div>
+        <div class="row">
+          <input id="zone" class="input" bind:value={draft.zone} placeholder={clock.zone} spellcheck="false">
+          <label for="tag">or that of tag</label>
+          <input id="tag" class="input" bind:value={draft.zoneTag} placeholder="timezone" spellcheck="false">
+        </div>
+        {@render wrong('schedule')}
+      </div>
+    {/if}
+    <span>Values</span>
+    <div>
+      <div class="row"><label for="stale">expire after</label><input id="stale" class="input figure" bind:value={draft.staleAfter} placeholder="1h" spellcheck="false"></div>
+      {@render wrong('staleAfter')}
+    </div>
     <label for="source">Source</label>
     <div><select id="source" class="input" bind:value={draft.source}>{#each SOURCES as name (name)}<option value={name}>{WATCHED[name]}</option>{/each}</select></div>
   {:else}
     <span></span>
-    <div><button type="button" class="btn bare" onclick={() => (isMore = true)}>More: desired properties, escalation, groups, events</button></div>
+    <div><button type="button" class="btn bare" onclick={() => (isMore = true)}>More: desired properties, escalation, groups, schedule, expiry, events</button></div>
   {/if}
 </div>
 
@@ -93,6 +123,9 @@
   .input { min-height: 32px; }
   .short { width: auto; flex: none; font-weight: 600; color: var(--accent); }
   .figure { width: 64px; text-align: center; flex: none; font-weight: 600; color: var(--accent); }
+  .days { display: flex; flex-wrap: wrap; gap: 4px; }
+  .days .btn { min-height: 32px; padding: 0 8px; }
+  .days [aria-pressed="true"] { background: var(--wash); border-color: var(--accent); color: var(--accent); font-weight: 600; }
   .wrong { color: var(--t1); font-size: 12px; line-height: 17px; margin-top: 4px; overflow-wrap: anywhere; }
   .btn.bare { white-space: normal; text-align: left; }
   @media (max-width: 620px) { .row { flex-wrap: wrap; } }

@@ -16,6 +16,7 @@
 //! | [`parameters`] | parses ids, etags and page sizes |
 //! | [`messages`] | converts messages, live or stored |
 //! | [`fleet_cache`] | keeps the fleet of an earlier time for the next question |
+//! | [`uploads`] | erases the files that a device has uploaded |
 //! | [`volume`] | counts what the hub received over time |
 
 pub mod authentication;
@@ -34,4 +35,5 @@ mod permits;
 pub mod problem;
 pub mod stream_guard;
 pub mod stream_reader;
+pub mod uploads;
 pub mod volume;

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use drover_base::config;
 use drover_cluster::hub::streams::ReadLimits;
-use drover_cluster::wire::items;
+use drover_cluster::hub::summaries::ReadSummary;
+use drover_cluster::wire::{items, record};
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardCount, ShardId};
-use drover_core::message::{Sources, StoredMessage};
+use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::Found;
 use drover_proto::engine::{
-    self, Activity, Empty, FleetPage, FleetRead, FleetRow, HistoryRead, Page, Period, Projection,
-    SealedPart, Selection, Settings, StreamRead, store_server,
+    self, Activity, Empty, FleetPage, FleetRead, FleetRow, ItemsRead, Offsets, Page, Period,
+    Projection, SealedPart, Settings, SummaryAnswer, SummaryRead, store_server,
 };
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
@@ -25,6 +26,7 @@ const BYTES_MAX: u32 = 512 * 1024;
 /// A shard without a leader is retried for about ten seconds, which is enough for several elections.
 const ATTEMPTS: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(200);
+const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
 
 #[derive(Debug, Clone)]
 pub(super) struct Store {
@@ -33,6 +35,15 @@ pub(super) struct Store {
 }
 
 type Reply<T> = Result<Response<T>, Status>;
+/// Items, and where the next page begins; `None` after the last page.
+type Items = Result<(Vec<StoredMessage>, Option<Offset>), Status>;
+
+/// A [`Period`] with its types.
+struct Times {
+    shard: ShardId,
+    received: Range<LogTime>,
+    measured: Option<Range<LogTime>>,
+}
 
 #[tonic::async_trait]
 impl store_server::Store for Store {
@@ -56,58 +67,78 @@ impl store_server::Store for Store {
     }
 
     /// The leader answers behind a read barrier.
-    async fn get_offsets(&self, request: Request<Period>) -> Reply<engine::Range> {
-        let Period { shard, times } = request.into_inner();
-        let (shard, mut times) = (self.shard(shard)?, range(times, LogTime::new));
-        let at = |time| retrying(move || self.cluster.offset_at(shard, time));
-        let state = retrying(|| self.cluster.stream_state(shard)).await?;
-        if times.start < state.repeated.end && state.repeated.start < times.end {
-            times = times.start.min(state.repeated.start)..times.end.max(state.repeated.end);
-        }
-        let start =
-            if times.start == LogTime::default() { state.first } else { at(times.start).await? };
-        let is_open = times.end > self.cluster.now();
-        let end = if is_open { state.next } else { at(times.end).await? };
-        Ok(Response::new(engine::Range { start: start.get(), end: end.get() }))
+    async fn get_offsets(&self, request: Request<Period>) -> Reply<Offsets> {
+        let Times { shard, received, measured } = self.times(request.into_inner())?;
+        retrying(|| self.cluster.check_erased(shard)).await?;
+        let all = Offset::default()..Offset::new(u64::MAX);
+        let is_bounded = measured.is_none() || received != EVER;
+        let bounds =
+            if is_bounded { self.received_offsets(shard, received).await? } else { all.clone() };
+        let ranges = match measured {
+            Some(times) => retrying(|| self.cluster.measured_offsets(shard, times.clone())).await?,
+            None => vec![all],
+        };
+        let within = |range: Range<Offset>| engine::Range {
+            start: range.start.max(bounds.start).get(),
+            end: range.end.min(bounds.end).get(),
+        };
+        let ranges = ranges.into_iter().map(within).filter(|range| range.start < range.end);
+        Ok(Response::new(Offsets { ranges: ranges.collect() }))
     }
 
-    async fn read_stream(&self, request: Request<StreamRead>) -> Reply<Page> {
-        let StreamRead { shard, offsets, selection, parts_max } = request.into_inner();
-        let (shard, offsets) = (self.shard(shard)?, range(offsets, Offset::new));
-        let selection = selection.unwrap_or_default();
-        let mut page = Page { appended: self.cluster.appended_here(), ..Page::default() };
-        if let Some(projection) = &selection.projection {
-            page.parts = self.sealed(shard, offsets.clone(), projection, parts_max as usize);
+    async fn read_items(&self, request: Request<ItemsRead>) -> Reply<Page> {
+        let read = request.into_inner();
+        let (times, offsets) =
+            (self.times(read.period.unwrap_or_default())?, range(read.offsets, Offset::new));
+        let (device, sources) =
+            (read.device.as_deref().map(device_id).transpose()?, Sources::from_bits(read.sources));
+        if device.is_some() && offsets.start == Offset::default() {
+            retrying(|| self.cluster.check_erased(times.shard)).await?;
         }
-        if page.parts.is_empty() {
-            let sources = Sources::from_bits(selection.sources);
-            let limits =
-                ReadLimits { messages_max: ITEMS_MAX, bytes_max: BYTES_MAX, wait_ms: 0, sources };
-            let mut read =
-                retrying(|| self.cluster.read_stream(shard, offsets.start, limits)).await?;
-            read.messages.retain(|message| message.offset < offsets.end);
-            page.items = pack(&read.messages, &selection);
-            // A leader that has lost the end of the stream would not advance.
-            page.next = if read.next > offsets.start { read.next } else { offsets.end }.get();
-        }
-        Ok(Response::new(page))
+        let parts = match (&read.projection, &device) {
+            (Some(projection), None) => {
+                self.sealed(&times, offsets.clone(), projection, read.parts_max as usize)
+            }
+            // The index of sealed runs has the times of samples, so it cannot narrow the times of receipt.
+            (Some(projection), Some(device))
+                if times.measured.is_some() || times.received == EVER =>
+            {
+                let measured = times.measured.as_ref().unwrap_or(&EVER);
+                self.cluster.sealed_history(
+                    device,
+                    only(sources),
+                    measured,
+                    before(offsets.start),
+                    projection,
+                )
+            }
+            _ => Vec::new(),
+        };
+        let (messages, next) = match (parts.last(), &device) {
+            (Some(last), _) => (Vec::new(), Some(range(last.offsets, Offset::new).end)),
+            (None, None) => self.stream(times.shard, &offsets, sources).await?,
+            (None, Some(device)) => {
+                self.history(device, &times, before(offsets.start), sources).await?
+            }
+        };
+        Ok(Response::new(Page {
+            parts,
+            items: items::pack(
+                &messages,
+                |item| if read.content { &item.message.0[..] } else { &[] },
+            ),
+            next: next.unwrap_or(offsets.end).get(),
+            appended: self.cluster.appended_here(),
+        }))
     }
 
-    async fn read_history(&self, request: Request<HistoryRead>) -> Reply<Page> {
-        let HistoryRead { device, times, after, selection } = request.into_inner();
-        let (device, times) = (device_id(&device)?, range(times, LogTime::new));
-        let (after, selection) = (after.map(Offset::new), selection.unwrap_or_default());
-        let mut page = Page { appended: self.cluster.appended_here(), ..Page::default() };
-        if let Some(projection) = &selection.projection {
-            page.parts = self.cluster.sealed_history(&device, &times, after, projection);
-        }
-        if page.parts.is_empty() {
-            let sources = Sources::from_bits(selection.sources);
-            let read =
-                || self.cluster.history(&device, times.clone(), after, HISTORY_ITEMS_MAX, sources);
-            page.items = pack(&retrying(read).await?, &selection);
-        }
-        Ok(Response::new(page))
+    async fn read_summary(&self, request: Request<SummaryRead>) -> Reply<SummaryAnswer> {
+        let SummaryRead { shard, read } = request.into_inner();
+        let read: ReadSummary =
+            record::decode(read).map_err(|error| Status::internal(error.to_string()))?;
+        let shard = self.shard(shard)?;
+        let page = record::encode(&retrying(|| self.cluster.summary(shard, read.clone())).await?);
+        Ok(Response::new(SummaryAnswer { page, appended: self.cluster.appended_here() }))
     }
 
     async fn read_fleet(&self, request: Request<FleetRead>) -> Reply<FleetPage> {
@@ -132,10 +163,62 @@ impl Store {
         ShardId::new(number, self.shards()?).ok_or_else(|| Status::internal("no such shard"))
     }
 
+    fn times(&self, Period { shard, received, measured }: Period) -> Result<Times, Status> {
+        let measured = measured.map(|times| range(Some(times), LogTime::new));
+        Ok(Times { shard: self.shard(shard)?, received: range(received, LogTime::new), measured })
+    }
+
+    async fn received_offsets(
+        &self,
+        shard: ShardId,
+        mut times: Range<LogTime>,
+    ) -> Result<Range<Offset>, Status> {
+        let at = |time| retrying(move || self.cluster.offset_at(shard, time));
+        let state = retrying(|| self.cluster.stream_state(shard)).await?;
+        if times.start < state.repeated.end && state.repeated.start < times.end {
+            times = times.start.min(state.repeated.start)..times.end.max(state.repeated.end);
+        }
+        let start =
+            if times.start == LogTime::default() { state.first } else { at(times.start).await? };
+        let is_open = times.end > self.cluster.now();
+        Ok(start..if is_open { state.next } else { at(times.end).await? })
+    }
+
+    async fn stream(&self, shard: ShardId, offsets: &Range<Offset>, sources: Sources) -> Items {
+        let count = offsets.end.get().saturating_sub(offsets.start.get());
+        let messages_max = count.min(ITEMS_MAX.into()) as u32;
+        let limits = ReadLimits { messages_max, bytes_max: BYTES_MAX, wait_ms: 0, sources };
+        let mut read = retrying(|| self.cluster.read_stream(shard, offsets.start, limits)).await?;
+        read.messages.retain(|message| message.offset < offsets.end);
+        // A leader that has lost the end of the stream would not advance.
+        Ok((read.messages, Some(read.next).filter(|next| *next > offsets.start)))
+    }
+
+    async fn history(
+        &self,
+        device: &DeviceId,
+        times: &Times,
+        after: Option<Offset>,
+        sources: Sources,
+    ) -> Items {
+        if let Some(measured) = &times.measured {
+            let read =
+                || self.cluster.measured_history(device, only(sources), measured.clone(), after);
+            let page = retrying(read).await?;
+            return Ok((page.messages, page.next.map(Offset::next)));
+        }
+        let read = || {
+            self.cluster.history(device, times.received.clone(), after, HISTORY_ITEMS_MAX, sources)
+        };
+        let messages = retrying(read).await?;
+        let next = messages.last().map(|last| last.offset.next());
+        Ok((messages, next))
+    }
+
     /// Returns the segments at the start of `offsets`, without a gap.
     fn sealed(
         &self,
-        shard: ShardId,
+        Times { shard, measured, .. }: &Times,
         mut offsets: Range<Offset>,
         projection: &Projection,
         parts_max: usize,
@@ -144,7 +227,8 @@ impl Store {
         while !offsets.is_empty()
             && parts.len() < parts_max
             && bytes < u64::from(BYTES_MAX)
-            && let Some(part) = self.cluster.sealed_part(shard, &offsets, projection)
+            && let Some(part) =
+                self.cluster.sealed_part(*shard, &offsets, measured.as_ref(), projection)
         {
             offsets.start = range(part.offsets, Offset::new).end;
             bytes += part.pieces.len() as u64 * part.piece_bytes;
@@ -154,8 +238,13 @@ impl Store {
     }
 }
 
-fn pack(items: &[StoredMessage], selection: &Selection) -> bytes::Bytes {
-    items::pack(items, |item| if selection.content { &item.message.0[..] } else { &[] })
+/// The source of a read of one device's samples or messages.
+fn only(sources: Sources) -> Source {
+    if sources.has(Source::Imports) { Source::Imports } else { Source::Telemetry }
+}
+
+fn before(offset: Offset) -> Option<Offset> {
+    offset.get().checked_sub(1).map(Offset::new)
 }
 
 fn range<T>(range: Option<engine::Range>, new: fn(u64) -> T) -> Range<T> {

@@ -1,9 +1,11 @@
 //! Alarms, and tests of rules.
 
-use drover_cluster::hub::backtest::Comparison;
-use drover_core::alarm::{Alarm, Handling, Note, Response, Severity, Step};
+use drover_cluster::hub::backtest::{Comparison, NameCheck};
+use drover_core::alarm::{Alarm, Handling, Note, Severity, Step};
+use drover_core::documents;
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::rules::backtest::{Backtest, PastAlarm};
+use drover_core::rules::names::UnknownName;
 use drover_proto::admin::handle_alarm_request::Handling as Given;
 use drover_proto::admin::{self, AlarmSeverity};
 
@@ -31,13 +33,8 @@ pub(crate) fn alarm(device: &DeviceId, alarm: Alarm) -> admin::Alarm {
         shelved_until: alarm.shelved_until.map(timestamp),
         assignee: alarm.assignee,
         comments: alarm.comments.into_iter().map(note).collect(),
-        response: match alarm.response {
-            Response::None => String::new(),
-            Response::Done => "done".to_owned(),
-            Response::OverBudget => "over budget".to_owned(),
-            Response::Halted => "halted".to_owned(),
-            Response::Refused(problem) => problem,
-        },
+        response: documents::response(&alarm.response).to_owned(),
+        late: alarm.late.is_some(),
         cause_offset: alarm.cause.get(),
     }
 }
@@ -88,8 +85,12 @@ pub(crate) fn handling(given: Option<Given>, now: LogTime) -> Result<Handling, I
     })
 }
 
+#[expect(clippy::cast_precision_loss, reason = "a share needs few digits")]
 pub(crate) fn backtest(test: Backtest) -> admin::TestRuleResponse {
     admin::TestRuleResponse {
+        data_from: test.data.map(|(from, _)| timestamp(from)),
+        data_until: test.data.map(|(_, until)| timestamp(until)),
+        undefined_share: test.undefined_ms as f64 / test.data_ms.max(1) as f64,
         items: test.items,
         devices: test.devices,
         alarm_count: test.alarm_count,
@@ -119,6 +120,21 @@ pub(crate) fn comparison(comparison: Comparison) -> admin::CompareRuleResponse {
         rest: rest.map(backtest),
         since: Some(timestamp(since)),
     }
+}
+
+pub(crate) fn name_check(NameCheck { unknown, checked }: NameCheck) -> admin::CheckRuleResponse {
+    let devices = checked.map_or_else(
+        || "none of the rule's devices".to_owned(),
+        |count| format!("none of the first {count} devices of the rule"),
+    );
+    let name = |UnknownName { name, nearest }| {
+        let mut warning = format!("{devices} has sent {name}");
+        if !nearest.is_empty() {
+            warning = format!("{warning}; the nearest names are {}", nearest.join(", "));
+        }
+        admin::UnknownName { name, nearest, warning }
+    };
+    admin::CheckRuleResponse { unknown_names: unknown.into_iter().map(name).collect() }
 }
 
 fn past_alarm(PastAlarm { device, raised, cleared, text }: PastAlarm) -> admin::PastAlarm {

@@ -21,6 +21,7 @@ const SHARDS_PER_NODE: u32 = 2;
 /// With three replicas, any one node can be lost.
 const REPLICATION_FACTOR_DEFAULT: u8 = 3;
 const MEMBERS_MAX: usize = 1_000;
+const DAY_MS: f64 = 86_400_000.0;
 
 pub(crate) fn initialization(request: admin::InitializeRequest) -> Result<Initialization, Invalid> {
     let members = members(request.members)?;
@@ -152,7 +153,22 @@ pub(crate) fn status(status: &ClusterStatus) -> admin::ClusterStatus {
         restoring: status.meta.restoring.clone().unwrap_or_default(),
         upgrade_held: status.meta.levels.is_held,
         replication_factor: status.meta.replication_factor.into(),
+        retention: retention(&status.shards),
     }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "the numbers of days are estimates")]
+fn retention(shards: &[ShardStatus]) -> Option<admin::RetentionStatus> {
+    let all = || shards.iter().filter_map(|shard| shard.occupancy);
+    let days_that_fit = all().filter_map(|shard| {
+        Some(shard.bytes_max? as f64 / shard.bytes_per_day.filter(|bytes| *bytes > 0)? as f64)
+    });
+    all().next().map(|_| admin::RetentionStatus {
+        days_max: all().filter_map(|shard| shard.age_ms_max).min().map(|ms| ms as f64 / DAY_MS),
+        days_that_fit: days_that_fit.min_by(f64::total_cmp),
+        stored_bytes: all().map(|shard| shard.stored_bytes).sum(),
+        bytes_max: all().filter_map(|shard| shard.bytes_max).fold(0, u64::saturating_add),
+    })
 }
 
 fn move_status((id, m): (&ShardId, &Move), status: &ClusterStatus) -> admin::MoveStatus {

@@ -318,6 +318,7 @@ mod tests {
             mailbox: drover_core::mailbox::Head::default(),
             modules: std::collections::BTreeSet::new(),
             uploads: drover_core::upload::Uploads::default(),
+            imported: None,
             registration: None,
         }
     }

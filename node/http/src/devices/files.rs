@@ -13,6 +13,8 @@ use bytes::Bytes;
 use drover_base::{bucket, config};
 use drover_core::ids::DeviceId;
 use drover_core::upload::UploadId;
+use drover_edge::service::uploads::Uploads;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::local::LocalFileSystem;
@@ -212,6 +214,20 @@ impl Files {
         self.quota(device).invalidate(&folder);
     }
 
+    /// Deletes a folder, and returns the number of its objects.
+    async fn delete_all(&self, folder: &Path) -> object_store::Result<u64> {
+        let found = self.store.list(Some(folder)).map_ok(|object| object.location).boxed();
+        let deleted = self.store.delete_stream(found);
+        let count = deleted.try_fold(0, |count, _| std::future::ready(Ok(count + 1))).await?;
+        // The names of empty folders are the device's data, too.
+        if self.is_local
+            && let Ok(empty) = LocalFileSystem::new().path_to_filesystem(folder)
+        {
+            tokio::task::spawn_blocking(|| std::fs::remove_dir_all(empty)).await.ok();
+        }
+        Ok(count)
+    }
+
     async fn delete_blocks(&self, folder: &Path, before_ms: u64) -> object_store::Result<()> {
         let mut found = self.store.list(Some(folder));
         while let Some(block) = found.try_next().await? {
@@ -308,6 +324,27 @@ impl Files {
     fn blocks(&self, device: &DeviceId, upload: UploadId) -> Path {
         below(self.folder.clone().join(BLOCKS), device.as_str())
             .join(format!("{:032x}", upload.get()))
+    }
+}
+
+impl Uploads for Files {
+    fn erase<'a>(&'a self, device: &'a DeviceId) -> BoxFuture<'a, Result<u64, String>> {
+        Box::pin(async move {
+            let [files, blocks] = [self.folder.clone(), self.folder.clone().join(BLOCKS)]
+                .map(|folder| below(folder, device.as_str()));
+            let erased = async {
+                self.delete_all(&blocks).await?;
+                self.delete_all(&files).await
+            };
+            let erased = erased.await;
+            self.quota(device).invalidate(&files);
+            self.quota(device).invalidate(&blocks);
+            // The store's error may contain its address.
+            erased.map_err(|error| {
+                warn!(%device, %error, "uploaded files cannot be erased");
+                "the store has failed, and the node's log has the reason".to_owned()
+            })
+        })
     }
 }
 

@@ -76,7 +76,8 @@ impl NewHub {
     /// The simulated factory with the keys of its devices. Creates those that are missing.
     pub(super) async fn factory(&self) -> Result<Vec<(&'static demo::Part, Key)>> {
         let register = |part: &'static demo::Part| async move {
-            let tags = json!({ "name": part.name, "area": part.area });
+            let tags =
+                json!({ "name": part.name, "area": part.area, "deviceType": part.device_type() });
             let device = find_or_create(&self.channel, &self.admin, part.id, tags.to_string());
             Ok((part, primary_key(&device.await?)?))
         };

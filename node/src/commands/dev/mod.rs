@@ -231,13 +231,18 @@ async fn run_demo(
     stop: &CancellationToken,
 ) -> Result<()> {
     if !devices.is_empty() {
-        // The images are uploaded while the devices connect, so they do not delay the start.
+        // The images and the history are uploaded while the devices connect, so they do not delay the start.
         let images = stop.run_until_cancelled(async {
             if let Err(failure) = Box::pin(demo::upload_images(&layout.folder)).await {
                 tracing::warn!("the demo has no firmware images: {failure}");
             }
         });
-        tokio::join!(demo::run(devices, demo_hub(layout)?, stop.clone()), images);
+        let history = stop.run_until_cancelled(async {
+            if let Err(failure) = Box::pin(demo::import_history(&layout.folder)).await {
+                tracing::warn!("the demo has no history: {failure}");
+            }
+        });
+        tokio::join!(demo::run(devices, demo_hub(layout)?, stop.clone()), images, history);
     }
     Ok(())
 }

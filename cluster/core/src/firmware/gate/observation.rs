@@ -18,6 +18,9 @@ use crate::query::rule_condition::Condition;
 use crate::query::signal::Cached;
 use crate::query::{Datum, Segment};
 use crate::readings;
+use crate::readings::clock::LATE_MS;
+use crate::readings::samples::Sample;
+use crate::rules::Item;
 
 const HOUR_MS: u64 = 3_600_000;
 /// The time before the campaign that shows a device's usual connects and readings.
@@ -34,8 +37,8 @@ const PLACES: u64 = 8;
 const READING_MESSAGES: usize = 8;
 const CONDITION_MESSAGES: usize = 32;
 
-/// Takes a message and its time.
-pub type Look<'a> = &'a mut dyn FnMut(LogTime, &Message<'_>);
+/// Takes a message, and the time when it was received.
+pub type Look<'a> = &'a mut dyn FnMut(LogTime, Item<'_, '_>);
 
 /// The stored past of one device. Lists begin with the oldest item.
 pub trait History {
@@ -202,23 +205,28 @@ impl<H: History> Observer<'_, H> {
         if !window.reads_messages || is_early || self.contact.is_none() {
             return Ok(None);
         }
-        let point = |at: LogTime, message: &Message<'_>| {
-            let number = readings::number(readings::find(message.body.as_ref()?, path)?)?;
-            Some((at, number))
+        let point = |sample: &Sample| {
+            Some((sample.time, readings::number(readings::find(&sample.values, path)?)?))
         };
-        let (mut earlier, mut later) = (Vec::new(), Vec::new());
+        let (mut earlier, mut later, mut sent) = (Vec::new(), Vec::new(), Vec::new());
         let times = state.start.minus_ms(USUAL_MS)..window.start;
-        self.history
-            .messages(times, READING_MESSAGES, &mut |at, it| earlier.extend(point(at, it)))?;
+        self.history.messages(times, READING_MESSAGES, &mut |at, item| {
+            let before = earlier.len();
+            earlier.extend(item.samples.iter().filter_map(point));
+            sent.extend((earlier.len() > before).then_some(at));
+        })?;
         if earlier.is_empty() {
             return Ok(None);
         }
         // An update comes when the device is awake, and restarts its timers. A borrowed start falls anywhere between two messages.
         // A random delay of up to one period gives both groups the same number and times of readings.
-        let sent: Vec<_> = earlier.iter().map(|(at, _)| *at).collect();
         let period_ms = longest_gap_ms(&sent).max(self.sleep_ms()?).unwrap_or_default();
         let from = window.from.plus_ms(period_ms * u64::from(window.draw) / 256);
-        self.sample(from, READING_MESSAGES, &mut |at, it| later.extend(point(at, it)))?;
+        self.sample(from, READING_MESSAGES, &mut |_, item| {
+            let points = item.samples.iter().filter_map(point);
+            later.extend(points.filter(|(time, _)| self.is_observed(*time)));
+        })?;
+        later.sort_by_key(|(time, _)| *time);
         let change = if direction.is_trend() {
             slope(&later, window.now.since_ms(from) / 4)
         } else {
@@ -230,21 +238,28 @@ impl<H: History> Observer<'_, H> {
 
     fn condition(&self, condition: &Condition) -> Result<Option<f64>, H::Error> {
         // A condition that is over its budget does not hold.
-        let holds = |at, message: &Message<'_>| {
-            condition.holds(&[], Some(&Cached::new(message)), at) == Ok(Some(true))
+        let holds = |at: LogTime, sample: &Cached<'_, '_>| {
+            condition.holds(&[], Some(sample), at) == Ok(Some(true))
         };
         if condition.readings().is_some_and(|names| names.is_empty()) {
             let (properties, system) = ([].into(), &|_| Datum::Undefined);
             let twin = Message { properties, system, body: None, twin: Some(self.row) };
-            return Ok(Some(holds(self.window.now, &twin).into()));
+            return Ok(Some(holds(self.window.now, &Cached::new(&twin)).into()));
         }
         let (mut matching, mut all) = (0_u32, 0_u32);
         if self.window.reads_messages {
-            self.sample(self.window.from, CONDITION_MESSAGES, &mut |at, message| {
-                (matching, all) = (matching + u32::from(holds(at, message)), all + 1);
+            self.sample(self.window.from, CONDITION_MESSAGES, &mut |at, item| {
+                for (time, sample) in item.samples(at).filter(|(time, _)| self.is_observed(*time)) {
+                    (matching, all) = (matching + u32::from(holds(time, &sample)), all + 1);
+                }
             })?;
         }
         Ok((all > 0).then(|| f64::from(matching) / f64::from(all)))
+    }
+
+    /// A device may upload samples from before its update. Those say nothing about the new firmware.
+    fn is_observed(&self, measured: LogTime) -> bool {
+        measured.plus_ms(LATE_MS) >= self.window.from
     }
 
     /// Shows the first messages at each place of a grid. The grid changes only when the window has doubled, so that frequent passes

@@ -22,7 +22,7 @@ pub enum Signal {
     Alarms,
     /// The score is the change against the device's own earlier value, or the change per hour.
     Reading { name: String, path: Vec<Segment>, direction: Direction },
-    /// The score is the share of messages for which it holds. It has no functions over time.
+    /// The score is the share of samples for which it holds. It has no functions over time.
     Condition(Condition),
 }
 

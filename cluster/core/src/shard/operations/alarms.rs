@@ -6,12 +6,14 @@ use minicbor::{Decode, Encode};
 
 use super::{Activity, Facts, Mail, Operation, UpdateTwin};
 use crate::alarm::{
-    Alarm, Budget, Common, Grouping, Handling, Response, Severity, Spending, Step, forget_old,
+    Alarm, Budget, Common, Grouping, Handling, Late, Response, Severity, Spending, Step, forget_old,
 };
 use crate::command::NewCommand;
 use crate::document::Object;
 use crate::event::Event;
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
+use crate::level::FeatureLevel;
+use crate::readings;
 use crate::refusal::Refusal;
 use crate::subject::Subject;
 
@@ -52,6 +54,35 @@ pub enum Verdict {
     /// Raises or updates the alarm of a group. Without devices, clears it.
     #[n(5)]
     Gather(#[n(0)] Box<Gather>),
+    /// Like `Raise`, at the time of a late sample. If the last field is true, the rule's actions wait for `Act`.
+    #[n(6)]
+    RaiseLate(#[n(0)] Box<Raise>, #[n(1)] LogTime, #[n(2)] bool),
+    /// Like `Clear`, at the time of a late sample.
+    #[n(7)]
+    ClearLate(#[n(0)] LogTime),
+    /// Carries out the actions of a late alarm, if they still wait.
+    #[n(8)]
+    Act(#[n(0)] Box<Raise>),
+    /// Records the alarms of a backlog that came after the present. The cause is the first offset of the backlog.
+    #[n(9)]
+    Record(#[n(0)] Box<Recorded>),
+}
+
+/// Alarms that have ended before the hub learnt of them.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Recorded {
+    #[n(0)]
+    pub severity: Severity,
+    #[n(1)]
+    pub text: String,
+    #[n(2)]
+    pub advice: String,
+    /// The rule has actions, and skips them.
+    #[n(3)]
+    pub has_actions: bool,
+    /// When each was raised and cleared, oldest first.
+    #[n(4)]
+    pub periods: Vec<(LogTime, LogTime)>,
 }
 
 /// The content of a group's alarm.
@@ -106,9 +137,24 @@ pub struct HandleAlarm {
 impl Operation for Decide {
     type Answer = ();
 
+    fn level(&self) -> FeatureLevel {
+        match self.verdict {
+            Verdict::Raise(_)
+            | Verdict::Escalate(_)
+            | Verdict::Clear
+            | Verdict::Deescalate
+            | Verdict::Release
+            | Verdict::Gather(_) => FeatureLevel::FIRST,
+            Verdict::RaiseLate(..)
+            | Verdict::ClearLate(_)
+            | Verdict::Act(_)
+            | Verdict::Record(_) => readings::LEVEL,
+        }
+    }
+
     fn facts(&self) -> Facts<'_> {
         let alarms = Facts { alarms: true, ..Facts::NONE };
-        let Verdict::Raise(raise) = &self.verdict else { return alarms };
+        let (Verdict::Raise(raise) | Verdict::Act(raise)) = &self.verdict else { return alarms };
         let mail = raise.command.as_deref().map_or(Mail::Untouched, Mail::MetBy);
         Facts { twin: raise.desired.is_some(), mail, activity: Activity::IfSent, ..alarms }
     }
@@ -136,23 +182,35 @@ type Changed = Option<(Option<Step>, Alarm)>;
 
 impl Decide {
     fn decide(&self, known: Option<Alarm>, subject: &mut Subject<'_>) -> Changed {
-        let spending = known.as_ref().map(|known| known.spending).unwrap_or_default();
-        let Some(mut alarm) = known.filter(|known| known.is_active) else {
-            let Verdict::Raise(raise) = &self.verdict else { return None };
-            subject.device().ok()?;
-            let step = if raise.group.is_some() { Step::Held } else { Step::Raised };
-            return Some((Some(step), self.raise(raise, spending, subject)));
+        if let Verdict::Record(recorded) = &self.verdict {
+            return self.record(recorded, known, subject);
+        }
+        let Some(mut alarm) = known.clone().filter(|known| known.is_active) else {
+            return self.raise(known.as_ref(), subject);
         };
         let is_held = alarm.held_by().is_some();
         let step = match &self.verdict {
             Verdict::Escalate(severity) => Some(alarm.escalate(*severity)?).filter(|_| !is_held),
             Verdict::Deescalate => Some(alarm.deescalate(subject.at)?).filter(|_| !is_held),
             Verdict::Clear => alarm.end(self.cause, subject.at),
+            // A timer may have raised the alarm after the time of the sample.
+            Verdict::ClearLate(at) if *at < alarm.raised => alarm.end(self.cause, subject.at),
+            Verdict::ClearLate(at) => alarm.end(self.cause, *at),
+            Verdict::Act(raise) if alarm.response == Response::Waiting => {
+                alarm.response = raise.respond(&mut alarm.spending, subject);
+                alarm.late = alarm.late.map(|late| Late { acted: Some(subject.at), ..late });
+                Some(Step::Updated)
+            }
             Verdict::Release if is_held && alarm.is_open() && alarm.cause == self.cause => {
                 alarm.grouping = Grouping::Alone;
                 Some(Step::Raised)
             }
-            Verdict::Release | Verdict::Raise(_) | Verdict::Gather(_) => return None,
+            Verdict::Release
+            | Verdict::Raise(_)
+            | Verdict::Gather(_)
+            | Verdict::RaiseLate(..)
+            | Verdict::Act(_)
+            | Verdict::Record(_) => return None,
         };
         Some((step, alarm))
     }
@@ -175,34 +233,82 @@ impl Decide {
         Some((step, Alarm { grouping: Grouping::Common(common), ..alarm }))
     }
 
-    fn raise(&self, raise: &Raise, spending: Spending, subject: &mut Subject<'_>) -> Alarm {
-        let mut spending = spending;
-        let acts = raise.command.is_some() || raise.desired.is_some();
-        let response = if !acts {
-            Response::None
-        } else if raise.is_halted {
-            Response::Halted
-        } else if !spending.spend(raise.at_most, subject.at) {
-            Response::OverBudget
-        } else {
-            match raise.act(subject) {
-                Ok(()) => Response::Done,
-                Err(refusal) => Response::Refused(refusal.to_string()),
-            }
+    /// `former`: the rule's last alarm, which has ended.
+    fn raise(&self, former: Option<&Alarm>, subject: &mut Subject<'_>) -> Changed {
+        let (Verdict::Raise(raise) | Verdict::RaiseLate(raise, ..)) = &self.verdict else {
+            return None;
         };
-        Alarm {
+        subject.device().ok()?;
+        let mut alarm = Alarm {
             text: raise.text.clone(),
             advice: raise.advice.clone(),
-            cause: self.cause,
-            response,
-            spending,
             grouping: raise.group.clone().map_or(Grouping::Alone, Grouping::HeldBy),
-            ..Alarm::new(&self.rule, self.origin, raise.severity, subject.at)
+            ..self.successor(former, raise.severity, subject.at)
+        };
+        if let Verdict::RaiseLate(_, at, waits) = self.verdict {
+            alarm.late = Some(Late { noticed: subject.at, is_recorded: false, acted: None });
+            alarm.raised = at;
+            alarm.response = if waits { Response::Waiting } else { Response::None };
+        } else {
+            alarm.response = raise.respond(&mut alarm.spending, subject);
         }
+        Some((Some(if raise.group.is_some() { Step::Held } else { Step::Raised }), alarm))
+    }
+
+    /// A new alarm, with the state that outlasts the former one.
+    fn successor(&self, former: Option<&Alarm>, severity: Severity, at: LogTime) -> Alarm {
+        Alarm {
+            cause: self.cause,
+            spending: former.map(|former| former.spending).unwrap_or_default(),
+            recorded: former.and_then(|former| former.recorded),
+            ..Alarm::new(&self.rule, self.origin, severity, at)
+        }
+    }
+
+    /// Announces each alarm as raised and cleared. An active or newer alarm stays the one of the device.
+    fn record(&self, found: &Recorded, known: Option<Alarm>, subject: &mut Subject<'_>) -> Changed {
+        subject.device().ok()?;
+        if known.as_ref().is_some_and(|known| known.recorded >= Some(self.cause)) {
+            return None;
+        }
+        let mut last = None;
+        for (raised, cleared) in &found.periods {
+            let mut alarm = Alarm {
+                text: found.text.clone(),
+                advice: found.advice.clone(),
+                response: if found.has_actions { Response::Skipped } else { Response::None },
+                late: Some(Late { noticed: subject.at, is_recorded: true, acted: None }),
+                ..self.successor(known.as_ref(), found.severity, *raised)
+            };
+            subject.announce(Step::Raised, alarm.clone());
+            alarm.end(self.cause, *cleared);
+            subject.announce(Step::Cleared, alarm.clone());
+            last = Some(alarm);
+        }
+        let last = last?;
+        let alarm = known.filter(|it| it.is_active || it.raised > last.raised).unwrap_or(last);
+        // Readers that keep the last event of each alarm must see that the open one is still there.
+        let step = alarm.is_open().then_some(Step::Updated);
+        Some((step, Alarm { recorded: Some(self.cause), ..alarm }))
     }
 }
 
 impl Raise {
+    fn respond(&self, spending: &mut Spending, subject: &mut Subject<'_>) -> Response {
+        if self.command.is_none() && self.desired.is_none() {
+            Response::None
+        } else if self.is_halted {
+            Response::Halted
+        } else if !spending.spend(self.at_most, subject.at) {
+            Response::OverBudget
+        } else {
+            match self.act(subject) {
+                Ok(()) => Response::Done,
+                Err(refusal) => Response::Refused(refusal.to_string()),
+            }
+        }
+    }
+
     fn act(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
         if let Some(patch) = &self.desired {
             UpdateTwin::merge(None, Some(patch.clone())).apply(subject)?;
@@ -244,7 +350,11 @@ impl Subject<'_> {
     fn store(&mut self, step: Option<Step>, alarm: Alarm) {
         self.alarms_mut().insert(alarm.rule.clone(), alarm.clone());
         if let Some(step) = step {
-            self.notify(Event::AlarmChanged { step, alarm: Arc::new(alarm) });
+            self.announce(step, alarm);
         }
+    }
+
+    fn announce(&mut self, step: Step, alarm: Alarm) {
+        self.notify(Event::AlarmChanged { step, alarm: Arc::new(alarm) });
     }
 }

@@ -8,6 +8,7 @@ mod configure;
 mod connection;
 mod end_connection;
 mod firmware;
+mod import;
 mod properties;
 mod provision;
 mod registration;
@@ -15,7 +16,7 @@ mod supplement;
 mod telemetry;
 mod uploads;
 
-pub use alarms::{Decide, Gather, HandleAlarm, Raise, Verdict};
+pub use alarms::{Decide, Gather, HandleAlarm, Raise, Recorded, Verdict};
 pub use commands::{
     CancelCommand, FetchCommand, PurgeCommands, RunCommandTimers, SettleCommand, SettleFetched,
 };
@@ -23,6 +24,7 @@ pub use configure::Configure;
 pub use connection::{Connect, Connected, Disconnect, Subscribe, Unsubscribe};
 pub use end_connection::EndConnection;
 pub use firmware::{ActionStep, MoveAction, NewOffer};
+pub use import::{Import, ImportVersion};
 pub use properties::{PatchReported, Patched, UpdateTwin};
 pub use provision::{AssignElsewhere, ForgetRegistration, Provision, Registrant, Reprovisioning};
 pub use registration::{Create, Delete, Update};
@@ -192,6 +194,7 @@ operations! {
     25 => ForgetRegistration(ForgetRegistration),
     26 => Provision(Box<Provision>),
     27 => MoveAction(MoveAction),
+    28 => Import(Import),
 }
 
 /// The answer of an operation, as one variant of [`Done`].

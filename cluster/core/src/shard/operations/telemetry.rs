@@ -20,7 +20,10 @@ pub struct Telemetry {
     pub messages: Vec<Message>,
 }
 
-fn decode_messages(decoder: &mut Decoder<'_>, input: &mut impl Input) -> Decoded<Vec<Message>> {
+pub(super) fn decode_messages(
+    decoder: &mut Decoder<'_>,
+    input: &mut impl Input,
+) -> Decoded<Vec<Message>> {
     let count = encoding::length(decoder.array()?)?;
     (0..count).map(|_| encoding::view(decoder, input).map(Message)).collect()
 }

@@ -3,6 +3,7 @@
 //! The macro call below lists them. The shell loads what their [`ShardFacts`] name, and carries out their [`Transaction`].
 
 mod cursors;
+mod erase;
 mod fleet;
 mod retention;
 mod transaction;
@@ -10,6 +11,7 @@ mod transaction;
 pub use cursors::{
     AddDeadLetter, CommitCursor, DeleteCursor, Log, RemoveDeadLetters, SavePosition, SeekCursor,
 };
+pub use erase::Erase;
 pub use fleet::{ConfigureTwins, ForgetJobs, MoveActions};
 pub use retention::{Retain, RetainFeedback, Thin};
 pub use transaction::{DeadLetter, ShardWrite, Transaction};
@@ -128,4 +130,5 @@ shard_operations! {
     11 => ForgetJobs(ForgetJobs),
     12 => ConfigureTwins(ConfigureTwins),
     13 => MoveActions(MoveActions),
+    14 => Erase(Erase),
 }

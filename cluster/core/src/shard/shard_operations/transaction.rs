@@ -28,6 +28,9 @@ pub enum ShardWrite<'a> {
     DropMessages(Offset),
     /// Removes other messages from both.
     Thin(&'a Thinning),
+    /// The same, and has the segments that lose messages written anew.
+    Erase(&'a Thinning),
+    EraseRollups(&'a DeviceId),
     /// Removes the feedback before this offset.
     DropFeedback(Offset),
     /// The position of a consumer; `None` removes it.

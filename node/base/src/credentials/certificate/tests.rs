@@ -99,6 +99,7 @@ fn pump(authentication: Authentication) -> Device {
         mailbox: Head::default(),
         modules: std::collections::BTreeSet::new(),
         uploads: drover_core::upload::Uploads::default(),
+        imported: None,
         registration: None,
     }
 }

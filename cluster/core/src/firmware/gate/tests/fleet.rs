@@ -27,6 +27,7 @@ use crate::operations::{Connect, Create, DeviceChange, Disconnect, PatchReported
 use crate::query::Datum;
 use crate::query::fleet::Row;
 use crate::query::routing::Message;
+use crate::readings::samples::{Sample, TimeSource};
 use crate::readings::shortest;
 use crate::shard::{Records, Stream, apply_device};
 use crate::testing::{define, object, spec};
@@ -409,7 +410,10 @@ impl History for Device {
         let mut messages = within(&self.messages, times);
         for (at, body) in messages.by_ref().take(limit) {
             let (properties, system) = ([].into(), &|_| Datum::Undefined);
-            look(*at, &Message { properties, system, body: Some(body.clone()), twin: None });
+            let message = &Message { properties, system, body: None, twin: None };
+            let (source, values) = (TimeSource::Received, body.clone());
+            let samples = &[Sample { time: *at, source, claimed: None, values }];
+            look(*at, crate::rules::Item { source: Source::Telemetry, message, samples });
         }
         Ok(messages.next().is_some())
     }

@@ -1,17 +1,29 @@
 //! Readings: numbers, booleans and short texts that devices send in JSON bodies, and their statistics over time.
 
+pub mod clock;
+pub mod import;
+pub mod layout;
+mod lenient;
+pub mod rollup;
+pub mod samples;
+
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use minicbor::{Decode, Encode};
 
+use self::samples::TimeSource;
 use crate::decimal::Decimal;
 use crate::document::{Object, Value};
 use crate::encoding::encoded_as;
 use crate::ids::{LogTime, Offset};
+use crate::level::FeatureLevel;
 use crate::query::{Partial, Segment, number_of};
 
-/// The longest text that is a reading, in characters. Longer ones stay in the body of their message.
+/// The feature level of device time: segments with samples, rollups, imports, device types and late alarms.
+pub const LEVEL: FeatureLevel = FeatureLevel::new(4);
+/// The longest text or number that is a reading, in characters. Longer ones stay in the body of their message.
 pub const TEXT_CHARACTERS_MAX: usize = 128;
 /// The maximum length of a reading's name, in bytes, without an array index.
 pub const NAME_BYTES_MAX: usize = 256;
@@ -21,9 +33,10 @@ const EXACT_MAX: u64 = 1 << f64::MANTISSA_DIGITS;
 /// A value that a device has sent at one place of a JSON body.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Reading {
+    /// When it was measured.
     #[n(0)]
     pub at: LogTime,
-    /// The offset of the reading's message.
+    /// The offset of the reading's message; 0 if the reading comes from a rollup.
     #[n(1)]
     pub offset: Offset,
     /// Its name, such as `weather.temperature` or `cells[3].voltage`.
@@ -31,6 +44,21 @@ pub struct Reading {
     pub name: String,
     #[n(3)]
     pub value: Value,
+    /// `None` if the reading comes from a rollup or an import.
+    #[n(4)]
+    pub clock: Option<Clock>,
+}
+
+/// How a reading got its time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Clock {
+    #[n(0)]
+    pub received: LogTime,
+    #[n(1)]
+    pub source: TimeSource,
+    /// The time that the device gave, even if it is not plausible.
+    #[n(2)]
+    pub claimed: Option<LogTime>,
 }
 
 /// The readings from `start` until the next bucket begins.
@@ -48,6 +76,9 @@ pub struct Bucket {
     pub first: Option<Value>,
     #[n(4)]
     pub last: Option<Value>,
+    /// When the first and the last were measured.
+    #[n(5)]
+    pub times: Option<(LogTime, LogTime)>,
 }
 
 /// Divides time into buckets of a length, from 1970 on in UTC.
@@ -76,27 +107,36 @@ impl Grid {
 
 impl Bucket {
     pub fn empty(start: LogTime) -> Self {
-        Self { start, count: 0, numbers: Partial::default(), first: None, last: None }
+        Self { start, count: 0, numbers: Partial::default(), first: None, last: None, times: None }
     }
 
-    /// Adds a later reading.
-    pub fn add(&mut self, value: &Value) {
-        self.count += 1;
-        let number = number(value);
+    fn of(start: LogTime, at: LogTime, value: &Value) -> Self {
+        let (number, mut numbers) = (number(value), Partial::default());
         if let Some(number) = number {
-            self.numbers.add(number);
+            numbers.add(number);
         }
         let value = number.filter(|_| is_double(value)).map_or_else(|| value.clone(), shortest);
-        self.first.get_or_insert_with(|| value.clone());
-        self.last = Some(value);
+        let (first, last) = (Some(value.clone()), Some(value));
+        Self { start, count: 1, numbers, first, last, times: Some((at, at)) }
     }
 
-    /// Adds the later part of the same bucket.
+    /// Adds readings of the same bucket that arrived later. Of two with the same time, the later arrival is the last.
     pub fn merge(&mut self, later: Self) {
         self.count += later.count;
         self.numbers.merge(&later.numbers);
-        self.first = self.first.take().or(later.first);
-        self.last = later.last.or(self.last.take());
+        let Some(((first, last), (from, until))) = self.times.zip(later.times) else {
+            self.first = self.first.take().or(later.first);
+            self.last = later.last.or(self.last.take());
+            self.times = self.times.or(later.times);
+            return;
+        };
+        if from < first {
+            self.first = later.first;
+        }
+        if until >= last {
+            self.last = later.last;
+        }
+        self.times = Some((first.min(from), last.max(until)));
     }
 
     /// `None`: it has no numbers.
@@ -106,30 +146,59 @@ impl Bucket {
     }
 }
 
-/// Puts a reading into its bucket. Readings come in the order of time.
-pub fn collect(buckets: &mut Vec<Bucket>, grid: Grid, at: LogTime, value: &Value) {
-    let start = grid.start(at);
-    if buckets.last().is_none_or(|last| last.start != start) {
-        buckets.push(Bucket::empty(start));
-    }
-    if let Some(last) = buckets.last_mut() {
-        last.add(value);
-    }
-}
+/// Buckets that readings fill in any order of time.
+#[derive(Debug, Clone, Default)]
+pub struct Buckets(BTreeMap<LogTime, Bucket>);
 
-/// Appends the buckets of a later part of the same series.
-pub fn extend(buckets: &mut Vec<Bucket>, later: Vec<Bucket>) {
-    for bucket in later {
-        match buckets.last_mut() {
-            Some(last) if last.start == bucket.start => last.merge(bucket),
-            Some(_) | None => buckets.push(bucket),
+impl Buckets {
+    pub fn add(&mut self, grid: Grid, at: LogTime, value: &Value) {
+        self.merge(Bucket::of(grid.start(at), at, value));
+    }
+
+    /// Adds readings that arrived later.
+    pub fn merge(&mut self, later: Bucket) {
+        self.0.entry(later.start).or_insert_with(|| Bucket::empty(later.start)).merge(later);
+    }
+
+    pub fn extend(&mut self, later: Vec<Bucket>) {
+        for bucket in later {
+            self.merge(bucket);
         }
     }
+
+    /// Those that have readings, oldest first.
+    pub fn into_vec(self) -> Vec<Bucket> {
+        self.0.into_values().collect()
+    }
+
+    /// All that cover a period, including empty ones.
+    pub fn with_gaps(mut self, grid: Grid, times: &Range<LogTime>) -> Vec<Bucket> {
+        let next = |start: &LogTime| Some(start.plus_ms(grid.every_ms));
+        let starts = std::iter::successors(Some(grid.start(times.start)), next);
+        let bucket = |start| self.0.remove(&start).unwrap_or_else(|| Bucket::empty(start));
+        starts.take_while(|start| *start < times.end).map(bucket).collect()
+    }
 }
 
-/// A reading as a number. A boolean is 0 or 1, a text has none.
+/// A reading as a number. A boolean is 0 or 1. A text has one only if it is a JSON number, such as `"42.0"`.
 pub fn number(value: &Value) -> Option<f64> {
-    if let Value::Bool(flag) = value { Some(f64::from(u8::from(*flag))) } else { number_of(value) }
+    match value {
+        Value::Bool(flag) => Some(f64::from(u8::from(*flag))),
+        Value::Text(text) => number_of(&Value::Decimal(Decimal::new(text)?)),
+        Value::Null
+        | Value::Integer(_)
+        | Value::Decimal(_)
+        | Value::Array(_)
+        | Value::Object(_) => number_of(value),
+    }
+}
+
+/// The integer that gives exactly this number when it is divided by `scale`, if a double has it.
+#[expect(clippy::cast_precision_loss, reason = "the integer came from a double")]
+pub fn scaled(number: f64, scale: f64) -> Option<i64> {
+    let digits = (number * scale).round() as i64;
+    let is_exact = (digits as f64 / scale).to_bits() == number.to_bits();
+    (is_exact && digits.unsigned_abs() <= EXACT_MAX).then_some(digits)
 }
 
 /// Whether a value is a number that a double can stand for. A long integer is not: it may be a serial number.
@@ -154,7 +223,8 @@ pub fn shortest(number: f64) -> Value {
 /// Whether a value is a reading.
 pub fn is_reading(value: &Value) -> bool {
     match value {
-        Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) => true,
+        Value::Bool(_) | Value::Integer(_) => true,
+        Value::Decimal(number) => number.as_str().len() <= TEXT_CHARACTERS_MAX,
         Value::Text(text) => text.chars().nth(TEXT_CHARACTERS_MAX).is_none(),
         Value::Null | Value::Array(_) | Value::Object(_) => false,
     }
@@ -254,39 +324,28 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_a_series_add_up_to_the_whole() {
-        let grid = Grid::new(10).expect("not zero");
-        let series: Vec<_> = [(3, 1), (9, 5), (10, 2), (35, 4), (36, 6)]
-            .map(|(at, value)| (LogTime::new(at), Value::Integer(value)))
-            .into();
-        let buckets = |series: &[(LogTime, Value)]| {
-            let mut buckets = Vec::new();
-            for (at, value) in series {
-                collect(&mut buckets, grid, *at, value);
-            }
-            buckets
-        };
-        let whole = buckets(&series);
-        let shown: Vec<_> =
-            whole.iter().map(|one| (one.start.get(), one.count, one.mean())).collect();
-        assert_eq!(shown, [(0, 2, Some(3.0)), (10, 1, Some(2.0)), (30, 2, Some(5.0))]);
-        assert_eq!(whole[0].last, Some(Value::Integer(5)));
-        for cut in 0..series.len() {
-            let mut parts = buckets(&series[..cut]);
-            extend(&mut parts, buckets(&series[cut..]));
-            assert_eq!(parts, whole, "cut at {cut}");
+    fn the_first_and_last_of_a_bucket_do_not_depend_on_the_order_of_arrival() {
+        let (grid, mut buckets) = (Grid::new(10).expect("not zero"), Buckets::default());
+        for (at, value) in [(36, 6), (9, 5), (10, 2), (3, 1), (35, 4)] {
+            buckets.add(grid, LogTime::new(at), &Value::Integer(value));
         }
+        let all = buckets.with_gaps(grid, &(LogTime::new(5)..LogTime::new(31)));
+        let shown: Vec<_> = all.iter().map(|one| (one.start.get(), one.mean())).collect();
+        assert_eq!(shown, [(0, Some(3.0)), (10, Some(2.0)), (20, None), (30, Some(5.0))]);
+        assert_eq!(
+            [&all[0].first, &all[0].last],
+            [&Some(Value::Integer(1)), &Some(Value::Integer(5))]
+        );
     }
 
     #[test]
     fn booleans_have_a_share_and_texts_have_no_mean() {
-        let mut bucket = Bucket::empty(LogTime::new(0));
+        let of = |value| Bucket::of(LogTime::new(0), LogTime::new(0), &value);
+        let mut bucket = of(Value::Text("open".to_owned()));
+        assert_eq!((bucket.count, bucket.mean()), (1, None));
         for flag in [true, false, true, true] {
-            bucket.add(&Value::Bool(flag));
+            bucket.merge(of(Value::Bool(flag)));
         }
         assert_eq!(bucket.mean(), Some(0.75));
-        let mut bucket = Bucket::empty(LogTime::new(0));
-        bucket.add(&Value::Text("open".to_owned()));
-        assert_eq!((bucket.count, bucket.mean()), (1, None));
     }
 }

@@ -1,0 +1,187 @@
+//! Fills a store with the traffic of days in seconds. It runs the node's own state machine and sealing, with log times in the past.
+//!
+//! Each message is an entry of its own, as at a low rate. The entries bypass the log, so a shard's applied position stays.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use drover_cluster::raft::state_machine::StateMachine;
+use drover_cluster::raft::types::{Entry, EntryPayload, Proposal, log_id};
+use drover_cluster::storage::segments::rewrite;
+use drover_cluster::storage::segments::seal::{self, Seal, Sealing};
+use drover_cluster::storage::{
+    self, Order, RocksStorage, ScanLimit, Settings, Storage, Table, Write, keys, state,
+};
+use drover_cluster::wire::message::Content;
+use drover_cluster::wire::record;
+use drover_core::change::{Batch, Change, DeviceChange, DeviceSpec, Sender};
+use drover_core::device::{Authentication, Key, Status};
+use drover_core::document::Object;
+use drover_core::ids::{
+    DeviceId, Etag, GenerationId, GroupId, LogTime, Offset, ShardCount, ShardId,
+};
+use drover_core::operations::{Create, Telemetry};
+use futures::executor::block_on;
+use futures::future::try_join_all;
+use openraft::storage::RaftStateMachine as _;
+use tokio::task::spawn_blocking;
+
+use super::traffic::{Arrival, Traffic, floor, id};
+use crate::load::payload::now;
+use crate::nodes::DEVICE_KEY;
+
+/// Later than any term of the node, so that the state machine skips no entry.
+const TERM: u64 = 1 << 32;
+/// Entries that are applied in one batch.
+const ENTRIES_MAX: usize = 4_096;
+const PAGE: ScanLimit = ScanLimit { records: usize::MAX, bytes: 16 << 20 };
+
+/// The keys and values of a store, before RocksDB compresses them.
+#[derive(Debug, Default)]
+pub(super) struct Sizes {
+    /// Segments with their lists of runs, chunks, and the index by device.
+    pub(super) messages: usize,
+    pub(super) rollups: usize,
+}
+
+/// Creates the devices and stores their messages. The store must have no devices, and its node must be stopped.
+pub(super) async fn fill(folder: &Path, traffic: Traffic) -> anyhow::Result<Sizes> {
+    let storage: Arc<dyn Storage> = Arc::new(RocksStorage::open(Settings::new(folder.to_owned()))?);
+    let shards = ShardCount::new(traffic.shards).context("there are no shards")?;
+    let fillers = shards.shards().map(|shard| {
+        let storage = Arc::clone(&storage);
+        spawn_blocking(move || fill_shard(storage, shard, shards, traffic))
+    });
+    try_join_all(fillers).await?.into_iter().collect::<anyhow::Result<()>>()?;
+    storage::synced(&*storage).await?;
+    let mut sizes = Sizes::default();
+    for shard in shards.shards() {
+        for table in [Table::Stream, Table::History, Table::Segment] {
+            sizes.messages += bytes(&*storage, shard, table)?;
+        }
+        sizes.rollups += bytes(&*storage, shard, Table::Rollup)?;
+    }
+    Ok(sizes)
+}
+
+fn fill_shard(
+    storage: Arc<dyn Storage>,
+    shard: ShardId,
+    shards: ShardCount,
+    traffic: Traffic,
+) -> anyhow::Result<()> {
+    let group = GroupId::Shard(shard);
+    let position =
+        Write::set(Table::Group, keys::applied(group), state::applied(&*storage, group)?);
+    // The empty stream may have the present time already.
+    storage.write(storage::Batch {
+        writes: vec![Write::set(Table::Group, keys::stream(shard), None)],
+    })?;
+    let (machine, _) = StateMachine::open(Arc::clone(&storage), group)?;
+    let mut replica =
+        Replica { storage, shard, machine, index: 0, entries: Vec::new(), merge_round: 0 };
+    let ids = (0..traffic.devices).map(|number| id(number).parse());
+    let ids: Vec<DeviceId> = ids.collect::<Result<_, _>>()?;
+    let is_here = |number: &usize| ShardId::of(&ids[*number], shards) == shard;
+    let numbers: Vec<_> = (0..traffic.devices).filter(is_here).collect();
+    let (mut sensors, mut looked) = (traffic.sensors(), traffic.times().start);
+    for number in &numbers {
+        replica.propose(looked, &ids[*number], create()?)?;
+    }
+    let (sealing, items) = (traffic.sealing, numbers.len() as u64 * (traffic.rounds() + 1));
+    for Arrival { number, measured, received } in traffic.arrivals(numbers) {
+        let due =
+            floor(received.minus_ms(sealing.after_ms), sealing.span_ms).plus_ms(sealing.after_ms);
+        if due > looked {
+            replica.seal(&sealing, received)?;
+            looked = due;
+        }
+        let body = Bytes::copy_from_slice(sensors[number].next_body_at(measured));
+        let messages = vec![Content { body, ..Content::default() }.encode()];
+        let telemetry = Telemetry { sender: Sender::Request(Etag::new(1)), messages };
+        replica.propose(received, &ids[number], DeviceChange::Telemetry(telemetry))?;
+    }
+    replica.seal(&sealing, now())?;
+    let stored = state::stream(&*replica.storage, shard)?.next.get();
+    ensure!(stored == items, "shard {shard} has stored {stored} of {items} items");
+    Ok(replica.storage.write(storage::Batch { writes: vec![position] })?)
+}
+
+fn create() -> anyhow::Result<DeviceChange> {
+    let key = Key::new(STANDARD.decode(DEVICE_KEY)?).context("the key has a wrong length")?;
+    let spec = DeviceSpec {
+        status: Status::Enabled,
+        status_reason: None,
+        authentication: Authentication::Sas { primary: key.clone(), secondary: key },
+        tags: Object::new(),
+        desired: Object::new(),
+    };
+    Ok(DeviceChange::Create(Create { generation: GenerationId::new(rand::random()), spec }))
+}
+
+struct Replica {
+    storage: Arc<dyn Storage>,
+    shard: ShardId,
+    machine: StateMachine,
+    index: u64,
+    /// Not applied yet.
+    entries: Vec<Entry>,
+    merge_round: u64,
+}
+
+impl Replica {
+    fn propose(&mut self, at: LogTime, id: &DeviceId, change: DeviceChange) -> anyhow::Result<()> {
+        let batch = Batch { at, changes: vec![Change::Device(id.clone(), change)] };
+        let payload = EntryPayload::Normal(Proposal(record::encode(&batch)));
+        self.index += 1;
+        self.entries.push(Entry { log_id: log_id(TERM, self.index), payload });
+        if self.entries.len() < ENTRIES_MAX { Ok(()) } else { self.apply() }
+    }
+
+    fn apply(&mut self) -> anyhow::Result<()> {
+        let entries = self.entries.drain(..).map(|entry| Ok((entry, None)));
+        Ok(block_on(self.machine.apply(futures::stream::iter(entries)))?)
+    }
+
+    /// Seals and merges all that a node would by this time.
+    fn seal(&mut self, sealing: &Sealing, now: LogTime) -> anyhow::Result<()> {
+        self.apply()?;
+        let (storage, shard) = (&*self.storage, self.shard);
+        while let Some(segment) = seal::next(storage, shard, sealing, now)? {
+            self.put(segment)?;
+        }
+        let round = sealing.merge_round(now);
+        let mut from =
+            (std::mem::replace(&mut self.merge_round, round) != round).then(Offset::default);
+        while let Some(offset) = from {
+            let (merged, next) = rewrite::merge(storage, shard, sealing, now, offset)?;
+            merged.into_iter().try_for_each(|segment| self.put(segment))?;
+            from = next;
+        }
+        Ok(())
+    }
+
+    fn put(&self, segment: Seal) -> anyhow::Result<()> {
+        let (storage, shard) = (&*self.storage, self.shard);
+        let stream = state::stream(storage, shard)?;
+        for step in segment.encode(storage)?.steps {
+            let writes = step.writes(storage, &stream)?.context("a segment was refused")?;
+            storage.write(storage::Batch { writes })?;
+        }
+        Ok(seal::clean(storage, shard)?)
+    }
+}
+
+fn bytes(storage: &dyn Storage, shard: ShardId, table: Table) -> anyhow::Result<usize> {
+    let (mut range, mut bytes) = (keys::shard(shard), 0);
+    loop {
+        let records = storage.scan(table, range.clone(), Order::Ascending, PAGE)?;
+        let Some((last, _)) = records.last() else { return Ok(bytes) };
+        range.start = [last, &[0][..]].concat();
+        bytes += records.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+    }
+}

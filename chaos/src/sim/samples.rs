@@ -1,0 +1,83 @@
+//! Checks that every replica counts each late sample once.
+//!
+//! Each replica makes its own rollups when it seals. A crash within a sealing, a snapshot or a merge must not change them.
+
+use std::collections::BTreeMap;
+
+use drover_cluster::storage::buckets::Chart;
+use drover_cluster::storage::readings::Subject;
+use drover_cluster::storage::{self, Order, Storage, rollups};
+use drover_core::document::Value;
+use drover_core::ids::{DeviceId, GroupId, LogTime, ShardCount, ShardId};
+use drover_core::message::StoredMessage;
+use drover_core::query::Segment;
+use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
+use drover_core::readings::{Bucket, Buckets, Grid};
+
+use super::batches::{NAME, samples};
+use super::clock::EPOCH_MS;
+use super::sockets::speaks_mqtt;
+use super::verdict::{Evidence, copy_of};
+use crate::promises::Violation;
+
+/// Compares the charts of every replica with the stored messages, which P1 compares with the acknowledged ones.
+pub(super) fn check(
+    evidence: &mut Evidence<'_>,
+    streams: &BTreeMap<u32, Vec<StoredMessage>>,
+) -> Vec<Violation> {
+    let shards = ShardCount::new(evidence.plan.shards).expect("a plan has a few shards");
+    let mut violations = Vec::new();
+    for device in evidence.devices.iter().filter(|device| speaks_mqtt(device.as_str())) {
+        let shard = ShardId::of(device, shards);
+        let stream = streams.get(&shard.number()).into_iter().flatten();
+        let copies = stream.filter(|stored| stored.device == *device).filter_map(copy_of);
+        let sent: Vec<_> = copies.flat_map(|copy| samples(copy.sequence)).collect();
+        let hosts = evidence.observer.hosts(GroupId::Shard(shard));
+        for machine in evidence.machines.iter().filter(|machine| hosts.contains(&machine.number)) {
+            let subject = format!("{device} at node {}", machine.number);
+            match compare(&machine.disk.inspect(), shard, device, &sent) {
+                Ok(days) => evidence.history.counts.checks.rollups += days as u64,
+                Err(error) => {
+                    violations.push(Violation::new("rollups", subject, error.to_string()));
+                }
+            }
+        }
+    }
+    violations
+}
+
+/// Returns the number of days that the replica has rollups of.
+fn compare(
+    storage: &dyn Storage,
+    shard: ShardId,
+    device: &DeviceId,
+    sent: &[(LogTime, i64)],
+) -> anyhow::Result<usize> {
+    let times = LogTime::new(EPOCH_MS - 3 * DAY_MS)..LogTime::new(EPOCH_MS + DAY_MS);
+    let (subject, path) = (Subject::new(storage, shard, device)?, [Segment::Member(NAME.into())]);
+    // Whole hours come from rollups, and shorter buckets from the columns of segments.
+    for grid in [HOUR_MS, HOUR_MS / 2].into_iter().filter_map(Grid::new) {
+        let mut expected = Buckets::default();
+        for (time, value) in sent {
+            expected.add(grid, *time, &Value::Integer(*value));
+        }
+        let expected = expected.into_vec();
+        let found = buckets(&subject, &Chart { path: &path, times: times.clone(), grid })?;
+        let place = found.iter().zip(&expected).take_while(|(one, other)| one == other).count();
+        let (found, expected) = (found.get(place), expected.get(place));
+        anyhow::ensure!(found == expected, "{grid:?} has {found:?} instead of {expected:?}");
+    }
+    Ok(rollups::some(storage, shard, device, &times, Order::Ascending, usize::MAX)?.len())
+}
+
+fn buckets(subject: &Subject<'_>, chart: &Chart<'_>) -> Result<Vec<Bucket>, storage::Error> {
+    let (mut all, mut after, mut progress) = (Buckets::default(), None, None);
+    loop {
+        let page = subject.buckets(chart, after, progress)?;
+        page.buckets.into_iter().for_each(|bucket| all.merge(bucket));
+        if page.next.is_none() {
+            return Ok(all.into_vec());
+        }
+        (after, progress) = (page.next, page.progress);
+    }
+}

@@ -1,0 +1,283 @@
+//! The tables `readings_hourly`, `latest` and `alarms`. A node sends entries, of which several can make one row.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::error::Result;
+use datafusion::execution::memory_pool::MemoryReservation;
+use drover_cluster::hub::summaries::{Entry, Place, ReadSummary, Summary, SummaryPage};
+use drover_cluster::wire::record;
+use drover_core::alarm::{Alarm, Grouping, Note};
+use drover_core::document::Value;
+use drover_core::ids::{DeviceId, LogTime, ShardId};
+use drover_core::readings::Bucket;
+use drover_core::readings::rollup::HOUR_MS;
+use drover_proto::engine::SummaryRead;
+
+use super::batch::{Batch, integer, reading_text, reading_value};
+use super::bounds::Bounds;
+use super::throttle::{CpuQuota, Throttle};
+use crate::error::{Error, INTERNAL};
+use crate::store::Store;
+use crate::values::{Datum, Type};
+
+const ROWS_AT_ONCE: usize = 4_096;
+/// The memory of each unit of [`Entry::weight`].
+const WEIGHT_BYTES: usize = 1_024;
+
+/// The content of a column.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Attribute {
+    /// When an hour begins, a reading was measured, or an alarm was raised.
+    Time,
+    Device,
+    /// Of a reading or a rule.
+    Name,
+    Value,
+    Text,
+    Count,
+    Sum,
+    Min,
+    Max,
+    First,
+    Last,
+    Severity,
+    Cleared,
+    Acknowledged,
+    AcknowledgedBy,
+    Assignee,
+    HeldBy,
+    Late,
+}
+
+pub(crate) type Column = (&'static str, Type, Attribute);
+
+pub(super) fn columns(summary: Summary) -> &'static [Column] {
+    const TIME: Column = ("time", Type::Timestamptz, Attribute::Time);
+    const DEVICE: Column = ("device", Type::Text, Attribute::Device);
+    const NAME: Column = ("name", Type::Text, Attribute::Name);
+    const TEXT: Column = ("text", Type::Text, Attribute::Text);
+    match summary {
+        Summary::Hours => &[
+            TIME,
+            DEVICE,
+            NAME,
+            ("count", Type::Int8, Attribute::Count),
+            ("sum", Type::Float8, Attribute::Sum),
+            ("min", Type::Float8, Attribute::Min),
+            ("max", Type::Float8, Attribute::Max),
+            ("first", Type::Float8, Attribute::First),
+            ("last", Type::Float8, Attribute::Last),
+        ],
+        Summary::Latest => &[TIME, DEVICE, NAME, ("value", Type::Float8, Attribute::Value), TEXT],
+        Summary::Alarms => &[
+            ("raised", Type::Timestamptz, Attribute::Time),
+            DEVICE,
+            ("rule", Type::Text, Attribute::Name),
+            ("severity", Type::Text, Attribute::Severity),
+            TEXT,
+            ("cleared", Type::Timestamptz, Attribute::Cleared),
+            ("acknowledged", Type::Timestamptz, Attribute::Acknowledged),
+            ("acknowledged_by", Type::Text, Attribute::AcknowledgedBy),
+            ("assignee", Type::Text, Attribute::Assignee),
+            ("held_by", Type::Text, Attribute::HeldBy),
+            ("late", Type::Bool, Attribute::Late),
+        ],
+    }
+}
+
+/// The first read of a shard. `devices` are those of this shard, ascending.
+pub(super) fn first_read(
+    summary: Summary,
+    bounds: &Bounds,
+    devices: Option<Vec<DeviceId>>,
+) -> ReadSummary {
+    let next_hour = |at: LogTime| LogTime::new(at.get().div_ceil(HOUR_MS).saturating_mul(HOUR_MS));
+    let Range { start, end } = bounds.times;
+    let times =
+        if summary == Summary::Hours { next_hour(start)..next_hour(end) } else { start..end };
+    let names = bounds.names.as_ref().map(|names| names.iter().cloned().collect());
+    ReadSummary { summary, devices, names, times, place: None }
+}
+
+/// One shard's part of a table, while it is read.
+pub(super) struct Reading {
+    store: Store,
+    quota: CpuQuota,
+    throttle: Option<Throttle>,
+    shard: ShardId,
+    read: ReadSummary,
+    has_pages: bool,
+    /// Entries that later pages may change, by device, time and the name of a rule.
+    open: BTreeMap<(DeviceId, LogTime, String), Entry>,
+    complete: VecDeque<(DeviceId, Entry)>,
+    memory: MemoryReservation,
+    batch: Batch<Attribute>,
+}
+
+impl Reading {
+    pub(super) fn new(
+        store: Store,
+        quota: CpuQuota,
+        (shard, read): (ShardId, ReadSummary),
+        batch: Batch<Attribute>,
+        memory: MemoryReservation,
+    ) -> Self {
+        let (open, complete) = (BTreeMap::new(), VecDeque::new());
+        Self {
+            store,
+            quota,
+            throttle: None,
+            shard,
+            read,
+            has_pages: true,
+            open,
+            complete,
+            memory,
+            batch,
+        }
+    }
+
+    /// `None` after the last rows.
+    pub(super) async fn next(&mut self) -> Result<Option<RecordBatch>> {
+        loop {
+            while self.batch.rows() < ROWS_AT_ONCE
+                && let Some((device, entry)) = self.complete.pop_front()
+            {
+                self.push(&device, &entry);
+            }
+            if self.batch.rows() > 0 {
+                return self.batch.take().map(Some);
+            }
+            if !self.has_pages {
+                return Ok(None);
+            }
+            self.load().await?;
+        }
+    }
+
+    async fn load(&mut self) -> Result<()> {
+        let read = SummaryRead { shard: self.shard.number(), read: record::encode(&self.read) };
+        let answer = self.store.node.read_summary(read).await.map_err(Error::from)?.into_inner();
+        let SummaryPage { entries, next } =
+            record::decode(answer.page).map_err(|error| Error::new(INTERNAL, error.to_string()))?;
+        for (device, entry) in entries {
+            self.merge(device, entry);
+        }
+        let passed =
+            next.as_ref().map(Place::key).map(|(device, from)| (device, from, String::new()));
+        let open = passed.map(|passed| self.open.split_off(&passed)).unwrap_or_default();
+        let complete = std::mem::replace(&mut self.open, open);
+        self.complete.extend(complete.into_iter().map(|((device, ..), entry)| (device, entry)));
+        self.memory
+            .try_resize(self.open.values().map(Entry::weight).sum::<usize>() * WEIGHT_BYTES)?;
+        (self.has_pages, self.read.place) = (next.is_some(), next);
+        let throttle = self.throttle.get_or_insert_with(|| self.quota.throttle(answer.appended));
+        throttle.pause(|| answer.appended).await;
+        Ok(())
+    }
+
+    fn merge(&mut self, device: DeviceId, entry: Entry) {
+        match entry {
+            Entry::Latest(_) => self.complete.push_back((device, entry)),
+            Entry::Day(midnight, later) => {
+                let key = (device, midnight, String::new());
+                let Some(Entry::Day(_, day)) = self.open.get_mut(&key) else {
+                    self.open.insert(key, Entry::Day(midnight, later));
+                    return;
+                };
+                for name in later.names() {
+                    if day.admit(name) {
+                        day.merge(name, later.hours(name).unwrap_or_default());
+                    }
+                }
+            }
+            Entry::Alarm(alarm) => {
+                let (key, is_open) =
+                    ((device.clone(), alarm.raised, alarm.rule.clone()), alarm.is_open());
+                let former = self.open.insert(key, Entry::Alarm(alarm));
+                // A rule can clear an alarm and raise the next one within a millisecond.
+                let is_other = |former: &Entry| {
+                    is_open && matches!(former, Entry::Alarm(former) if !former.is_open())
+                };
+                self.complete.extend(former.filter(is_other).map(|former| (device, former)));
+            }
+            Entry::Deleted(at) => {
+                for (_, entry) in self.open.range_mut((device, LogTime::default(), String::new())..)
+                {
+                    if let Entry::Alarm(alarm) = entry {
+                        alarm.cleared.get_or_insert(Note {
+                            at,
+                            by: String::new(),
+                            text: String::new(),
+                        });
+                    }
+                }
+            }
+        }
+    }
+
+    fn push(&mut self, device: &DeviceId, entry: &Entry) {
+        let mut row = |time: LogTime, name: &str, cell: &dyn Fn(Attribute) -> Datum| {
+            self.batch.push(|attribute| match attribute {
+                Attribute::Time => time.into(),
+                Attribute::Device => device.as_str().into(),
+                Attribute::Name => name.into(),
+                other => cell(other),
+            });
+        };
+        match entry {
+            Entry::Day(midnight, day) => {
+                for name in day.names() {
+                    for hour in day.hours(name).unwrap_or_default().buckets(
+                        *midnight,
+                        &self.read.times,
+                        |at| at,
+                    ) {
+                        row(hour.start, name, &|attribute| of_hour(&hour, attribute));
+                    }
+                }
+            }
+            Entry::Latest(reading) => {
+                row(reading.at, &reading.name, &|attribute| match attribute {
+                    Attribute::Value => reading_value(&reading.value),
+                    _ => reading_text(&reading.value),
+                });
+            }
+            Entry::Alarm(alarm) => {
+                row(alarm.raised, &alarm.rule, &|attribute| of_alarm(alarm, attribute));
+            }
+            Entry::Deleted(_) => {}
+        }
+    }
+}
+
+/// As `count(value)`, `sum(value)` and so on of the table `readings`.
+fn of_hour(hour: &Bucket, attribute: Attribute) -> Datum {
+    let edge = |value: &Option<Value>| value.as_ref().map_or(Datum::Null, reading_value);
+    match attribute {
+        Attribute::Count => integer(hour.numbers.count),
+        Attribute::Sum => (hour.numbers.count > 0).then_some(hour.numbers.sum).into(),
+        Attribute::Min => hour.numbers.least.into(),
+        Attribute::Max => hour.numbers.greatest.into(),
+        Attribute::First => edge(&hour.first),
+        Attribute::Last => edge(&hour.last),
+        _ => Datum::Null,
+    }
+}
+
+fn of_alarm(alarm: &Alarm, attribute: Attribute) -> Datum {
+    let (cleared, acknowledged) = (alarm.cleared.as_ref(), alarm.acknowledged.as_ref());
+    match (attribute, &alarm.grouping) {
+        (Attribute::Severity, _) => alarm.severity.name().into(),
+        (Attribute::Text, _) => alarm.text.as_str().into(),
+        (Attribute::Cleared, _) => cleared.map(|note| note.at).into(),
+        (Attribute::Acknowledged, _) => acknowledged.map(|note| note.at).into(),
+        (Attribute::AcknowledgedBy, _) => acknowledged.map(|note| note.by.as_str()).into(),
+        (Attribute::Assignee, _) if !alarm.assignee.is_empty() => alarm.assignee.as_str().into(),
+        (Attribute::HeldBy, Grouping::HeldBy(group)) => group.as_str().into(),
+        (Attribute::Late, _) => alarm.is_late().into(),
+        _ => Datum::Null,
+    }
+}

@@ -1,0 +1,162 @@
+//! Device types: where the bodies of some devices have their samples and times, and how to show their readings.
+//!
+//! ```json
+//! {"samples": "log.rows", "time": "meta.at", "timeUnit": "s", "timeZone": "Europe/Berlin",
+//!  "readings": {"co2": {"label": "CO₂", "unit": "ppm", "decimals": 0}}}
+//! ```
+
+use std::collections::BTreeMap;
+
+use super::guard::Existing;
+use super::{Define, Definition, Kind, Members, Spec, check_room, violation};
+use crate::document::{Object, Value, Violation};
+use crate::meta::MetaRefusal;
+use crate::query::{Path, Segment};
+use crate::readings::clock::Unit;
+use crate::readings::layout::{Layout, TimeField};
+use crate::readings::written;
+
+const DEVICE_TYPES_MAX: usize = 1_000;
+/// Each message carries the paths of its type.
+const TYPE_PATH_BYTES_MAX: usize = 128;
+const LABEL_CHARACTERS_MAX: usize = 64;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeviceType {
+    /// Its zone is empty: the node that receives a message fills that in.
+    pub layout: Layout,
+    /// The name of the zone of times that have none.
+    pub zone: Option<String>,
+    /// By name, as [`written`] gives it.
+    pub readings: BTreeMap<String, ReadingType>,
+}
+
+/// How a reading is shown.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReadingType {
+    pub label: Option<String>,
+    pub unit: Option<String>,
+    pub decimals: Option<u32>,
+    /// It only grows, until it is reset.
+    pub is_counter: bool,
+}
+
+impl DeviceType {
+    /// The tag in which a device names its type.
+    pub const TAG: &'static str = "deviceType";
+
+    /// Whether it changes how bodies are read.
+    pub fn has_layout(&self) -> bool {
+        self.layout != Layout::default() || self.zone.is_some()
+    }
+}
+
+impl Definition {
+    /// `None`: it is not a device type.
+    pub fn device_type(&self) -> Option<&DeviceType> {
+        if let Spec::DeviceType(found) = self.content.spec() { Some(found) } else { None }
+    }
+}
+
+impl Define for DeviceType {
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::given(document);
+        let array = members.text("samples")?.map(|text| path("samples", text)).transpose()?;
+        if array.iter().flatten().any(|segment| matches!(segment, Segment::Item(_))) {
+            return Err(violation("samples", "name the array itself, without an index"));
+        }
+        let time = match members.text("time")? {
+            None => TimeField::Usual,
+            Some("received") => TimeField::Received,
+            Some(text) => TimeField::At(path("time", text)?),
+        };
+        let unit = members.text("timeUnit")?.map(|name| {
+            Unit::from_name(name).ok_or_else(|| violation("timeUnit", "use s, ms, us or ns"))
+        });
+        let (unit, zone) = (unit.transpose()?, members.text("timeZone")?.map(str::to_owned));
+        if time == TimeField::Received && (unit.is_some() || zone.is_some()) {
+            let problem = "the device's clock does not count: remove timeUnit and timeZone";
+            return Err(violation("time", problem));
+        }
+        let readings = members.object("readings")?.into_iter().flatten();
+        let readings = readings.map(|(name, value)| reading(name, value));
+        let readings = readings.collect::<Result<_, _>>()?;
+        members.end()?;
+        Ok(Self { layout: Layout { array, time, unit, ..Layout::default() }, zone, readings })
+    }
+
+    fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        check_room(all, Kind::DeviceType, name, DEVICE_TYPES_MAX)
+    }
+}
+
+fn path(key: &str, text: &str) -> Result<Vec<Segment>, Violation> {
+    if text.len() > TYPE_PATH_BYTES_MAX {
+        return Err(violation(key, format!("use at most {TYPE_PATH_BYTES_MAX} bytes")));
+    }
+    name(key, text)
+}
+
+fn name(key: &str, text: &str) -> Result<Vec<Segment>, Violation> {
+    let advice = "write a name such as log.rows or [[Tank Level]]";
+    let parsed = Path::parse(text).map_err(|wrong| violation(key, format!("{wrong}: {advice}")));
+    Ok(parsed?.segments)
+}
+
+fn reading(text: &str, value: &Value) -> Result<(String, ReadingType), Violation> {
+    let key = format!("readings.{text}");
+    let Value::Object(document) = value else {
+        return Err(violation(&key, "use an object with label, unit, decimals or counter"));
+    };
+    let within = |inner: Violation| violation(&format!("{key}.{}", inner.path), inner.problem);
+    Ok((written(&name(&key, text)?), ReadingType::read(document).map_err(within)?))
+}
+
+impl ReadingType {
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::given(document);
+        let mut short = |key| match members.text(key)? {
+            Some(text) if text.chars().count() > LABEL_CHARACTERS_MAX => {
+                Err(violation(key, format!("use at most {LABEL_CHARACTERS_MAX} characters")))
+            }
+            text => Ok(text.map(str::to_owned)),
+        };
+        let (label, unit) = (short("label")?, short("unit")?);
+        let has_decimals = document.get("decimals").is_some_and(|given| *given != Value::Null);
+        let decimals = members.number("decimals", 0, 0..=15)?;
+        let is_counter = members.flag("counter", false)?;
+        members.end()?;
+        Ok(Self { label, unit, decimals: has_decimals.then_some(decimals), is_counter })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::json::parse_object;
+
+    fn read(json: &str) -> Result<DeviceType, Violation> {
+        DeviceType::read(&parse_object(json.as_bytes()).expect("it is JSON"))
+    }
+
+    #[test]
+    fn labels_alone_give_no_layout_and_mistakes_name_their_key() {
+        let labelled = read(r#"{"readings":{"[[co2]]":{"unit":"ppm","decimals":0}}}"#);
+        let labelled = labelled.expect("it is valid");
+        assert_eq!((labelled.has_layout(), labelled.readings["co2"].decimals), (false, Some(0)));
+        for json in [r#"{"time":"received"}"#, r#"{"timeZone":"UTC"}"#, r#"{"samples":"a.b"}"#] {
+            assert!(read(json).expect("it is valid").has_layout(), "{json}");
+        }
+        for (json, key) in [
+            (r#"{"samples":"rows[0]"}"#, "samples"),
+            (r#"{"time":"a b"}"#, "time"),
+            (r#"{"time":"received","timeUnit":"s"}"#, "time"),
+            (r#"{"timeUnit":"min"}"#, "timeUnit"),
+            (r#"{"readings":{"t":{"decimals":16}}}"#, "readings.t.decimals"),
+            (r#"{"readings":{"t":{"units":"K"}}}"#, "readings.t.units"),
+            (r#"{"zone":"UTC"}"#, "zone"),
+        ] {
+            assert_eq!(read(json).expect_err(json).path, key);
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! The latest values of a condition's names, for samples that lack some of them and for evaluations without a sample.
+
+use minicbor::{Decode, Encode};
+
+use super::Datum;
+use crate::document::Value;
+use crate::ids::LogTime;
+
+/// The latest value of a name, and when it was measured.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Latest {
+    #[n(0)]
+    pub at: LogTime,
+    #[n(1)]
+    pub value: Kept,
+}
+
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+#[cbor(flat)]
+pub enum Kept {
+    #[n(0)]
+    Number(#[n(0)] f64),
+    #[n(1)]
+    Flag(#[n(0)] bool),
+    /// Boxed, so that a state stays small.
+    #[n(2)]
+    Text(#[n(0)] Box<Value>),
+    /// The twin lacks the property.
+    #[n(3)]
+    Unset,
+}
+
+impl Kept {
+    /// `None`: the value is not a reading, such as an array or a longer text.
+    pub(super) fn of(value: &Datum<'_>, characters_max: usize) -> Option<Self> {
+        if let Datum::Number(number) = value {
+            return Some(Self::Number(*number));
+        }
+        let text = value.as_text().filter(|text| text.chars().nth(characters_max).is_none());
+        let text = text.map(|text| Self::Text(Box::new(Value::Text(text.to_owned()))));
+        text.or_else(|| value.as_bool().map(Self::Flag))
+    }
+
+    pub(super) fn datum(&self) -> Datum<'_> {
+        match self {
+            Self::Number(number) => Datum::Number(*number),
+            Self::Flag(flag) => Datum::Bool(*flag),
+            Self::Text(text) => Datum::from(&**text).with_numeral(),
+            Self::Unset => Datum::Undefined,
+        }
+    }
+
+    /// The most bytes that it takes in a log entry, with its time.
+    pub(crate) fn bytes(&self) -> usize {
+        25 + self.datum().bytes()
+    }
+}

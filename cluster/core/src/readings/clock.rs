@@ -1,0 +1,128 @@
+//! The times that devices write: their formats, and which of them are plausible.
+
+use time::format_description::well_known::Rfc3339;
+use time::{OffsetDateTime, UtcOffset};
+
+use crate::document::Value;
+use crate::ids::LogTime;
+use crate::named::named;
+
+const HOUR_MS: u64 = 3_600_000;
+/// A plausible time is at most this long before its message is received.
+pub const BEHIND_MS_MAX: u64 = 90 * 24 * HOUR_MS;
+/// A plausible time is at most this long after its message is received.
+pub const AHEAD_MS_MAX: u64 = 5 * 60_000;
+/// A sample that is older than this when it is received is late.
+pub const LATE_MS: u64 = 60_000;
+/// The clocks of Kiribati are this far ahead of UTC.
+const ZONE_MS_MAX: u64 = 14 * HOUR_MS;
+/// The length of `2026-12-31`, and of today's time in seconds.
+const DATE_BYTES: usize = 10;
+
+named! {
+    /// The unit of a time that counts from 1970.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub enum Unit {
+        Seconds = "s",
+        Milliseconds = "ms",
+        Microseconds = "us",
+        Nanoseconds = "ns",
+    }
+}
+
+impl Unit {
+    /// Each unit gets the times from 1973 to 5138.
+    fn by_magnitude(number: f64) -> Self {
+        match number {
+            ..1e11 => Self::Seconds,
+            ..1e14 => Self::Milliseconds,
+            ..1e17 => Self::Microseconds,
+            _ => Self::Nanoseconds,
+        }
+    }
+
+    fn per_second(self) -> f64 {
+        match self {
+            Self::Seconds => 1.0,
+            Self::Milliseconds => 1e3,
+            Self::Microseconds => 1e6,
+            Self::Nanoseconds => 1e9,
+        }
+    }
+}
+
+/// Reads RFC 3339, or a number since 1970, to the millisecond. Without a unit, the number's magnitude decides.
+pub fn time_of(value: &Value, unit: Option<Unit>) -> Option<LogTime> {
+    match value {
+        Value::Text(text) => rfc_3339(text).or_else(|| epoch(super::number(value)?, unit)),
+        Value::Integer(_) | Value::Decimal(_) => epoch(super::number(value)?, unit),
+        Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => None,
+    }
+}
+
+#[expect(clippy::cast_sign_loss, reason = "the number is not negative")]
+fn epoch(number: f64, unit: Option<Unit>) -> Option<LogTime> {
+    let unit = unit.unwrap_or_else(|| Unit::by_magnitude(number));
+    // A double may be slightly below the millisecond that it stands for.
+    let ms = number * 1e3 / unit.per_second() + 0.000_5;
+    (0.0..1e15).contains(&ms).then(|| LogTime::new(ms as u64))
+}
+
+/// Reads a time with a zone (RFC 3339, section 5.6). A space may stand for the `T`. A time before 1970 is 1970.
+pub fn rfc_3339(text: &str) -> Option<LogTime> {
+    let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
+    let ms = time.unix_timestamp() * 1_000 + i64::from(time.millisecond());
+    Some(LogTime::new(ms.try_into().unwrap_or(0)))
+}
+
+/// The offsets from UTC that a time zone has had lately. The core has no database of zones, because replicas must agree.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Zone {
+    /// Each offset, with the time from which it holds. Oldest first.
+    pub offsets: Vec<(LogTime, UtcOffset)>,
+}
+
+impl Zone {
+    /// The times that a local time such as `2026-10-25 02:30:00` can mean, ascending. There are two when summer time ends.
+    pub(super) fn times(&self, text: &str) -> impl Iterator<Item = LogTime> {
+        let local = (!self.offsets.is_empty()).then(|| rfc_3339(&format!("{text}Z"))).flatten();
+        self.offsets.iter().enumerate().filter_map(move |(place, (from, offset))| {
+            let ms = i64::from(offset.whole_seconds()) * 1_000;
+            let time = LogTime::new(local?.get().checked_add_signed(-ms)?);
+            let until = self.offsets.get(place + 1).map(|(until, _)| *until);
+            (*from <= time && until.is_none_or(|until| time < until)).then_some(time)
+        })
+    }
+}
+
+/// A time that no sample of an encoded message is older than, if one of them may be late.
+///
+/// This runs for every message, so it parses no JSON. It takes anything that looks like a plausible time for one.
+pub fn late_since(message: &[u8], received: LogTime) -> Option<LogTime> {
+    let is_of_time = |byte: &u8| {
+        byte.is_ascii_digit()
+            || matches!(byte, b'.' | b':' | b'+' | b'-' | b'T' | b'Z' | b'e' | b'E')
+    };
+    let plausible = received.minus_ms(BEHIND_MS_MAX + 24 * HOUR_MS + ZONE_MS_MAX);
+    let (mut left, mut earliest) = (message, received);
+    while let Some(start) = left.iter().position(u8::is_ascii_digit) {
+        left = &left[start..];
+        let (word, rest) =
+            left.split_at(left.iter().position(|it| !is_of_time(it)).unwrap_or(left.len()));
+        left = rest;
+        if word.len() >= DATE_BYTES || word.iter().any(|byte| matches!(byte, b'e' | b'E')) {
+            let time = str::from_utf8(word).ok().and_then(earliest_meaning);
+            earliest =
+                time.filter(|time| *time >= plausible).map_or(earliest, |time| time.min(earliest));
+        }
+    }
+    (received.since_ms(earliest) > LATE_MS).then_some(earliest)
+}
+
+fn earliest_meaning(word: &str) -> Option<LogTime> {
+    if word.as_bytes().get(4) != Some(&b'-') {
+        return epoch(word.parse().ok()?, None);
+    }
+    let midnight = || rfc_3339(&format!("{}T00:00:00Z", word.get(..DATE_BYTES)?));
+    rfc_3339(word).or_else(|| Some(midnight()?.minus_ms(ZONE_MS_MAX)))
+}

@@ -1,0 +1,307 @@
+//! Rollups: the statistics of a device's readings for each hour. They outlive the messages, and late samples merge into them.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use minicbor::bytes::ByteVec;
+use minicbor::data::Type;
+use minicbor::{Decode, Decoder, Encode, Encoder};
+
+use super::{Bucket, is_double, number, shortest};
+use crate::document::Value;
+use crate::encoding::{Decoded, Encoded, Write};
+use crate::ids::{LogTime, Offset};
+use crate::query::Partial;
+
+pub const HOUR_MS: u64 = 3_600_000;
+pub const DAY_MS: u64 = 24 * HOUR_MS;
+/// Names of one device with rollups in one day. Further names are only in the messages.
+pub const NAMES_MAX: usize = 256;
+
+/// The stored rollups of one device and one day in UTC.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Day {
+    /// It has the day's samples of all messages before this offset.
+    #[n(0)]
+    pub until: Offset,
+    /// Whether some names had no room.
+    #[n(1)]
+    pub has_others: bool,
+    /// The encoded total and [`Hours`] of each name, so that a chart decodes only its own.
+    #[n(2)]
+    names: BTreeMap<String, ByteVec>,
+}
+
+/// The hours of one day that have readings of one name.
+#[derive(Debug, Clone, Default, PartialEq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Hours(#[n(0)] BTreeMap<u8, Hour>);
+
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+struct Hour {
+    #[n(0)]
+    count: u64,
+    /// How many of the readings are not numbers.
+    #[n(1)]
+    texts: u64,
+    #[n(2)]
+    sum: Number,
+    #[n(3)]
+    least: Number,
+    #[n(4)]
+    greatest: Number,
+    /// Milliseconds since the start of the hour.
+    #[n(5)]
+    first_ms: u32,
+    #[n(6)]
+    last_ms: u32,
+    #[n(7)]
+    first: Edge,
+    #[n(8)]
+    last: Edge,
+}
+
+impl Day {
+    /// `None`: the day has no rollups of this name.
+    pub fn hours(&self, name: &str) -> Option<Hours> {
+        let mut decoder = Decoder::new(self.names.get(name)?);
+        decoder.skip().and_then(|()| decoder.decode()).ok()
+    }
+
+    /// The same as one long hour from midnight, for buckets that contain the whole day.
+    pub fn total(&self, name: &str) -> Option<Hours> {
+        minicbor::decode(self.names.get(name)?).ok()
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.names.keys().map(String::as_str)
+    }
+
+    /// Drops the rollups of all other names.
+    pub fn retain(&mut self, is_wanted: impl Fn(&str) -> bool) {
+        self.names.retain(|name, _| is_wanted(name));
+    }
+
+    /// Reserves the place of a name. `false`: the day has no room for it.
+    pub fn admit(&mut self, name: &str) -> bool {
+        let has_room = self.names.len() < NAMES_MAX || self.names.contains_key(name);
+        if has_room {
+            self.names.entry(name.to_owned()).or_insert_with(|| Vec::new().into());
+        }
+        self.has_others |= !has_room;
+        has_room
+    }
+
+    /// Adds the readings of later messages, under a name that was admitted.
+    pub fn merge(&mut self, name: &str, later: Hours) {
+        let mut hours = self.hours(name).unwrap_or_default();
+        later.0.into_iter().for_each(|(number, hour)| hours.merge(number, hour));
+        let mut total = Hours::default();
+        for (number, hour) in &hours.0 {
+            let start_ms = u32::from(*number) * HOUR_MS as u32;
+            let (first_ms, last_ms) = (start_ms + hour.first_ms, start_ms + hour.last_ms);
+            total.merge(0, Hour { first_ms, last_ms, ..hour.clone() });
+        }
+        let encoded = [total, hours].map(|it| minicbor::to_vec(it).expect("a vector takes all"));
+        self.names.insert(name.to_owned(), encoded.concat().into());
+    }
+}
+
+impl Hours {
+    pub fn add(&mut self, time: LogTime, value: &Value) {
+        let (number, ms) = (number(value), (time.get() % HOUR_MS) as u32);
+        let edge = match number.filter(|_| is_double(value)) {
+            Some(number) => Edge::Number(Number(number)),
+            None => Edge::Other(value.clone()),
+        };
+        let (texts, number) = (u64::from(number.is_none()), Number(number.unwrap_or(0.0)));
+        let (first, last) = (edge.clone(), edge);
+        let hour = Hour {
+            count: 1,
+            texts,
+            sum: number,
+            least: number,
+            greatest: number,
+            first_ms: ms,
+            last_ms: ms,
+            first,
+            last,
+        };
+        self.merge((time.get() % DAY_MS / HOUR_MS) as u8, hour);
+    }
+
+    fn merge(&mut self, number: u8, later: Hour) {
+        let hour = match self.0.entry(number) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => {
+                place.insert(later);
+                return;
+            }
+        };
+        if hour.count == hour.texts {
+            (hour.least, hour.greatest) = (later.least, later.greatest);
+        } else if later.count > later.texts {
+            hour.least.0 = hour.least.0.min(later.least.0);
+            hour.greatest.0 = hour.greatest.0.max(later.greatest.0);
+        }
+        hour.count += later.count;
+        hour.texts += later.texts;
+        hour.sum.0 += later.sum.0;
+        if later.first_ms < hour.first_ms {
+            (hour.first_ms, hour.first) = (later.first_ms, later.first);
+        }
+        if later.last_ms >= hour.last_ms {
+            (hour.last_ms, hour.last) = (later.last_ms, later.last);
+        }
+    }
+
+    /// The hours from `from` until before `until`, merged into buckets that begin at `start(hour)`. `day`: the day's midnight.
+    pub fn buckets(
+        self,
+        day: LogTime,
+        times: &std::ops::Range<LogTime>,
+        start: impl Fn(LogTime) -> LogTime,
+    ) -> Vec<Bucket> {
+        let hours = self
+            .0
+            .into_iter()
+            .map(|(number, hour)| (day.plus_ms(u64::from(number) * HOUR_MS), hour));
+        let hours: Vec<_> = hours.filter(|(at, _)| times.contains(at)).collect();
+        let bucket = |hours: &[(LogTime, Hour)]| {
+            let ((first_at, first), (last_at, last)) = (&hours[0], &hours[hours.len() - 1]);
+            let mut bucket = Bucket {
+                first: Some(first.first.value()),
+                last: Some(last.last.value()),
+                times: Some((
+                    first_at.plus_ms(first.first_ms.into()),
+                    last_at.plus_ms(last.last_ms.into()),
+                )),
+                ..Bucket::empty(start(*first_at))
+            };
+            for (_, hour) in hours {
+                bucket.count += hour.count;
+                if hour.count > hour.texts {
+                    let (least, greatest) = (Some(hour.least.0), Some(hour.greatest.0));
+                    bucket.numbers.merge(&Partial {
+                        count: hour.count - hour.texts,
+                        sum: hour.sum.0,
+                        least,
+                        greatest,
+                    });
+                }
+            }
+            bucket
+        };
+        hours.chunk_by(|one, next| start(one.0) == start(next.0)).map(bucket).collect()
+    }
+}
+
+/// The first or last reading of an hour.
+#[derive(Debug, Clone, PartialEq)]
+enum Edge {
+    Number(Number),
+    Other(Value),
+}
+
+impl Edge {
+    fn value(&self) -> Value {
+        match self {
+            Self::Number(number) => shortest(number.0),
+            Self::Other(value) => value.clone(),
+        }
+    }
+}
+
+impl<C> Encode<C> for Edge {
+    fn encode<W: Write>(&self, encoder: &mut Encoder<W>, context: &mut C) -> Encoded<W> {
+        match self {
+            Self::Number(number) => number.encode(encoder, context),
+            Self::Other(value) => (value,).encode(encoder, context),
+        }
+    }
+}
+
+impl<'b, C> Decode<'b, C> for Edge {
+    fn decode(decoder: &mut Decoder<'b>, context: &mut C) -> Decoded<Self> {
+        if decoder.datatype()? == Type::Array {
+            return <(Value,)>::decode(decoder, context).map(|(value,)| Self::Other(value));
+        }
+        Number::decode(decoder, context).map(Self::Number)
+    }
+}
+
+/// A double. Most readings have few digits, so they are stored as an integer: the digits, then two bits for the scale.
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Number(f64);
+
+const SCALES: [f64; 4] = [1.0, 10.0, 100.0, 1_000.0];
+
+impl<C> Encode<C> for Number {
+    fn encode<W: Write>(&self, encoder: &mut Encoder<W>, _: &mut C) -> Encoded<W> {
+        let scaled = SCALES.into_iter().zip(0..).find_map(|(scale, place)| {
+            super::scaled(self.0, scale).map(|digits| digits * 4 + place)
+        });
+        match scaled {
+            Some(scaled) => encoder.i64(scaled)?.ok(),
+            None => encoder.f64(self.0)?.ok(),
+        }
+    }
+}
+
+impl<'b, C> Decode<'b, C> for Number {
+    #[expect(clippy::cast_precision_loss, reason = "the digits came from a double")]
+    fn decode(decoder: &mut Decoder<'b>, _: &mut C) -> Decoded<Self> {
+        if decoder.datatype()? == Type::F64 {
+            return decoder.f64().map(Self);
+        }
+        let scaled = decoder.i64()?;
+        Ok(Self(scaled.div_euclid(4) as f64 / SCALES[scaled.rem_euclid(4) as usize]))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::readings::{Buckets, Grid};
+
+    fn value() -> impl Strategy<Value = Value> {
+        prop_oneof![
+            6 => (-4_000..4_000).prop_map(|eighths| shortest(f64::from(eighths) / 8.0)),
+            1 => any::<bool>().prop_map(Value::Bool),
+            1 => prop::sample::select(&["open", "0.50"][..]).prop_map(|text| Value::Text(text.into())),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn rollups_that_grow_in_any_order_are_the_buckets_of_their_samples(
+            parts in prop::collection::vec(prop::collection::vec((0_u64..24, value()), 0..9), 1..5),
+            hours in 1_u64..4,
+        ) {
+            let grid = Grid::new(hours * HOUR_MS).expect("not zero");
+            let (mut day, mut expected) = (Day::default(), Buckets::default());
+            for part in parts {
+                let mut later = Hours::default();
+                for (quarter, value) in part {
+                    let time = LogTime::new(quarter * HOUR_MS / 4);
+                    later.add(time, &value);
+                    expected.add(grid, time, &value);
+                }
+                day.merge("t", later);
+            }
+            let times = LogTime::default()..LogTime::new(DAY_MS);
+            let found = day.hours("t").expect("merged").buckets(times.start, &times, |at| grid.start(at));
+            prop_assert_eq!(found, expected.into_vec());
+        }
+    }
+
+    #[test]
+    fn a_new_name_in_every_message_does_not_grow_a_day_without_end() {
+        let mut day = Day::default();
+        let admitted = (0..1_000).filter(|number| day.admit(&format!("t{number}"))).count();
+        assert!(admitted == NAMES_MAX && day.admit("t0"));
+        assert_eq!((day.names().count(), day.has_others), (NAMES_MAX, true));
+    }
+}

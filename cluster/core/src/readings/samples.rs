@@ -1,0 +1,260 @@
+//! Turns a message into samples. Charts, SQL, rules, back-tests and sealing all call [`of`], so they agree on names and times.
+
+use minicbor::{Decode, Encode};
+
+use super::clock::{self, AHEAD_MS_MAX, BEHIND_MS_MAX, Unit};
+use super::layout::{Layout, TimeField};
+use super::{NAME_BYTES_MAX, is_reading, lenient, number};
+use crate::document::{Object, Value};
+use crate::ids::LogTime;
+use crate::query::Segment;
+
+/// Members that hold a time, in the order of preference. Case does not count.
+const TIME_KEYS: [&str; 3] = ["ts", "time", "timestamp"];
+/// Beside a time, this member holds the readings, as at `ThingsBoard`.
+const VALUES: &str = "values";
+/// The name of a reading that is the whole body.
+pub(crate) const VALUE: &str = "value";
+
+/// Named values that were measured at one time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sample {
+    pub time: LogTime,
+    pub source: TimeSource,
+    /// The time that the device gave, even if it is not plausible.
+    pub claimed: Option<LogTime>,
+    /// An object with at least one member. The member that gave the time is not in it.
+    pub values: Value,
+}
+
+/// Where the time of a sample comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum TimeSource {
+    /// The path that the device's type names.
+    #[n(0)]
+    DeviceType,
+    /// `ts`, `time` or `timestamp`.
+    #[n(1)]
+    Body,
+    /// The property `iothub-creation-time-utc`.
+    #[n(2)]
+    CreationTime,
+    #[n(3)]
+    Received,
+}
+
+impl TimeSource {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::DeviceType => "device-type",
+            Self::Body => "body",
+            Self::CreationTime => "creation-time",
+            Self::Received => "received",
+        }
+    }
+}
+
+/// The facts of a message outside its body.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Envelope<'a> {
+    pub received: LogTime,
+    /// The property `iothub-creation-time-utc`.
+    pub created: Option<&'a str>,
+    /// The system property [`Layout::PROPERTY`].
+    pub layout: Option<&'a str>,
+    /// An import is an array of `{"ts": milliseconds, "values": {…}}`. Its times may have any age.
+    pub is_import: bool,
+}
+
+/// The samples of a JSON body, in the order of the body. They need not be in the order of time.
+///
+/// A body that is not JSON has none. A value such as `nan` is null, and the other values count.
+pub fn of(body: &[u8], envelope: &Envelope<'_>) -> Vec<Sample> {
+    let layout = envelope.layout.and_then(Layout::decode).unwrap_or_default();
+    let mut reader = Reader { envelope, layout, samples: Vec::new() };
+    let outer = reader.outer_time();
+    match lenient::parse(body) {
+        Some(Value::Object(object)) => reader.object(object, outer),
+        Some(Value::Array(items)) => reader.array(items, outer, None),
+        Some(value) if is_reading(&value) => reader.push([(VALUE.to_owned(), value)].into(), outer),
+        Some(_) | None => {}
+    }
+    reader.samples
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Timed {
+    time: LogTime,
+    source: TimeSource,
+    claimed: Option<LogTime>,
+}
+
+/// Whether a sample is one of several. That decides which time a local time means when it occurs twice.
+#[derive(Debug, Clone, Copy)]
+enum Place {
+    Alone,
+    InArray,
+}
+
+struct Reader<'a> {
+    envelope: &'a Envelope<'a>,
+    layout: Layout,
+    samples: Vec<Sample>,
+}
+
+impl Reader<'_> {
+    /// The time of samples that have none in the body.
+    fn outer_time(&self) -> Timed {
+        let claimed = self.envelope.created.and_then(clock::rfc_3339);
+        match claimed.filter(|time| self.is_trusted(*time)) {
+            Some(time) => Timed { time, source: TimeSource::CreationTime, claimed },
+            None => Timed { time: self.envelope.received, source: TimeSource::Received, claimed },
+        }
+    }
+
+    fn is_trusted(&self, time: LogTime) -> bool {
+        let Envelope { received, is_import, .. } = *self.envelope;
+        self.layout.time != TimeField::Received
+            && time <= received.plus_ms(AHEAD_MS_MAX)
+            && (is_import || time >= received.minus_ms(BEHIND_MS_MAX))
+    }
+
+    fn object(&mut self, mut object: Object, outer: Timed) {
+        let timed = self.take_time(&mut object, outer, Place::Alone);
+        let named = self.layout.array.as_deref().and_then(|path| {
+            let is_array = matches!(Segment::find(&object, path), Some(Value::Array(_)));
+            is_array.then(|| take(&mut object, path)).flatten()
+        });
+        let arrays: Vec<_> = match named {
+            Some(array) => vec![(String::new(), array)],
+            None => object
+                .extract_if(.., |key, value| key.len() <= NAME_BYTES_MAX && self.is_batch(value))
+                .collect(),
+        };
+        // The elements of several arrays may have the same members, so their names keep the array's name.
+        let is_one = arrays.len() == 1;
+        for (key, array) in arrays {
+            if let Value::Array(items) = array {
+                self.array(items, timed, (!is_one).then_some(&*key));
+            }
+        }
+        self.push(object, timed);
+    }
+
+    fn array(&mut self, items: Vec<Value>, outer: Timed, prefix: Option<&str>) {
+        for item in items {
+            let Value::Object(mut object) = item else { continue };
+            let timed = self.take_time(&mut object, outer, Place::InArray);
+            if let Some(prefix) = prefix {
+                object = [(prefix.to_owned(), Value::Object(object))].into();
+            }
+            self.push(object, timed);
+        }
+    }
+
+    /// Whether all elements have a time. It need not be plausible, so that a wrong clock changes no name.
+    fn is_batch(&self, value: &Value) -> bool {
+        let has_time = |item: &Value| {
+            let Value::Object(object) = item else { return false };
+            self.typed(object).is_some() || time_members(object).next().is_some()
+        };
+        matches!(value, Value::Array(items) if !items.is_empty() && items.iter().all(has_time))
+    }
+
+    fn typed<'o>(&self, object: &'o Object) -> Option<&'o Value> {
+        let TimeField::At(path) = &self.layout.time else { return None };
+        Segment::find(object, path)
+    }
+
+    /// Removes the member with the first plausible time, and lifts the members of `values`.
+    fn take_time(&self, object: &mut Object, outer: Timed, place: Place) -> Timed {
+        let has_time = self.typed(object).is_some() || time_members(object).next().is_some();
+        if !has_time {
+            return outer;
+        }
+        let typed = self.typed(object).map(|value| (None, value));
+        let members =
+            typed.into_iter().chain(time_members(object).map(|(key, it)| (Some(key), it)));
+        let times = members.filter_map(|(key, value)| Some((key, self.time(value, place)?)));
+        let mut first = None;
+        let found = times
+            .inspect(|(_, time)| first = first.or(Some(*time)))
+            .find(|(_, time)| self.is_trusted(*time));
+        let timed = match found.map(|(key, time)| (key.cloned(), time)) {
+            Some((Some(key), time)) => {
+                object.remove(&key);
+                Timed { time, source: TimeSource::Body, claimed: Some(time) }
+            }
+            Some((None, time)) => {
+                if let TimeField::At(path) = &self.layout.time {
+                    take(object, path);
+                }
+                Timed { time, source: TimeSource::DeviceType, claimed: Some(time) }
+            }
+            None if outer.source == TimeSource::Received => {
+                Timed { claimed: first.or(outer.claimed), ..outer }
+            }
+            None => outer,
+        };
+        if matches!(object.get(VALUES), Some(Value::Object(_)))
+            && let Some(Value::Object(mut values)) = object.remove(VALUES)
+        {
+            object.append(&mut values);
+        }
+        timed
+    }
+
+    fn time(&self, value: &Value, place: Place) -> Option<LogTime> {
+        let unit =
+            if self.envelope.is_import { Some(Unit::Milliseconds) } else { self.layout.unit };
+        clock::time_of(value, unit).or_else(|| {
+            let mut times = self.layout.zone.times(value.as_text()?);
+            let (earlier, later) = (times.next()?, times.next());
+            let is_meant = |later: &LogTime| match place {
+                Place::Alone => self.is_trusted(*later),
+                Place::InArray => self.samples.last().is_some_and(|last| last.time >= earlier),
+            };
+            Some(later.filter(is_meant).unwrap_or(earlier))
+        })
+    }
+
+    fn push(&mut self, values: Object, Timed { time, source, claimed }: Timed) {
+        if !values.is_empty() {
+            self.samples.push(Sample { time, source, claimed, values: Value::Object(values) });
+        }
+    }
+}
+
+/// The members that may hold a time, in the order of preference.
+fn time_members(object: &Object) -> impl Iterator<Item = (&String, &Value)> {
+    TIME_KEYS.into_iter().flat_map(move |name| {
+        object
+            .iter()
+            .filter(move |(key, value)| key.eq_ignore_ascii_case(name) && looks_like_time(value))
+    })
+}
+
+/// A number, or a text that begins with a year. `"08:00"` in a schedule is not the time of a sample.
+fn looks_like_time(value: &Value) -> bool {
+    let is_date = |text: &str| text.as_bytes().get(4) == Some(&b'-');
+    value.as_text().is_some_and(is_date)
+        || !matches!(value, Value::Bool(_)) && number(value).is_some()
+}
+
+/// Removes the member at a path, and the objects that this empties. An element of an array stays, so that no other is renamed.
+fn take(object: &mut Object, path: &[Segment]) -> Option<Value> {
+    let (Segment::Member(key), rest) = path.split_first()? else { return None };
+    if rest.is_empty() {
+        return object.remove(key);
+    }
+    let Value::Object(inner) = object.get_mut(key)? else { return None };
+    let taken = take(inner, rest);
+    if inner.is_empty() {
+        object.remove(key);
+    }
+    taken
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,149 @@
+//! Tests of the bodies and clocks that devices have.
+
+use std::ops::ControlFlow;
+
+use proptest::prelude::*;
+use time::UtcOffset;
+
+use super::*;
+use crate::json::render_value;
+use crate::query::Path;
+use crate::readings::clock::{Zone, late_since};
+use crate::readings::{number, visit};
+
+/// 2026-10-25T03:00:00Z. Summer time ended in Europe two hours before.
+const NOW: u64 = 1_792_897_200_000;
+
+fn envelope() -> Envelope<'static> {
+    Envelope { received: LogTime::new(NOW), ..Envelope::default() }
+}
+
+/// Each sample as its age in seconds and its readings.
+fn shown(body: impl AsRef<[u8]>, envelope: &Envelope<'_>) -> String {
+    let show = |sample: Sample| {
+        let age = (NOW.cast_signed() - sample.time.get().cast_signed()) / 1_000;
+        let mut words = vec![format!("{age}s")];
+        visit(&sample.values, &mut |name, value| {
+            words.push(format!("{name}={}", render_value(value)));
+            ControlFlow::Continue(())
+        });
+        words.join(" ")
+    };
+    of(body.as_ref(), envelope).into_iter().map(show).collect::<Vec<_>>().join("; ")
+}
+
+#[test]
+fn each_shape_of_a_body_gives_its_samples() {
+    for (body, expected) in [
+        (r#"{"t":4.1}"#, "0s t=4.1"),
+        (r#"{"ts":1792897100,"t":4.1}"#, "100s t=4.1"),
+        (r#"{"ts":1792897100,"values":{"t":4.1}}"#, "100s t=4.1"),
+        (r#"{"values":{"t":4.1}}"#, "0s values.t=4.1"),
+        (r#"[{"ts":1792897100,"t":1},{"t":2},7]"#, "100s t=1; 0s t=2"),
+        (r#"{"battery":80,"samples":[{"ts":1792897100,"t":1}]}"#, "100s t=1; 0s battery=80"),
+        (
+            r#"{"a":[{"ts":1792897100,"v":1}],"b":[{"ts":1792897150,"v":2}]}"#,
+            "100s a.v=1; 50s b.v=2",
+        ),
+        (r#"{"cells":[{"v":3.3},{"ts":1792897100}]}"#, "0s cells[0].v=3.3 cells[1].ts=1792897100"),
+        (r#"{"plan":[{"time":"08:00"}]}"#, r#"0s plan[0].time="08:00""#),
+        ("21.5", "0s value=21.5"),
+        ("open", ""),
+        ("{}", ""),
+    ] {
+        assert_eq!(shown(body, &envelope()), expected, "{body}");
+    }
+}
+
+#[test]
+fn every_format_of_a_time_gives_the_same_millisecond() {
+    for member in [
+        r#""ts":1792897100.123"#,
+        r#""TS":"1792897100123""#,
+        r#""Time":1792897100123999"#,
+        r#""timestamp":1792897100123000000"#,
+        r#""ts":1.792897100123e9"#,
+        r#""time":"2026-10-25T02:58:20.123456Z""#,
+        r#""time":"2026-10-25 04:58:20.123\u002B02:00""#,
+        r#""ts":5,"time":"2026-10-24T23:58:20.123-03:00""#,
+    ] {
+        let body = format!(r#"{{{member},"t":1}}"#);
+        let time = of(body.as_bytes(), &envelope())[0].time;
+        assert_eq!(time.get(), 1_792_897_100_123, "{body}");
+        let bound = late_since(body.as_bytes(), LogTime::new(NOW)).expect(&body);
+        assert!(bound <= time, "{body}");
+    }
+    assert_eq!(late_since(br#"{"ts":1792897190,"serial":12345678901}"#, LogTime::new(NOW)), None);
+}
+
+#[test]
+fn a_wrong_clock_loses_no_value_and_changes_no_name() {
+    let days = |days: u64| NOW - days * 24 * 3_600_000;
+    for (ts, is_plausible) in [
+        (17, false),
+        (2_085_978_496_000, false),
+        (days(90), true),
+        (days(90) - 1, false),
+        (NOW + 300_000, true),
+        (NOW + 3_600_000, false),
+    ] {
+        let body = format!(r#"{{"samples":[{{"ts":{ts},"values":{{"t":4}}}}]}}"#);
+        let age = (NOW.cast_signed() - ts.cast_signed()) / 1_000;
+        let expected = if is_plausible { format!("{age}s t=4") } else { format!("0s t=4 ts={ts}") };
+        assert_eq!(shown(&body, &envelope()), expected);
+        assert!(of(body.as_bytes(), &envelope())[0].claimed.is_some());
+    }
+}
+
+#[test]
+fn the_creation_time_counts_if_the_body_has_none_and_an_import_may_be_old() {
+    let created = Envelope { created: Some("2026-10-25T02:00:00Z"), ..envelope() };
+    assert_eq!(shown(r#"[{"ts":17},{"ts":1792897100,"t":1}]"#, &created), "3600s ts=17; 100s t=1");
+    let import = Envelope { is_import: true, ..envelope() };
+    assert_eq!(shown(r#"[{"ts":200000,"values":{"ts":1}}]"#, &import), "1792897000s ts=1");
+}
+
+#[test]
+fn a_value_that_is_not_json_costs_only_itself() {
+    for bad in ["nan", "-nan(ind)", "NaN", "inf", "-Infinity", "ovf", "1e999", "21.", ""] {
+        let body = format!(r#"{{"battery":42,"t":{bad}, "say":"a \" nan"}}"#);
+        assert_eq!(shown(body, &envelope()), r#"0s battery=42 say="a \" nan""#, "{bad}");
+    }
+    assert_eq!(shown(b"{\"t\":4,\"u\":\"\xb0C\"}", &envelope()), "0s t=4 u=\"\u{fffd}C\"");
+    let text = |text: &str| number(&Value::Text(text.to_owned()));
+    assert_eq!(
+        ["42.0", "-1e2", "007", "nan", ""].map(text),
+        [Some(42.0), Some(-100.0), None, None, None]
+    );
+}
+
+#[test]
+fn a_type_names_the_array_and_the_time_and_the_zone_of_the_night_when_summer_time_ends() {
+    let path = |name| Path::parse(name).expect("a legal name").segments;
+    let offset = |from, hours| (LogTime::new(from), UtcOffset::from_hms(hours, 0, 0).unwrap());
+    let layout = Layout {
+        array: Some(path("log.rows")),
+        time: TimeField::At(path("meta.at")),
+        unit: None,
+        zone: Zone { offsets: vec![offset(0, 2), offset(NOW - 7_200_000, 1)] },
+    };
+    let encoded = layout.encode();
+    assert_eq!(Layout::decode(&encoded), Some(layout));
+    let typed = Envelope { layout: Some(&encoded), ..envelope() };
+    let row = |at| format!(r#"{{"meta":{{"at":"2026-10-25 {at}:00"}},"t":1}}"#);
+    let rows = ["01:30", "02:00", "02:30", "02:00", "02:30", "03:00"].map(row).join(",");
+    let ages = [12_600, 10_800, 9_000, 7_200, 5_400, 3_600].map(|age| format!("{age}s t=1"));
+    assert_eq!(shown(format!(r#"{{"log":{{"rows":[{rows}]}}}}"#), &typed), ages.join("; "));
+
+    let received = Layout { time: TimeField::Received, ..Layout::default() }.encode();
+    let typed = Envelope { layout: Some(&received), ..envelope() };
+    assert_eq!(shown(r#"{"ts":1792897100}"#, &typed), "0s ts=1792897100");
+}
+
+proptest! {
+    #[test]
+    fn any_text_is_answered(body in r#"[\[\]{}:,"\\ a1é]{0,24}"#) {
+        of(body.as_bytes(), &envelope());
+        late_since(body.as_bytes(), LogTime::new(NOW));
+    }
+}

@@ -1,0 +1,152 @@
+//! What rules decide, and the limit of the decisions that follow from one message.
+//!
+//! All decisions on a message are committed in one log entry. Each rule is sure of room for one of them. A message with many samples
+//! can raise and clear many alarms, and those share the room that is left.
+
+use std::sync::Arc;
+
+use super::timeline::Stretch;
+use crate::alarm::Severity;
+use crate::definitions::{PART_BYTES, Rule};
+use crate::ids::{DeviceId, Etag, LogTime, Offset};
+
+/// A decision of a rule on a device.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Decision {
+    pub device: DeviceId,
+    pub rule: String,
+    /// The first etag of the rule.
+    pub origin: Etag,
+    /// The time of the log.
+    pub at: LogTime,
+    /// The item that led to it, or the next one, if time did.
+    pub cause: Offset,
+    pub what: Transition,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Transition {
+    Raise {
+        /// The version that is on for the device.
+        rule: Arc<Rule>,
+        /// The text of the rule, followed by the findings of its functions over time.
+        text: String,
+        timing: Timing,
+    },
+    Escalate(Severity),
+    Deescalate,
+    /// With the time of the sample, if that is late.
+    Clear(Option<LogTime>),
+    /// The device has caught up, and the late alarm is still active.
+    Act(Arc<Rule>),
+    /// A backlog behind the present has ended. The caller must replace this by a [`Review`](super::review::Review).
+    Backlog {
+        /// The index of the rule.
+        place: usize,
+        stretch: Box<Stretch>,
+    },
+    /// The alarms of the backlog that begins at `first`.
+    Record {
+        rule: Arc<Rule>,
+        first: Offset,
+        periods: Vec<(LogTime, LogTime)>,
+    },
+}
+
+/// When an alarm is raised, and what follows for the rule's actions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Timing {
+    /// The rule acts at once.
+    Now,
+    /// The same message clears the alarm, so the rule does not act.
+    Over,
+    /// At this time of the device. The actions wait.
+    Late(LogTime),
+}
+
+impl Decision {
+    /// The size of its actions, as [`Rule::action_bytes`] counts it.
+    pub fn action_bytes(&self) -> usize {
+        match &self.what {
+            Transition::Raise { rule, .. } | Transition::Act(rule) => rule.action_bytes(),
+            Transition::Record { rule, periods, .. } => periods.len() * rule.ended_alarm_bytes(),
+            Transition::Escalate(_)
+            | Transition::Deescalate
+            | Transition::Clear(_)
+            | Transition::Backlog { .. } => 0,
+        }
+    }
+}
+
+/// Collects the results of one rule after the other, for one message or one timer.
+#[derive(Debug, Default)]
+pub(super) struct Steps {
+    /// Those of the present rule.
+    list: Vec<Transition>,
+    /// The room for alarms that are raised and cleared here.
+    spare_bytes: usize,
+    /// The room for clearing former alarms. It is separate, so that a flapping rule cannot take it from the others.
+    reserved_bytes: usize,
+    /// Ended alarms for which there was no room.
+    pub(super) omitted: u64,
+    /// An evaluation was over its budget and counted as undefined.
+    pub(super) is_over_budget: bool,
+    /// Whether the last evaluation of `when` had the values that it needs.
+    pub(super) is_defined: bool,
+}
+
+impl Steps {
+    pub(super) fn new(spare_bytes: usize) -> Self {
+        let reserved_bytes = spare_bytes / 4;
+        Self { spare_bytes: spare_bytes - reserved_bytes, reserved_bytes, ..Self::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.list.is_empty()
+    }
+
+    pub(super) fn push(&mut self, what: Transition) {
+        if let Transition::Clear(_) = what
+            && let Some(start) = self.open_alarm()
+            && let Transition::Raise { rule, timing, .. } = &mut self.list[start]
+        {
+            if *timing == Timing::Now {
+                *timing = Timing::Over;
+            }
+            let bytes = rule.ended_alarm_bytes() + (self.list.len() - start - 1) * PART_BYTES;
+            if !spend(&mut self.spare_bytes, bytes) {
+                self.list.truncate(start);
+                self.omitted += 1;
+                return;
+            }
+        }
+        self.list.push(what);
+    }
+
+    /// The transitions of the present rule.
+    pub(super) fn take(&mut self) -> Vec<Transition> {
+        // Ending the former alarm and raising another takes a second decision. Without room for that, the former one stays.
+        if let Some(start) = self.open_alarm()
+            && let Some(end) = self.list.iter().position(|it| matches!(it, Transition::Clear(_)))
+            && !matches!(self.list[0], Transition::Raise { .. })
+            && !spend(&mut self.reserved_bytes, (end + 1) * PART_BYTES)
+        {
+            self.omitted += start.div_ceil(2) as u64;
+            self.list.clear();
+        }
+        std::mem::take(&mut self.list)
+    }
+
+    /// The place of an alarm that was raised here and is not cleared.
+    fn open_alarm(&self) -> Option<usize> {
+        let turns =
+            |what: &Transition| matches!(what, Transition::Raise { .. } | Transition::Clear(_));
+        let last = self.list.iter().rposition(turns)?;
+        matches!(self.list[last], Transition::Raise { .. }).then_some(last)
+    }
+}
+
+/// Returns whether there was room.
+pub(super) fn spend(room: &mut usize, bytes: usize) -> bool {
+    room.checked_sub(bytes).map(|left| *room = left).is_some()
+}

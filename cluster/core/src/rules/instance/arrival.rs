@@ -1,0 +1,226 @@
+//! The samples of a message reach an instance: which of them continue the present, and at which times they count.
+//!
+//! A device may send some readings with a time and others without, such as a battery level beside an array of samples. A sample of the
+//! second kind is an *aside*. It counts at the present time of the device, and says nothing about its clock.
+
+use super::{Instance, Phase, Progress};
+use crate::ids::{LogTime, Offset};
+use crate::query::Scope;
+use crate::query::rule_condition::Condition;
+use crate::query::signal::{Cached, Signal};
+use crate::query::window::Moment;
+use crate::rules::decision::Steps;
+use crate::rules::timeline::{Advance, Trust, is_late};
+use crate::rules::version::Version;
+
+/// A message or an event, as one rule sees it.
+#[derive(Clone, Copy)]
+pub(in crate::rules) struct Arrival<'a, 'm> {
+    /// With their times, oldest first.
+    pub(in crate::rules) samples: &'a [(LogTime, Cached<'a, 'm>)],
+    pub(in crate::rules) received: LogTime,
+    pub(in crate::rules) offset: Offset,
+    pub(in crate::rules) is_replay: bool,
+}
+
+impl Instance {
+    #[inline]
+    pub(in crate::rules) fn take(
+        &mut self,
+        version: &Version,
+        arrival: &Arrival<'_, '_>,
+        steps: &mut Steps,
+    ) {
+        let Arrival { samples, received, is_replay, .. } = *arrival;
+        let Some(last) = samples.iter().rposition(|(_, sample)| version.is_touched(sample)) else {
+            return;
+        };
+        let (newest, sample) = &samples[last];
+        if last == 0 && self.rare.is_none() && self.stays_quiet(version, sample, *newest, arrival) {
+            return self.advance(*newest, received);
+        }
+        let may_have_aside = last > 0 || self.lag_s != 0 || self.rare.is_some();
+        let is_aside = |(time, sample): &(LogTime, Cached<'_, '_>)| {
+            may_have_aside && *time == received && !version.has_all_readings(sample)
+        };
+        let touching = samples[..last].iter().filter(|(_, sample)| version.is_touched(sample));
+        let touching = touching.chain([&samples[last]]);
+        if let Some((oldest, sample)) = touching.clone().next() {
+            self.adopt_clock(version, sample, *oldest, received);
+        }
+        let newest = touching.clone().rfind(|timed| !is_aside(timed));
+        let is_trusted = newest.is_none_or(|(newest, _)| self.judge(version, *newest, received));
+        for timed @ (time, sample) in touching {
+            let is_recent = || self.pause_ms(received) <= version.rule.stale_ms;
+            if is_aside(timed) && self.lag_s != 0 && is_recent() {
+                self.step(version, Some(sample), self.moment(received), is_replay, steps);
+            } else {
+                let time = if is_trusted { *time } else { received };
+                self.take_sample(version, sample, time, arrival, steps);
+            }
+        }
+        self.schedule(&version.rule, received, is_replay);
+    }
+
+    /// Learns of a sample that came before the engine began to read.
+    pub(in crate::rules) fn recall(&mut self, time: LogTime) {
+        // An instance with a memory knows its latest sample, unless it is new.
+        if !self.is_worth_saving() || self.progress == Progress::None {
+            self.latest = self.latest.max(time);
+        }
+    }
+
+    /// Whether the sample changes nothing: the rule has no memory, no alarm, and no reason for one. This is the usual case.
+    /// A replay raises no alarm, so it does not evaluate the condition.
+    #[inline]
+    fn stays_quiet(
+        &self,
+        version: &Version,
+        sample: &dyn Scope<Signal>,
+        time: LogTime,
+        arrival: &Arrival<'_, '_>,
+    ) -> bool {
+        let holds = || version.rule.when.holds(&[], Some(sample), time);
+        !self.remembers()
+            && self.phase == Phase::Normal
+            && self.advance_to(time, arrival.received).is_in_order()
+            && (arrival.is_replay || matches!(holds(), Ok(None | Some(false))))
+    }
+
+    /// How long ago the latest sample was received.
+    #[inline]
+    fn pause_ms(&self, now: LogTime) -> u64 {
+        self.time_at(now).since_ms(self.latest)
+    }
+
+    #[inline]
+    fn advance_to(&self, newest: LogTime, received: LogTime) -> Advance {
+        Advance { latest: self.latest, newest, received, pause_ms: self.pause_ms(received) }
+    }
+
+    #[inline]
+    fn advance(&mut self, time: LogTime, received: LogTime) {
+        self.latest = self.latest.max(time);
+        let lag_ms = received.get().wrapping_sub(self.latest.get()).cast_signed();
+        self.lag_s = (lag_ms + 999).div_euclid(1_000) as i32;
+    }
+
+    /// Samples without a time have set the present. A late sample of other names is not behind it: the rule follows its clock instead.
+    fn adopt_clock(
+        &mut self,
+        version: &Version,
+        sample: &dyn Scope<Signal>,
+        measured: LogTime,
+        received: LogTime,
+    ) {
+        if self.lag_s == 0
+            && is_late(measured, self.latest)
+            && version.has_any_reading(sample)
+            && !self.has_newer(version, sample, measured)
+        {
+            self.restart(version, measured, received);
+        }
+    }
+
+    /// Returns whether the samples of a message count at their own times.
+    #[inline]
+    fn judge(&mut self, version: &Version, newest: LogTime, received: LogTime) -> bool {
+        let advance = self.advance_to(newest, received);
+        if self.rare.is_none() && advance.is_in_order() {
+            return true;
+        }
+        let trust = self.rare().disorder.judge(advance);
+        match trust {
+            Trust::Kept | Trust::Withheld => {}
+            Trust::Regained => self.latest = self.latest.min(newest),
+            Trust::Reset => self.restart(version, newest, received),
+            Trust::Lost => self.restart(version, received, received),
+        }
+        !matches!(trust, Trust::Lost | Trust::Withheld)
+    }
+
+    /// The windows begin again, at this time of the device.
+    fn restart(&mut self, version: &Version, time: LogTime, received: LogTime) {
+        let (former, moment) = (self.time_at(received), Moment { time, measured: time, received });
+        self.change(&version.rule, |condition, states| {
+            condition.begin_anew(states, former, moment);
+        });
+        self.latest = time;
+        self.advance(time, received);
+    }
+
+    fn take_sample(
+        &mut self,
+        version: &Version,
+        sample: &dyn Scope<Signal>,
+        measured: LogTime,
+        arrival: &Arrival<'_, '_>,
+        steps: &mut Steps,
+    ) {
+        let Arrival { received, is_replay, .. } = *arrival;
+        if measured >= self.latest || measured == received {
+            self.run_timers(version, measured, arrival, steps);
+            self.advance(measured, received);
+        } else if self.is_behind(version, sample, measured) {
+            return self.defer(version, sample, measured, arrival, steps);
+        }
+        if let Some(wait) = self.rare.as_mut().and_then(|rare| rare.wait.as_mut()) {
+            wait.note(received.since_ms(measured), received);
+        }
+        let moment = Moment { time: self.latest, measured, received };
+        self.step(version, Some(sample), moment, is_replay, steps);
+    }
+
+    /// The time of a backlog passes faster than that of the log. So the timers between two of its samples have not fired.
+    fn run_timers(
+        &mut self,
+        version: &Version,
+        until: LogTime,
+        arrival: &Arrival<'_, '_>,
+        steps: &mut Steps,
+    ) {
+        let Arrival { received, is_replay, .. } = *arrival;
+        let mut time = self.time_at(received);
+        while time < until
+            && let Some(due) = self.due_by_device(&version.rule, time, is_replay)
+            && due <= until
+        {
+            time = due;
+            self.step(version, None, Moment { time, measured: time, received }, is_replay, steps);
+        }
+    }
+
+    /// Sensors of one device may report with different delays. So an older sample is only behind the present if one of its own names
+    /// is, or if windows would get it more than a minute too late.
+    fn is_behind(&self, version: &Version, sample: &dyn Scope<Signal>, measured: LogTime) -> bool {
+        let has_windows = || version.rule.conditions().any(|condition| condition.states() > 0);
+        self.has_newer(version, sample, measured) || is_late(measured, self.latest) && has_windows()
+    }
+
+    fn has_newer(&self, version: &Version, sample: &dyn Scope<Signal>, measured: LogTime) -> bool {
+        let rule = &version.rule;
+        let memories = self.states.split_at(rule.when.memory_len());
+        let mut conditions = rule.conditions().zip(<[_; 2]>::from(memories));
+        conditions.any(|(condition, memory)| condition.has_newer(memory, sample, measured))
+    }
+
+    /// Leaves a sample for the end of its backlog. Only `missing` sees it now.
+    fn defer(
+        &mut self,
+        version: &Version,
+        sample: &dyn Scope<Signal>,
+        measured: LogTime,
+        arrival: &Arrival<'_, '_>,
+        steps: &mut Steps,
+    ) {
+        let Arrival { received, offset, is_replay, .. } = *arrival;
+        let (latest, moment) = (self.latest, self.moment(received));
+        self.rare().disorder.defer(latest, measured, (offset, received));
+        if version.rule.conditions().any(Condition::notices_silence) {
+            self.change(&version.rule, |condition, states| {
+                steps.is_over_budget |= condition.note_arrival(states, sample, moment).is_err();
+            });
+            self.step(version, None, moment, is_replay, steps);
+        }
+    }
+}

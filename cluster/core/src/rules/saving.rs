@@ -1,0 +1,109 @@
+//! How the state of an [`Engine`] reaches the next leader.
+//!
+//! Memories and disorder are saved now and then, and a replay adds the rest. A threshold on a device that sends in order has neither,
+//! so it causes no writes. The time of that device's latest sample is recalled from the stream, once a late sample needs it.
+
+use std::mem;
+
+use super::decision::spend;
+use super::timeline::is_late;
+use super::{Active, Engine, Item, Watched};
+use crate::definitions::STATES_MAX;
+use crate::ids::{DeviceId, Etag, LogTime};
+use crate::query::window::State;
+use crate::run::Remembered;
+
+/// The most bytes that the state of a function takes in a log entry.
+const STATE_BYTES: usize = 300;
+
+/// The size of a saved state in a log entry, in states of functions.
+fn weight(saved: &Remembered) -> usize {
+    let is_disordered = saved.timeline.as_ref().is_some_and(|it| it.disorder.is_some());
+    functions(saved) + latest_values(saved) + usize::from(is_disordered)
+}
+
+fn states(saved: &Remembered) -> impl Iterator<Item = &State> {
+    saved.when.0.iter().chain(&saved.until.0)
+}
+
+fn functions(saved: &Remembered) -> usize {
+    states(saved).filter(|state| !matches!(state, State::Latest(_))).count()
+}
+
+fn latest_values(saved: &Remembered) -> usize {
+    let bytes = |state: &State| {
+        let State::Latest(latest) = state else { return 0 };
+        latest.as_ref().map_or(3, |latest| latest.value.bytes())
+    };
+    states(saved).map(bytes).sum::<usize>().div_ceil(STATE_BYTES)
+}
+
+impl Engine {
+    /// The versions of the rules whose state depends on earlier items.
+    pub fn remembering(&self) -> Vec<Etag> {
+        let looks_back = |active: &&Active| {
+            active.version.reads_samples || active.rule().conditions().any(|one| one.reach_ms() > 0)
+        };
+        self.rules.iter().filter(looks_back).map(|active| active.definition.etag).collect()
+    }
+
+    /// Takes devices with unsaved state, and returns the whole state of each, and whether they are the last. It stops after the device
+    /// that reaches the size of this many states.
+    pub fn take_unsaved(&mut self, weight_max: usize) -> (Vec<(DeviceId, Vec<Remembered>)>, bool) {
+        let (mut page, mut total) = (Vec::new(), 0);
+        for (device, watched) in self.devices.iter_mut().filter(|(_, it)| it.has_unsaved) {
+            let saved = watched.save(&self.rules, self.now);
+            total += saved.iter().map(weight).sum::<usize>().max(1);
+            page.push((device.clone(), saved));
+            if total >= weight_max {
+                return (page, false);
+            }
+        }
+        (page, true)
+    }
+
+    /// Whether the caller must [`Engine::recall`] the last messages of a device, before the engine takes this item. It is asked once.
+    pub fn must_recall(&mut self, device: &DeviceId, item: Item<'_, '_>, at: LogTime) -> bool {
+        item.samples.first().is_some_and(|oldest| is_late(oldest.time, at))
+            && self
+                .devices
+                .get_mut(device)
+                .is_some_and(|it| !mem::replace(&mut it.is_recalled, true))
+    }
+
+    /// Takes the times of an earlier message's samples, and nothing else.
+    pub fn recall(&mut self, device: &DeviceId, item: Item<'_, '_>, received: LogTime) {
+        let Some(watched) = self.devices.get_mut(device) else { return };
+        for (time, sample) in item.samples(received) {
+            for instance in &mut watched.instances {
+                let version = &self.rules[instance.place()].version;
+                if version.reads_samples && version.is_touched(&sample) {
+                    instance.recall(time);
+                }
+            }
+        }
+    }
+}
+
+impl Watched {
+    /// All of it goes into one log entry. Functions are sure of their room, and latest values share the rest.
+    fn save(&mut self, rules: &[Active], now: LogTime) -> Vec<Remembered> {
+        self.has_unsaved = false;
+        let instances = self.instances.iter().filter(|instance| instance.is_worth_saving());
+        let mut all: Vec<_> = instances
+            .map(|instance| {
+                let active = &rules[instance.place()];
+                instance.save(active.rule(), active.definition.etag, self.through, now)
+            })
+            .collect();
+        let mut room = STATES_MAX.saturating_sub(all.iter().map(functions).sum());
+        for saved in &mut all {
+            if !spend(&mut room, latest_values(saved)) {
+                for memory in [&mut saved.when, &mut saved.until] {
+                    memory.0.retain(|state| !matches!(state, State::Latest(_)));
+                }
+            }
+        }
+        all
+    }
+}

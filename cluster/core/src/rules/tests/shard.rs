@@ -1,0 +1,286 @@
+//! A shard in memory with one device and one rule: it parses bodies, commits decisions, saves, and changes its leader.
+
+use std::mem;
+
+use super::*;
+use crate::alarm::{Response, Step};
+use crate::event::Event;
+use crate::firmware::window::LocalTime;
+use crate::json::parse_object;
+use crate::operations::{Decide, DeviceChange, Raise, Recorded, Verdict};
+use crate::readings::samples::{self, Envelope};
+use crate::rules::backtest::Sorted;
+use crate::rules::review::Review;
+use crate::shard::{Records, Stream};
+use crate::testing::apply_all;
+
+/// 2026-10-25T00:00:00Z, a Sunday. An hour later, summer time ends in Berlin. Tests count seconds from here.
+const START_S: i64 = 1_792_886_400;
+
+pub(super) fn time(seconds: i64) -> LogTime {
+    LogTime::new((START_S + seconds).cast_unsigned() * 1_000)
+}
+
+pub(super) fn seconds(time: LogTime) -> i64 {
+    (time.get() / 1_000).cast_signed() - START_S
+}
+
+/// A body with the reading `t` that was measured at this second.
+pub(super) fn sample(at: i64, t: i64) -> String {
+    format!(r#"{{"ts":{},"t":{t}}}"#, START_S + at)
+}
+
+pub(super) fn array(samples: impl IntoIterator<Item = (i64, i64)>) -> String {
+    let samples: Vec<_> = samples.into_iter().map(|(at, t)| sample(at, t)).collect();
+    format!("[{}]", samples.join(","))
+}
+
+fn zones(zone: &str, at: LogTime) -> Option<LocalTime> {
+    let hours = match zone {
+        "UTC" => 0,
+        "Asia/Tokyo" => 9,
+        "Europe/Berlin" => 1 + u64::from(at < time(3_600)),
+        _ => return None,
+    };
+    let minutes = at.get() / 60_000 + hours * 60;
+    Some(LocalTime { day: ((minutes / 1_440 + 3) % 7) as u8, minute: (minutes % 1_440) as u16 })
+}
+
+pub(super) struct Shard {
+    pub(super) engine: Engine,
+    definition: Arc<Definition>,
+    id: DeviceId,
+    records: BTreeMap<DeviceId, Records>,
+    messages: Vec<(LogTime, Vec<Sample>)>,
+    /// The saved state, and how many messages it includes.
+    saved: (Vec<Remembered>, usize),
+    /// The committed changes of the alarm.
+    pub(super) events: Vec<(LogTime, Step, Arc<Alarm>)>,
+    /// Commits each decision on a backlog twice, as after a failover between two entries of one instant.
+    pub(super) repeats_records: bool,
+}
+
+impl Shard {
+    /// The rule changes the twin when it acts.
+    pub(super) fn new(rule: &str, tags: &str) -> Self {
+        let mut document = parse_object(rule.as_bytes()).expect(rule);
+        document.insert("desired".to_owned(), Value::Object(object("{cooling:true}")));
+        let (kind, name, document) = (Kind::Rule, "warm".to_owned(), Some(document));
+        let change = Change { kind, name, if_match: Condition::Any, document };
+        let made = admit_and_apply(&All::new(), &change, Etag::new(1), LogTime::new(0));
+        let definition = Arc::new(made.expect(rule).expect("it is there"));
+        let (device, twin) = records("truck", tags);
+        let (id, mut records) = (device.id.clone(), Records::default());
+        records.device.set(Some(device));
+        records.twin.set(Some(twin));
+        let mut shard = Self {
+            engine: Engine::new([Arc::clone(&definition)], false, zones),
+            definition,
+            records: [(id.clone(), records)].into(),
+            id,
+            messages: Vec::new(),
+            saved: (Vec::new(), 0),
+            events: Vec::new(),
+            repeats_records: false,
+        };
+        shard.choose(time(0));
+        shard
+    }
+
+    fn row(&self) -> Row<'_> {
+        let Records { device, twin, .. } = &self.records[&self.id];
+        Row { device: device.as_ref().expect("a device"), twin: twin.as_ref().expect("a twin") }
+    }
+
+    fn choose(&mut self, at: LogTime) {
+        let alarms = self.records[&self.id].alarms.as_ref().cloned().unwrap_or_default();
+        let known = Known { alarms, remembered: self.saved.0.clone() };
+        let (device, twin) = (self.row().device.clone(), self.row().twin.clone());
+        let row = Some(Row { device: &device, twin: &twin });
+        assert_eq!(self.engine.choose(&self.id, row, &known, at, Offset::default()), []);
+    }
+
+    /// The device sends a body, which is received at this second.
+    pub(super) fn send(&mut self, at: i64, body: &str) {
+        self.pass(at);
+        let envelope = Envelope { received: time(at), ..Envelope::default() };
+        let mut samples = samples::of(body.as_bytes(), &envelope);
+        samples.sort_by_key(|sample| sample.time);
+        self.messages.push((time(at), samples));
+        let decisions = self.read(self.messages.len() - 1);
+        self.commit(decisions);
+    }
+
+    pub(super) fn pass(&mut self, until: i64) {
+        let cause = Offset::new(self.messages.len() as u64);
+        let decided = self.engine.advance(time(until), cause);
+        for together in decided.chunk_by(|one, next| one.at == next.at) {
+            let mut decisions = together.to_vec();
+            let mut review = Review::of(&self.engine, &mut decisions);
+            if review.stretch().is_some() {
+                for (offset, (at, samples)) in (0..).zip(&self.messages) {
+                    with_item(samples, None, |item| review.take(item, *at, Offset::new(offset)));
+                }
+                let (recorded, _) = review.finish(self.row());
+                decisions.extend(recorded.iter().filter(|_| self.repeats_records).cloned());
+                decisions.extend(recorded);
+            }
+            self.commit(decisions);
+        }
+    }
+
+    fn read(&mut self, place: usize) -> Vec<Decision> {
+        let (device, twin) = (self.row().device.clone(), self.row().twin.clone());
+        let Self { engine, id, messages, .. } = self;
+        let (at, samples) = &messages[place];
+        with_item(samples, Some(Row { device: &device, twin: &twin }), |item| {
+            if engine.must_recall(id, item, *at) {
+                for (at, samples) in &messages[..place] {
+                    with_item(samples, None, |item| engine.recall(id, item, *at));
+                }
+            }
+            engine.take(id, item, *at, Offset::new(place as u64))
+        })
+    }
+
+    pub(super) fn save(&mut self) {
+        if let Some((_, remembered)) = self.engine.take_unsaved(9).0.pop() {
+            self.saved.0 = remembered;
+        }
+        self.saved.1 = self.messages.len();
+    }
+
+    pub(super) fn saved(&self) -> &[Remembered] {
+        &self.saved.0
+    }
+
+    /// A new leader continues from the saved state and the committed alarms.
+    pub(super) fn fail_over(&mut self) {
+        self.fail_over_at(seconds(self.engine.now()));
+    }
+
+    /// The same if the shard has no leader until this second.
+    pub(super) fn fail_over_at(&mut self, at: i64) {
+        let engine = Engine::new([Arc::clone(&self.definition)], true, zones).starting_at(time(at));
+        let now = mem::replace(&mut self.engine, engine).now();
+        self.choose(time(0));
+        for place in self.saved.1..self.messages.len() {
+            assert_eq!(self.engine.advance(self.messages[place].0, Offset::default()), []);
+            assert_eq!(self.read(place), []);
+        }
+        assert_eq!(self.engine.advance(now, Offset::default()), []);
+        assert_eq!(self.engine.go_live(&[Etag::new(1)], Offset::default()), []);
+    }
+
+    fn commit(&mut self, decisions: Vec<Decision>) {
+        for Decision { rule, origin, at, cause, what, .. } in decisions {
+            let cause = if let Transition::Record { first, .. } = what { first } else { cause };
+            let change =
+                DeviceChange::Decide(Decide { rule, origin, cause, verdict: verdict(what) });
+            let stream = &mut Stream::default();
+            let (_, applied) =
+                apply_all(&mut self.records, stream, &self.id, &change, at).remove(0);
+            for item in applied.appended {
+                if let crate::message::Item::Event(Event::AlarmChanged { step, alarm }) = item {
+                    self.events.push((at, step, alarm));
+                }
+            }
+        }
+    }
+
+    /// `+` raised and `-` cleared, with the second of the alarm; `L` if it is late. `!`: the rule has acted, at this second.
+    pub(super) fn story(&self) -> String {
+        let mut words = Vec::new();
+        for (at, step, alarm) in &self.events {
+            let has_acted = alarm.late.map_or(*step == Step::Raised, |late| {
+                *step == Step::Updated && late.acted == Some(*at)
+            });
+            if *step == Step::Raised {
+                let late = if alarm.is_late() { "L" } else { "" };
+                words.push(format!("+{}{late}", seconds(alarm.raised)));
+            }
+            words.extend(alarm.cleared.as_ref().map(|note| format!("-{}", seconds(note.at))));
+            if has_acted && alarm.response == Response::Done {
+                words.push(format!("!{}", seconds(*at)));
+            }
+        }
+        words.join(" ")
+    }
+
+    /// How often the rule has changed the twin.
+    pub(super) fn actions(&self) -> u64 {
+        self.row().twin.desired.version.get() - 1
+    }
+
+    pub(super) fn alarm(&self) -> Option<&Alarm> {
+        self.records[&self.id].alarms.as_ref()?.get("warm")
+    }
+
+    pub(super) fn backtest(&self, since: i64, until: i64) -> Backtest {
+        let (rule, row) = (self.definition.rule().expect("a rule"), self.row());
+        let mut tester = Backtester::new(rule, Share::ALL, time(since), zones);
+        let mut device = tester.meet(row, time(until)).expect("any device");
+        let mut sorted = Sorted::new(rule);
+        for (at, samples) in &self.messages {
+            with_item(samples, Some(row), |item| {
+                for (time, sample) in item.samples(*at) {
+                    tester.take(&mut device, &sample, time);
+                    assert!(sorted.add(&sample, time, *at));
+                }
+            });
+        }
+        if device.is_disordered() {
+            tester.retake(&mut device, sorted, Some(row));
+        }
+        tester.leave(device, time(until));
+        tester.finish()
+    }
+}
+
+fn with_item<T>(
+    samples: &[Sample],
+    twin: Option<Row<'_>>,
+    look: impl FnOnce(Item<'_, '_>) -> T,
+) -> T {
+    let system = &|_| Datum::Undefined;
+    let message = &Message { properties: BTreeMap::new(), system, body: None, twin };
+    look(Item { source: Source::Telemetry, message, samples })
+}
+
+fn verdict(what: Transition) -> Verdict {
+    let raise = |rule: &Rule, acts: bool| {
+        Box::new(Raise {
+            severity: rule.severity,
+            text: String::new(),
+            advice: String::new(),
+            command: None,
+            desired: rule.desired.clone().filter(|_| acts),
+            at_most: rule.at_most,
+            is_halted: false,
+            group: None,
+        })
+    };
+    match what {
+        Transition::Raise { rule, timing: Timing::Late(at), .. } => {
+            Verdict::RaiseLate(raise(&rule, false), at, true)
+        }
+        Transition::Raise { rule, timing, .. } => {
+            Verdict::Raise(raise(&rule, timing == Timing::Now))
+        }
+        Transition::Act(rule) => Verdict::Act(raise(&rule, true)),
+        Transition::Escalate(severity) => Verdict::Escalate(severity),
+        Transition::Deescalate => Verdict::Deescalate,
+        Transition::Clear(late) => late.map_or(Verdict::Clear, Verdict::ClearLate),
+        Transition::Record { rule, periods, .. } => {
+            let (severity, text, advice) = (rule.severity, String::new(), String::new());
+            Verdict::Record(Box::new(Recorded {
+                severity,
+                text,
+                advice,
+                has_actions: true,
+                periods,
+            }))
+        }
+        Transition::Backlog { .. } => panic!("it was not reviewed"),
+    }
+}

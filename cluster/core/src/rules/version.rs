@@ -1,0 +1,87 @@
+//! A version of a rule, prepared for evaluation.
+
+use std::sync::Arc;
+
+use super::Needs;
+use crate::definitions::{Rule, Share, Zones};
+use crate::device::Status;
+use crate::ids::LogTime;
+use crate::query::budget::OverBudget;
+use crate::query::fleet::{Attribute, Row};
+use crate::query::rule_condition::Condition;
+use crate::query::signal::Signal;
+use crate::query::{Expression, Scope};
+
+/// A version of a rule, ready to run for a share of the devices.
+#[derive(Debug)]
+pub(super) struct Version {
+    pub(super) rule: Arc<Rule>,
+    pub(super) needs: Needs,
+    pub(super) reads_samples: bool,
+    pub(super) zones: Zones,
+    /// The actions of late alarms wait at least until then.
+    pub(super) acts_from: LogTime,
+    /// The names of the body in its conditions.
+    readings: Vec<Signal>,
+    share: Share,
+    devices: Expression<Attribute>,
+}
+
+impl Version {
+    pub(super) fn new(rule: &Rule, share: Share, zones: Zones) -> Self {
+        let devices = Expression::condition(rule.devices.as_deref().unwrap_or_default());
+        let needs = Needs {
+            any: true,
+            body: rule.conditions().any(Condition::needs_body),
+            twin: rule.conditions().any(Condition::needs_twin),
+        };
+        // The text was checked when the rule was read.
+        let devices = devices.unwrap_or(Expression::Undefined);
+        let mut readings = signals([rule].into_iter());
+        readings.retain(Signal::is_of_body);
+        let reads_samples = rule.reads_samples();
+        Self {
+            rule: Arc::new(rule.clone()),
+            needs,
+            reads_samples,
+            zones,
+            acts_from: LogTime::default(),
+            readings,
+            share,
+            devices,
+        }
+    }
+
+    /// Disabled devices cannot connect, so no rule concerns them. The name of a group is reserved for the group's alarm.
+    pub(super) fn concerns(&self, row: Row<'_>) -> Result<bool, OverBudget> {
+        Ok(row.device.status == Status::Enabled
+            && self.share.has(&row.device.id)
+            && self.rule.group.as_ref().is_none_or(|group| !group.names(&row.device.id))
+            && self.devices.holds(&row)?)
+    }
+
+    pub(super) fn has_any_reading(&self, sample: &dyn Scope<Signal>) -> bool {
+        self.readings.iter().any(|reading| sample.has(reading))
+    }
+
+    pub(super) fn has_all_readings(&self, sample: &dyn Scope<Signal>) -> bool {
+        self.readings.iter().all(|reading| sample.has(reading))
+    }
+
+    /// Whether the rule is evaluated for a sample or an event.
+    #[inline]
+    pub(super) fn is_touched(&self, sample: &dyn Scope<Signal>) -> bool {
+        !self.reads_samples
+            || self.rule.when.is_touched(sample)
+            || self.rule.until.as_ref().is_some_and(|until| until.is_touched(sample))
+    }
+}
+
+/// Each name of some rules once, sorted by their keys.
+pub(super) fn signals<'a>(rules: impl Iterator<Item = &'a Rule>) -> Vec<Signal> {
+    let conditions = rules.flat_map(Rule::conditions);
+    let mut signals: Vec<_> = conditions.flat_map(Condition::signals).collect();
+    signals.sort_unstable_by_key(|signal| signal.key);
+    signals.dedup_by_key(|signal| signal.key);
+    signals.into_iter().cloned().collect()
+}

@@ -1,0 +1,78 @@
+//! Erasure: removes everything that the stream has of some devices, in steps that the leader has planned.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use minicbor::{Decode, Encode};
+
+use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
+use crate::ids::{CutCount, DeviceId, Offset};
+use crate::level::FeatureLevel;
+use crate::message::{Sources, Thinning};
+use crate::readings;
+use crate::refusal::Refusal;
+use crate::shard::retention::{ChunkSummary, bytes_of};
+use crate::stream::Stream;
+
+/// One step. Unlike retention, it makes every replica remove the data from its disk.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Erase {
+    /// As in [`Retain`](super::Retain), but an outdated step is refused: the caller must not miss it.
+    #[n(0)]
+    pub cuts: CutCount,
+    #[n(1)]
+    pub thinning: Thinning,
+    #[n(2)]
+    pub bytes: u64,
+    /// The last step also deletes the rollups. Until then, sealing may add to them.
+    #[n(3)]
+    pub is_last: bool,
+}
+
+impl Erase {
+    /// Plans the step for `chunks`, with which the offsets that are `left` begin.
+    pub fn plan(
+        stream: &Stream,
+        devices: BTreeSet<DeviceId>,
+        left: Range<Offset>,
+        chunks: &[ChunkSummary],
+    ) -> Self {
+        let runs = chunks.iter().flat_map(|chunk| &chunk.runs);
+        let theirs: Vec<_> = runs.filter(|(device, _)| devices.contains(device)).cloned().collect();
+        let before = chunks.last().map_or(left.start, |last| last.end);
+        let thinning = Thinning { from: left.start, before, devices, sources: Sources::ALL };
+        let is_last = before >= left.end || chunks.is_empty();
+        Self { cuts: stream.cuts, thinning, bytes: bytes_of(&theirs), is_last }
+    }
+}
+
+impl ShardOperation for Erase {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = readings::LEVEL;
+
+    fn facts(&self) -> ShardFacts<'_> {
+        ShardFacts { reads_chunks: true, ..ShardFacts::FREES_ROOM }
+    }
+
+    fn apply<'a>(
+        &'a self,
+        stream: &mut Stream,
+        transaction: &mut Transaction<'a>,
+    ) -> Result<(), Refusal> {
+        if self.cuts != stream.cuts {
+            return Err(Refusal::HistoryChanged);
+        }
+        stream.cuts = self.cuts.next();
+        stream.erased = Some(stream.cuts);
+        stream.bytes = stream.bytes.saturating_sub(self.bytes);
+        // A thinning without devices would mean all of them.
+        if self.thinning.from < self.thinning.before && !self.thinning.devices.is_empty() {
+            transaction.writes.push(ShardWrite::Erase(&self.thinning));
+        }
+        if self.is_last {
+            transaction.writes.extend(self.thinning.devices.iter().map(ShardWrite::EraseRollups));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,104 @@
+//! Reads the earlier messages of a device for the rules: those of a backlog that has ended, and those before a late sample.
+//!
+//! Neither happens for a device that sends on time.
+
+use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
+use drover_core::message::{Sources, StoredMessage};
+use drover_core::readings::clock::AHEAD_MS_MAX;
+use drover_core::rules::Engine;
+use drover_core::rules::review::Review;
+use drover_core::rules::timeline::Stretch;
+
+use crate::storage::stream::{self, PageLimit};
+use crate::storage::{Error, Storage};
+use crate::wire::conditions::{Body, with_item};
+
+const PAGE: PageLimit =
+    PageLimit { messages: 5_000, bytes: 2 * 1024 * 1024, sources: Sources::TELEMETRY };
+/// This many messages are enough to find the latest sample.
+const RECALLED_MESSAGES: usize = 20;
+
+/// The telemetry of one device.
+pub(super) struct Telemetry<'a> {
+    pub(super) storage: &'a dyn Storage,
+    pub(super) shard: ShardId,
+    pub(super) device: &'a DeviceId,
+    pub(super) generation: GenerationId,
+}
+
+impl Telemetry<'_> {
+    /// Tells the engine of the samples before a message whose oldest sample has this time.
+    pub(super) fn recall(
+        &self,
+        engine: &mut Engine,
+        message: (Offset, LogTime),
+        oldest: LogTime,
+    ) -> Result<(), Error> {
+        for stored in self.before(message, oldest, RECALLED_MESSAGES)? {
+            with_item(&stored, Body::Samples, None, |item| {
+                engine.recall(self.device, item, stored.at);
+            });
+        }
+        Ok(())
+    }
+
+    /// Shows a review the messages of its stretch, then those before.
+    pub(super) fn review(&self, review: &mut Review<'_>, stretch: Stretch) -> Result<(), Error> {
+        let mut take = |stored: &StoredMessage| {
+            let take = with_item(stored, Body::Samples, None, |item| {
+                review.take(item, stored.at, stored.offset)
+            });
+            take != Some(false)
+        };
+        let ((first, from), (last, until)) = (stretch.first, stretch.last);
+        let is_inside = |stored: &&StoredMessage| (first..=last).contains(&stored.offset);
+        let mut after = None;
+        loop {
+            let page = self.page(from, until.next(), after)?;
+            if !page.iter().filter(is_inside).all(&mut take) {
+                return Ok(());
+            }
+            if !PAGE.is_reached_by(&page) {
+                break;
+            }
+            after = page.last().map(|stored| stored.offset);
+        }
+        for stored in self.before(stretch.first, stretch.oldest, PAGE.messages)? {
+            if !take(&stored) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The last messages before one, as far as they can have samples from `oldest` on. It reads ever longer periods, until it has
+    /// `enough` messages or the bytes of a page.
+    fn before(
+        &self,
+        (offset, at): (Offset, LogTime),
+        oldest: LogTime,
+        enough: usize,
+    ) -> Result<Vec<StoredMessage>, Error> {
+        let limit = PageLimit { messages: enough, ..PAGE };
+        let earliest = oldest.minus_ms(AHEAD_MS_MAX);
+        let (mut messages, mut end, mut length_ms) = (Vec::new(), at.next(), 1_000);
+        while earliest < end && !limit.is_reached_by(&messages) {
+            let start = end.minus_ms(length_ms).max(earliest);
+            let page = self.page(start, end, None)?.into_iter();
+            // A deleted device may have had the same id.
+            messages
+                .extend(page.filter(|it| it.offset < offset && it.generation == self.generation));
+            (end, length_ms) = (start, length_ms * 8);
+        }
+        Ok(messages)
+    }
+
+    fn page(
+        &self,
+        start: LogTime,
+        end: LogTime,
+        after: Option<Offset>,
+    ) -> Result<Vec<StoredMessage>, Error> {
+        stream::history(self.storage, self.shard, self.device, start..end, after, PAGE)
+    }
+}

@@ -1,0 +1,67 @@
+//! Imports: the method of the [`Cluster`] handle that adds readings of any age to the history of a device.
+
+use drover_core::change::Refusal;
+use drover_core::ids::{DeviceId, LogTime};
+use drover_core::operations::Import;
+use drover_core::readings::import::{BYTES_MAX, SAMPLES_MAX, Samples};
+
+use crate::error::Error;
+use crate::hub::cluster::Cluster;
+use crate::reads::history::FindStored;
+use crate::storage::at_length;
+use crate::wire::message::Content;
+
+/// How often an import is tried when other imports of the device overtake it.
+const ATTEMPTS_MAX: usize = 8;
+
+/// The result of an import.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Imported {
+    /// The number of readings that were new.
+    pub stored: u64,
+    pub duplicates: u64,
+    /// The place of each sample that was refused, and its problem.
+    pub refused: Vec<(usize, String)>,
+}
+
+impl Cluster {
+    /// Stores the readings that the device does not have yet. Each sample is a time and a JSON object. Success: durable on a
+    /// majority. After any error the call can be repeated, and makes no duplicates.
+    pub async fn import_readings(
+        &self,
+        device: &DeviceId,
+        given: Vec<(LogTime, String)>,
+    ) -> Result<Imported, Error> {
+        let bytes: usize = given.iter().map(|(_, json)| json.len()).sum();
+        if given.len() > SAMPLES_MAX || bytes > BYTES_MAX {
+            let problem = format!("give at most {SAMPLES_MAX} with {BYTES_MAX} bytes for a device");
+            return Err(Error::Invalid { field: "samples".to_owned(), problem });
+        }
+        let (mut samples, now) = (Samples::default(), self.now());
+        let add = |(place, (time, json))| Some((place, samples.add(time, json, now).err()?));
+        let refused = at_length(|| given.into_iter().enumerate().filter_map(add).collect());
+        let mut attempt = 1;
+        loop {
+            match self.import_new(device, &mut samples).await {
+                Err(Error::Refused(Refusal::HistoryChanged)) if attempt < ATTEMPTS_MAX => {
+                    attempt += 1;
+                }
+                outcome => break outcome?,
+            }
+        }
+        let (stored, duplicates) = samples.counts();
+        Ok(Imported { stored, duplicates, refused })
+    }
+
+    async fn import_new(&self, device: &DeviceId, samples: &mut Samples) -> Result<(), Error> {
+        let find = FindStored { device: device.clone(), times: samples.times() };
+        let (seen, stored) = self.read(self.shard_of(device)?, find).await?;
+        samples.drop_stored(&stored);
+        let message = |body: String| Content { body: body.into(), ..Content::default() }.encode();
+        let messages: Vec<_> = samples.bodies().into_iter().map(message).collect();
+        if messages.is_empty() {
+            return Ok(());
+        }
+        self.ask(device, Import { seen, messages }).await
+    }
+}

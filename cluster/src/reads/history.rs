@@ -1,0 +1,94 @@
+//! Reads that prepare a change of a device's history: an import, an erasure, or messages with a layout.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use drover_core::change::Refusal;
+use drover_core::definitions::DeviceType;
+use drover_core::ids::{DeviceId, Offset};
+use drover_core::operations::ImportVersion;
+use drover_core::readings::import::Times;
+use drover_core::shard_operations::Erase;
+use minicbor::{Decode, Encode};
+
+use super::view::{Read, ReadError, ShardView};
+use crate::storage::{at_length, duplicates, erasure, state};
+use crate::wire::request::Response;
+
+/// Which of these readings a device already has. Refused while the shard has no room for an import.
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct FindStored {
+    #[n(0)]
+    pub(crate) device: DeviceId,
+    #[n(1)]
+    pub(crate) times: Times,
+}
+
+impl Read for FindStored {
+    type Answer = (ImportVersion, Times);
+
+    fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
+        // The version is read first: an import that is applied during the search changes it.
+        let device = view.device(&self.device)?;
+        let (shard, bytes) = (view.shard, state::stream(view.store, view.shard)?.bytes);
+        if view.shared.occupancy.lock().get(&shard).is_some_and(|it| it.awaits_sealing(bytes)) {
+            return Err(Refusal::ImportMustWait { shard }.into());
+        }
+        let stored = at_length(|| duplicates::find(view.store, view.shard, &device, &self.times))?;
+        Ok((ImportVersion::of(&device), stored))
+    }
+}
+
+/// The next modules of a device that have items or rollups, even if they were deleted.
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct ListRemembered {
+    #[n(0)]
+    pub(crate) device: DeviceId,
+    #[n(1)]
+    pub(crate) after: Option<DeviceId>,
+}
+
+impl Read for ListRemembered {
+    type Answer = Vec<DeviceId>;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
+        Ok(erasure::modules(view.store, view.shard, &self.device, self.after.as_ref())?)
+    }
+}
+
+/// The next step of an erasure.
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct PlanErasure {
+    #[n(0)]
+    pub(crate) devices: BTreeSet<DeviceId>,
+    #[n(1)]
+    pub(crate) left: Range<Offset>,
+}
+
+impl Read for PlanErasure {
+    type Answer = Erase;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<Erase, ReadError> {
+        let (devices, left) = (self.devices.clone(), self.left.clone());
+        Ok(at_length(|| erasure::plan(view.store, view.shard, devices, left))?)
+    }
+}
+
+/// The type that a device names in its tags.
+#[derive(Debug, Encode, Decode)]
+#[cbor(transparent)]
+pub(crate) struct GetDeviceType(#[n(0)] pub(crate) DeviceId);
+
+impl Read for GetDeviceType {
+    type Answer = Option<String>;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
+        let twin = state::twin(view.store, view.shard, &self.0)?;
+        Ok(twin.and_then(|twin| Some(twin.tags.get(DeviceType::TAG)?.as_text()?.to_owned())))
+    }
+
+    /// Needs no barrier, because the caller keeps the answer for seconds anyway.
+    async fn serve(&self, view: &ShardView<'_>) -> Response<Self::Answer> {
+        view.run(self)
+    }
+}

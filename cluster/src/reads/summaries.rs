@@ -1,0 +1,351 @@
+//! The paged read behind SQL's tables `readings_hourly`, `latest` and `alarms`.
+//!
+//! It visits one device of a shard after the other. A page can end within a device, so the caller merges the entries of a device
+//! until [`Place::key`] has passed them.
+
+use std::collections::{BTreeMap, btree_map};
+use std::ops::{ControlFlow, Range};
+use std::time::Duration;
+
+use drover_core::alarm::Alarm;
+use drover_core::event::Event;
+use drover_core::ids::{DeviceId, LogTime, Offset};
+use drover_core::message::{Source, Sources, StoredMessage};
+use drover_core::readings::clock::AHEAD_MS_MAX;
+use drover_core::readings::rollup::{DAY_MS, Day, Hours};
+use drover_core::readings::{self, Reading};
+use minicbor::{Decode, Encode};
+use tokio::time::Instant;
+
+use super::view::{Read, ReadError, ShardView};
+use crate::storage::readings::Subject;
+use crate::storage::state::{self, decoded};
+use crate::storage::stream::{self, PageLimit};
+use crate::storage::{Error, Order, ScanLimit, Table, at_length, keys, measured, rollups, rules};
+use crate::wire::message::samples;
+use crate::wire::record;
+
+/// A page ends after the step that reaches one of these limits. Each name of a day counts as an entry.
+const TIME_MAX: Duration = Duration::from_millis(3);
+const ENTRIES_MAX: usize = 2_048;
+/// Days with rollups in one step.
+const DAYS_AT_ONCE: usize = 8;
+const EVENTS_AT_ONCE: PageLimit = PageLimit {
+    messages: 512,
+    bytes: 1024 * 1024,
+    sources: Sources::of(Source::Alarms).and(Sources::of(Source::Lifecycle)),
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Summary {
+    #[n(0)]
+    Hours,
+    #[n(1)]
+    Latest,
+    #[n(2)]
+    Alarms,
+}
+
+#[derive(Debug, Clone, Encode, Decode)]
+pub struct ReadSummary {
+    #[n(0)]
+    pub summary: Summary,
+    /// Ascending. `None`: all, even deleted ones.
+    #[n(1)]
+    pub devices: Option<Vec<DeviceId>>,
+    /// The names of readings, ascending. `None`: all.
+    #[n(2)]
+    pub names: Option<Vec<String>>,
+    /// Hours that begin in this period, and alarms that were raised in it, are complete. Others may be there in part.
+    #[n(3)]
+    pub times: Range<LogTime>,
+    /// `None` for the first page.
+    #[n(4)]
+    pub place: Option<Place>,
+}
+
+/// The next step of a read.
+#[derive(Debug, Clone, Encode, Decode)]
+pub struct Place {
+    #[n(0)]
+    device: DeviceId,
+    /// A midnight. The days before it are done.
+    #[n(1)]
+    from: LogTime,
+    /// The last item that was read, or that is in the rollups.
+    #[n(2)]
+    after: Option<Offset>,
+    /// Set once the rollups of some days are read.
+    #[n(3)]
+    unrolled: Option<Unrolled>,
+}
+
+/// The messages that those rollups lack.
+#[derive(Debug, Clone, Copy, Encode, Decode)]
+struct Unrolled {
+    /// The end of the days.
+    #[n(0)]
+    until: LogTime,
+    #[n(1)]
+    first: Offset,
+    #[n(2)]
+    source: Source,
+}
+
+#[derive(Debug, Encode, Decode)]
+#[cbor(flat)]
+pub enum Entry {
+    /// Some readings of the day that begins at this time.
+    #[n(0)]
+    Day(#[n(0)] LogTime, #[n(1)] Day),
+    #[n(1)]
+    Latest(#[n(0)] Reading),
+    /// An alarm without its comments. It replaces its earlier states.
+    #[n(2)]
+    Alarm(#[n(0)] Box<Alarm>),
+    /// The device was deleted, and with it the alarms before this entry.
+    #[n(3)]
+    Deleted(#[n(0)] LogTime),
+}
+
+#[derive(Debug, Encode, Decode)]
+pub struct SummaryPage {
+    #[n(0)]
+    pub entries: Vec<(DeviceId, Entry)>,
+    /// `None` after the last page.
+    #[n(1)]
+    pub next: Option<Place>,
+}
+
+impl Place {
+    fn start(device: DeviceId) -> Self {
+        Self { device, from: LogTime::default(), after: None, unrolled: None }
+    }
+
+    /// Later pages have no entries of an earlier device, or of an earlier day of this one.
+    pub fn key(&self) -> (DeviceId, LogTime) {
+        (self.device.clone(), self.from)
+    }
+}
+
+impl Entry {
+    /// Its share of a page, in units of about a kilobyte at most.
+    pub fn weight(&self) -> usize {
+        match self {
+            Self::Day(_, day) => day.names().count(),
+            Self::Latest(_) | Self::Alarm(_) | Self::Deleted(_) => 1,
+        }
+    }
+}
+
+impl Read for ReadSummary {
+    type Answer = SummaryPage;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<SummaryPage, ReadError> {
+        Ok(at_length(|| self.page(view))?)
+    }
+}
+
+/// The entries of one step, and the next step of the same device.
+type Step = (Vec<Entry>, Option<Place>);
+
+impl ReadSummary {
+    fn page(&self, view: &ShardView<'_>) -> Result<SummaryPage, Error> {
+        let (until, mut weight, mut entries) = (Instant::now() + TIME_MAX, 0, Vec::new());
+        let mut next = match &self.place {
+            Some(place) => Some(place.clone()),
+            None => self.next_device(view, None)?.map(Place::start),
+        };
+        while let Some(place) = next.take() {
+            let device = place.device.clone();
+            let (found, further) = match (self.summary, place.unrolled) {
+                (Summary::Hours, None) => self.rolled(view, place)?,
+                (Summary::Hours, Some(unrolled)) => self.unrolled(view, place, unrolled)?,
+                (Summary::Latest, _) => (self.latest(view, &device)?, None),
+                (Summary::Alarms, _) => self.alarms(view, place)?,
+            };
+            weight += found.iter().map(Entry::weight).sum::<usize>();
+            entries.extend(found.into_iter().map(|entry| (device.clone(), entry)));
+            next = match further {
+                Some(further) => Some(further),
+                None => self.next_device(view, Some(&device))?.map(Place::start),
+            };
+            if weight >= ENTRIES_MAX || Instant::now() >= until {
+                break;
+            }
+        }
+        Ok(SummaryPage { entries, next })
+    }
+
+    /// The next one that was asked for, or else the next with items, rollups or alarms.
+    fn next_device(
+        &self,
+        view: &ShardView<'_>,
+        after: Option<&DeviceId>,
+    ) -> Result<Option<DeviceId>, Error> {
+        if let Some(devices) = &self.devices {
+            return Ok(devices
+                .get(devices.partition_point(|device| Some(device) <= after))
+                .cloned());
+        }
+        // In both tables, the byte after an id is below the space, and all characters of ids are above it.
+        let mut later = keys::shard(view.shard);
+        let prefix = later.start.len();
+        later
+            .start
+            .extend(after.into_iter().flat_map(|device| device.as_str().bytes().chain([b' '])));
+        let first = |table| {
+            let found =
+                view.store.scan(table, later.clone(), Order::Ascending, ScanLimit::records(1))?;
+            Ok::<_, Error>(found.first().and_then(|(key, _)| {
+                let id = key.get(prefix..)?.split(|byte| *byte < b' ').next()?;
+                DeviceId::from_key(str::from_utf8(id).ok()?).ok()
+            }))
+        };
+        let other = match self.summary {
+            Summary::Hours | Summary::Latest => first(Table::Rollup)?,
+            Summary::Alarms => rules::alarms_after(view.store, view.shard, after, 1)?
+                .pop()
+                .map(|(device, _)| device),
+        };
+        Ok(first(Table::History)?.into_iter().chain(other).min())
+    }
+
+    fn wants(&self, name: &str) -> bool {
+        self.names
+            .as_ref()
+            .is_none_or(|names| names.binary_search_by(|known| known.as_str().cmp(name)).is_ok())
+    }
+
+    fn rolled(&self, view: &ShardView<'_>, place: Place) -> Result<Step, Error> {
+        let (store, shard) = (view.store, view.shard);
+        let mut times = place.from.max(self.times.start)..self.times.end;
+        if times.is_empty() {
+            return Ok((Vec::new(), None));
+        }
+        let days =
+            rollups::some(store, shard, &place.device, &times, Order::Ascending, DAYS_AT_ONCE)?;
+        if let Some(last) = days.get(DAYS_AT_ONCE - 1) {
+            times.end = times.end.min(last.midnight.plus_ms(DAY_MS));
+        }
+        let add = |entries: &mut Vec<Entry>, rollups::Stored { midnight, mut day, .. }| {
+            day.retain(|name| self.wants(name));
+            entries.push(Entry::Day(midnight, day));
+        };
+        let (entries, first) = rollups::fold(store, shard, &place.device, &times, add)?;
+        let unrolled = Unrolled { until: times.end, first, source: Source::Telemetry };
+        Ok((entries, Some(Place { unrolled: Some(unrolled), ..place })))
+    }
+
+    fn unrolled(
+        &self,
+        view: &ShardView<'_>,
+        place: Place,
+        unrolled: Unrolled,
+    ) -> Result<Step, Error> {
+        let Unrolled { until, first, source } = unrolled;
+        let (times, from) =
+            (place.from.max(self.times.start)..until, place.after.map_or(first, Offset::next));
+        let wanted = measured::Wanted { device: &place.device, source, times, from };
+        let (messages, after) = measured::page(view.store, view.shard, &wanted)?;
+        let entries = self.days(view, &place.device, &messages, &wanted.times)?;
+        let next = if after.is_some() {
+            Some(Place { after, ..place })
+        } else if source == Source::Telemetry {
+            Some(Place {
+                after,
+                unrolled: Some(Unrolled { source: Source::Imports, ..unrolled }),
+                ..place
+            })
+        } else {
+            (until < self.times.end).then(|| Place { from: until, ..Place::start(place.device) })
+        };
+        Ok((entries, next))
+    }
+
+    /// The rollups that sealing will add. So it takes the names that the stored day has, or has room for.
+    fn days(
+        &self,
+        view: &ShardView<'_>,
+        device: &DeviceId,
+        messages: &[StoredMessage],
+        times: &Range<LogTime>,
+    ) -> Result<Vec<Entry>, Error> {
+        let mut days = BTreeMap::<LogTime, (Day, BTreeMap<String, Hours>)>::new();
+        for sample in
+            messages.iter().flat_map(samples).filter(|sample| times.contains(&sample.time))
+        {
+            let midnight = LogTime::new(sample.time.get() / DAY_MS * DAY_MS);
+            let (stored, names) = match days.entry(midnight) {
+                btree_map::Entry::Occupied(known) => known.into_mut(),
+                btree_map::Entry::Vacant(place) => {
+                    let day = midnight..midnight.next();
+                    let stored =
+                        rollups::some(view.store, view.shard, device, &day, Order::Descending, 1)?
+                            .pop();
+                    place.insert((
+                        stored.map(|stored| stored.day).unwrap_or_default(),
+                        BTreeMap::new(),
+                    ))
+                }
+            };
+            readings::visit(&sample.values, &mut |name, value| {
+                if let Some(hours) = names.get_mut(name) {
+                    hours.add(sample.time, value);
+                } else if stored.admit(name) && self.wants(name) {
+                    names.entry(name.to_owned()).or_default().add(sample.time, value);
+                }
+                ControlFlow::Continue(())
+            });
+        }
+        let entry = |(midnight, (_, names)): (LogTime, (Day, BTreeMap<String, Hours>))| {
+            let mut day = Day::default();
+            for (name, hours) in names {
+                day.merge(&name, hours);
+            }
+            Entry::Day(midnight, day)
+        };
+        Ok(days.into_iter().map(entry).collect())
+    }
+
+    fn latest(&self, view: &ShardView<'_>, device: &DeviceId) -> Result<Vec<Entry>, Error> {
+        if state::device(view.store, view.shard, device)?.is_none() {
+            return Ok(Vec::new());
+        }
+        let newest = Subject::new(view.store, view.shard, device)?.newest()?.into_iter();
+        Ok(newest.filter(|reading| self.wants(&reading.name)).map(Entry::Latest).collect())
+    }
+
+    /// The events of alarms, and then their present state: an open alarm can be older than the stream.
+    fn alarms(&self, view: &ShardView<'_>, place: Place) -> Result<Step, Error> {
+        let times = self.times.start.minus_ms(AHEAD_MS_MAX)..LogTime::new(u64::MAX);
+        let events = stream::history(
+            view.store,
+            view.shard,
+            &place.device,
+            times,
+            place.after,
+            EVENTS_AT_ONCE,
+        )?;
+        let entry = |alarm: Alarm| Entry::Alarm(Box::new(Alarm { comments: Vec::new(), ..alarm }));
+        let mut entries = Vec::new();
+        for stored in &events {
+            let event: Event = decoded("an event", record::decode(stored.message.0.clone()))?;
+            if let Event::AlarmChanged { alarm, .. } = event {
+                entries.push(entry(Alarm::clone(&alarm)));
+            } else if matches!(event, Event::Deleted(_)) {
+                entries.push(Entry::Deleted(stored.at));
+            }
+        }
+        if EVENTS_AT_ONCE.is_reached_by(&events) {
+            return Ok((
+                entries,
+                Some(Place { after: events.last().map(|last| last.offset), ..place }),
+            ));
+        }
+        entries
+            .extend(rules::alarms(view.store, view.shard, &place.device)?.into_values().map(entry));
+        Ok((entries, None))
+    }
+}

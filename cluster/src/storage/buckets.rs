@@ -1,0 +1,221 @@
+//! The statistics of one reading for a chart. Whole hours come from rollups, sealed samples from columns, the rest from bodies.
+
+use std::ops::Range;
+
+use drover_core::ids::{LogTime, Offset};
+use drover_core::message::{Source, Sources};
+use drover_core::query::Segment;
+use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
+use drover_core::readings::{self, Bucket, Buckets, Grid};
+
+use super::keys::Shelf;
+use super::measured::{Opened, Run};
+use super::readings::{EVER, PARSED_BYTES_MAX, SOURCES, Subject};
+use super::segments::numbers::Found;
+use super::stream::{self, View, between_cuts};
+use super::{Error, Order, ScanLimit, Table, keys, rollups};
+use crate::wire::readings::{Progress, ReadingsPage};
+
+/// Reading a row from columns costs about as much as parsing one byte of a body, and opening a segment as much as this many.
+const SEGMENT_COST: u64 = 4_096;
+
+/// A chart's request.
+#[derive(Debug, Clone)]
+pub struct Chart<'a> {
+    pub path: &'a [Segment],
+    pub times: Range<LogTime>,
+    pub grid: Grid,
+}
+
+impl Chart<'_> {
+    /// The whole hours of its period, if its buckets consist of whole hours.
+    fn hours(&self) -> Option<Range<LogTime>> {
+        let (start, end) =
+            (self.times.start.get().div_ceil(HOUR_MS), self.times.end.get() / HOUR_MS);
+        let hours = LogTime::new(start.saturating_mul(HOUR_MS))..LogTime::new(end * HOUR_MS);
+        (self.grid.every_ms().is_multiple_of(HOUR_MS) && !hours.is_empty()).then_some(hours)
+    }
+
+    /// What the rollups lack: periods, each with a source and its first offset.
+    fn passes(&self, rolled: Option<Offset>) -> Vec<(Range<LogTime>, Source, Offset)> {
+        let (Range { start, end }, zero) = (self.times.clone(), Offset::default());
+        let periods = match self.hours().zip(rolled) {
+            Some((hours, rolled)) => {
+                vec![(start..hours.start, zero), (hours.end..end, zero), (hours, rolled)]
+            }
+            None => vec![(start..end, zero)],
+        };
+        periods
+            .into_iter()
+            .flat_map(|(times, from)| SOURCES.map(|source| (times.clone(), source, from)))
+            .collect()
+    }
+}
+
+impl Subject<'_> {
+    /// A page of buckets. `after` and `progress` come from the page before. Pages may have buckets with the same start.
+    pub fn buckets(
+        &self,
+        chart: &Chart<'_>,
+        after: Option<Offset>,
+        progress: Option<Progress>,
+    ) -> Result<ReadingsPage, Error> {
+        let name = readings::written(chart.path);
+        between_cuts(self.storage, self.shard, |view| {
+            let (mut buckets, mut page) = (Buckets::default(), ReadingsPage::default());
+            let mut progress = progress.unwrap_or_default();
+            if after.is_none() {
+                page.kept_from = self.kept_from(view, &chart.times)?;
+                if let Some((rolled, until)) = self.rolled(view, chart, &name, page.kept_from)? {
+                    (buckets, progress.rolled) = (rolled, Some(until));
+                }
+            }
+            let (mut after, mut cost) = (after, 0);
+            for (times, source, from) in
+                chart.passes(progress.rolled).into_iter().skip(progress.pass.into())
+            {
+                let mut runs =
+                    self.runs(view, source, times.clone(), view.following(after.take()).max(from))?;
+                let chart = Chart { times, ..chart.clone() };
+                while let Some((run, opened)) = runs.next_opened()? {
+                    let last = opened.last();
+                    cost += self.add(&mut buckets, &chart, &name, &run, opened)?;
+                    if cost >= PARSED_BYTES_MAX {
+                        return Ok(ReadingsPage {
+                            buckets: buckets.into_vec(),
+                            next: Some(last),
+                            progress: Some(progress),
+                            ..page
+                        });
+                    }
+                }
+                progress.pass += 1;
+            }
+            Ok(ReadingsPage { buckets: buckets.into_vec(), ..page })
+        })
+    }
+
+    /// The buckets from rollups, and the first offset that they lack. `None`: rollups cannot answer.
+    fn rolled(
+        &self,
+        view: &View,
+        chart: &Chart<'_>,
+        name: &str,
+        kept_from: Option<LogTime>,
+    ) -> Result<Option<(Buckets, Offset)>, Error> {
+        let Some(hours) = chart.hours().filter(|_| view.sealed.rolled > Offset::default()) else {
+            return Ok(None);
+        };
+        let add = |(buckets, is_lacking): &mut (Buckets, bool), stored: rollups::Stored| {
+            if self.has(stored.generation) {
+                let (start, end) = (stored.midnight, stored.midnight.plus_ms(DAY_MS - 1));
+                let is_one_bucket = chart.grid.start(start) == chart.grid.start(end);
+                let is_whole = is_one_bucket && hours.contains(&start) && hours.contains(&end);
+                let found = if is_whole { stored.day.total(name) } else { stored.day.hours(name) };
+                *is_lacking |= found.is_none() && stored.day.has_others;
+                let found = found
+                    .unwrap_or_default()
+                    .buckets(stored.midnight, &hours, |at| chart.grid.start(at));
+                buckets.extend(found);
+            }
+        };
+        let ((buckets, is_lacking), until) =
+            rollups::fold(self.storage, self.shard, self.device, &hours, add)?;
+        // If the name had no room on some day, the messages know more, unless retention has removed some.
+        Ok((!is_lacking || kept_from.is_some()).then_some((buckets, until)))
+    }
+
+    /// Adds the readings of a run, and returns what that has cost.
+    fn add(
+        &self,
+        buckets: &mut Buckets,
+        chart: &Chart<'_>,
+        name: &str,
+        run: &Run,
+        opened: Opened<'_>,
+    ) -> Result<u64, Error> {
+        if let Opened::Rows(segment, rows) = &opened
+            && segment.has_all(Sources::of(run.source()))
+            && self.owns(run)
+        {
+            let mut numbers = segment.numbers()?;
+            match numbers.column(name) {
+                Found::Absent => return Ok(SEGMENT_COST),
+                Found::InBodies => {}
+                Found::Column(column) => {
+                    let values =
+                        numbers.times(rows)?.into_iter().zip(numbers.values(column, rows)?);
+                    let values = values.filter(|(time, _)| chart.times.contains(time));
+                    let mut values: Vec<_> =
+                        values.filter_map(|(time, value)| Some((time, value?))).collect();
+                    values.sort_by_key(|(time, _)| *time);
+                    for values in values
+                        .chunk_by(|one, next| chart.grid.start(one.0) == chart.grid.start(next.0))
+                    {
+                        let ((first_at, first), (last_at, last)) =
+                            (values[0], values[values.len() - 1]);
+                        let mut bucket = Bucket {
+                            count: values.len() as u64,
+                            first: Some(column.kind.value(first)),
+                            last: Some(column.kind.value(last)),
+                            times: Some((first_at, last_at)),
+                            ..Bucket::empty(chart.grid.start(first_at))
+                        };
+                        for (_, number) in values {
+                            bucket.numbers.add(*number);
+                        }
+                        buckets.merge(bucket);
+                    }
+                    return Ok(SEGMENT_COST + rows.len() as u64);
+                }
+            }
+        }
+        self.for_samples(&opened.messages()?, |_, sample| {
+            if let Some(value) = readings::find(&sample.values, chart.path)
+                && chart.times.contains(&sample.time)
+            {
+                buckets.add(chart.grid, sample.time, value);
+            }
+        });
+        // A run that is not sealed costs its whole chunk.
+        Ok(run.record.bytes + SEGMENT_COST / 2)
+    }
+
+    /// From when on the device's messages are kept, if retention has removed some and the period begins before that.
+    fn kept_from(&self, view: &View, times: &Range<LogTime>) -> Result<Option<LogTime>, Error> {
+        let Self { storage, shard, device, .. } = *self;
+        let stream = &view.stream;
+        if stream.cuts.get() == 0 {
+            return Ok(None);
+        }
+        let oldest = |shelf| {
+            let range = keys::history_between(shard, device, shelf, EVER.start, EVER.end);
+            storage
+                .scan(Table::History, range, Order::Ascending, ScanLimit::records(1))?
+                .pop()
+                .map(Run::of)
+                .transpose()
+        };
+        let oldest = oldest(Shelf::SealedTelemetry)?.or(oldest(Shelf::Telemetry)?);
+        let (oldest_at, oldest) =
+            oldest.map_or((stream.at, stream.next), |run| (run.at, run.first));
+        // Retention may have removed the messages of this device alone. Then a rollup is older than all that are left.
+        let day = rollups::some(storage, shard, device, times, Order::Ascending, 1)?.pop();
+        let has_lost =
+            day.is_some_and(|stored| self.has(stored.generation) && stored.day.until <= oldest);
+        let has_imports = || {
+            self.runs(view, Source::Imports, times.clone(), stream.first)?
+                .next_opened()
+                .map(|run| run.is_some())
+        };
+        let kept_from = if has_lost && !has_imports()? {
+            oldest_at
+        } else if stream.first > Offset::default() {
+            stream::chunk_before(storage, shard, stream.first.next())?
+                .map_or(stream.at, |chunk| LogTime::new(chunk.at_ms))
+        } else {
+            return Ok(None);
+        };
+        Ok((kept_from > times.start).then_some(kept_from))
+    }
+}

@@ -1,0 +1,124 @@
+//! Finds the parts of a stream that have samples from a period, although they arrived after it.
+//!
+//! A segment knows the times of its samples. For chunks, apply keeps a list of those that may be late. So a query of an earlier
+//! time reads the late messages, and not everything that came since.
+
+use std::ops::Range;
+
+use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::readings::clock::{AHEAD_MS_MAX, BEHIND_MS_MAX, LATE_MS, late_since};
+use drover_proto::record;
+
+use super::scan::for_each;
+use super::segments::Segment;
+use super::stream::{self, View, between_cuts};
+use super::{Error, Storage, Table, Write, keys};
+
+/// Ranges with fewer offsets between them are joined: reading those costs less than another request.
+const GAP_MIN: u64 = 256;
+/// Beyond this many ranges, the last one grows.
+const RANGES_MAX: usize = 4_096;
+
+/// Bounds for the samples of a run that is appended at `at`. `None`: it has no late ones.
+pub(crate) fn bounds(run: &record::Run, at: LogTime) -> Option<record::Measured> {
+    let latest_ms = at.plus_ms(AHEAD_MS_MAX).get();
+    if run.source() == record::Source::Imports {
+        let times = run.messages.iter().flat_map(|message| imported_times(message));
+        let (earliest_ms, latest_ms) =
+            times.clone().min().zip(times.max()).unwrap_or((0, latest_ms));
+        return Some(record::Measured { earliest_ms, latest_ms });
+    }
+    let messages = run.messages.iter().filter(|_| run.source() == record::Source::Telemetry);
+    let earliest = messages.filter_map(|message| late_since(message, at)).min()?;
+    Some(record::Measured { earliest_ms: earliest.get(), latest_ms })
+}
+
+/// The hub writes the bodies of imports, so each time follows these very bytes.
+fn imported_times(message: &[u8]) -> impl Iterator<Item = u64> + Clone {
+    message.split(|byte| *byte == b'{').filter_map(|object| {
+        let digits =
+            object.strip_prefix(br#""ts":"#)?.iter().take_while(|byte| byte.is_ascii_digit());
+        Some(digits.fold(0_u64, |number, digit| {
+            number.saturating_mul(10).saturating_add((digit - b'0').into())
+        }))
+    })
+}
+
+/// The keys of the list, for chunks that begin at these offsets.
+pub(super) fn keys(shard: ShardId, offsets: Range<Offset>) -> Range<Vec<u8>> {
+    key(shard, offsets.start)..key(shard, offsets.end)
+}
+
+fn key(shard: ShardId, first: Offset) -> Vec<u8> {
+    keys::with(shard, &[&u64::MAX.to_be_bytes(), &[2], &first.get().to_be_bytes()])
+}
+
+/// Lists these offsets of a chunk. Sealing deletes the entry.
+pub(crate) fn write(shard: ShardId, offsets: Range<Offset>, earliest_ms: u64) -> Write {
+    let value =
+        [offsets.start.get(), offsets.end.get(), earliest_ms].map(u64::to_be_bytes).concat();
+    Write::Put { table: Table::Segment, key: key(shard, offsets.start), value: value.into() }
+}
+
+/// The offsets that may have samples from a period, ascending.
+pub fn offsets(
+    storage: &dyn Storage,
+    shard: ShardId,
+    times: &Range<LogTime>,
+) -> Result<Vec<Range<Offset>>, Error> {
+    between_cuts(storage, shard, |View { stream, sealed }| {
+        let mut received = times.start.minus_ms(AHEAD_MS_MAX)..times.end.plus_ms(LATE_MS);
+        let repeated = stream.regressions.repeated();
+        if received.start < repeated.end && repeated.start < received.end {
+            received = received.start.min(repeated.start)..received.end.max(repeated.end);
+        }
+        let at = |time| stream::offset_at(storage, shard, time);
+        let start =
+            if received.start == LogTime::default() { stream.first } else { at(received.start)? };
+        let end = if received.end > stream.at { stream.next } else { at(received.end)? };
+        let mut ranges = Vec::new();
+        add(&mut ranges, start..end);
+        let first = stream::segment_at(storage, shard, end)?.map_or(end, |segment| segment.first);
+        let later = keys::chunk(shard, first)..keys::chunk(shard, sealed.until);
+        for_each(storage, Table::Stream, later, |found| {
+            let chunk = stream::chunk(found)?;
+            let is_known = chunk.segment.as_ref().is_some_and(|segment| segment.prompt.is_some());
+            if let Some(segment) = Segment::of(storage, shard, &chunk)
+                && (is_known || chunk.at_ms < times.end.plus_ms(BEHIND_MS_MAX).get())
+                && !segment.rows_measured(times).is_empty()
+            {
+                add(&mut ranges, segment.first.max(end)..segment.end());
+            }
+            Ok(())
+        })?;
+        for_each(
+            storage,
+            Table::Segment,
+            keys(shard, end.max(sealed.until)..stream.next),
+            |(_, value)| {
+                let (&[first, end, earliest], []) = value.as_chunks::<8>() else {
+                    return Err(Error::Corrupt {
+                        what: format!("the late chunks of shard {shard} cannot be read"),
+                    });
+                };
+                let [first, end, earliest] = [first, end, earliest].map(u64::from_be_bytes);
+                if earliest < times.end.get() {
+                    add(&mut ranges, Offset::new(first)..Offset::new(end));
+                }
+                Ok(())
+            },
+        )?;
+        Ok(ranges)
+    })
+}
+
+fn add(ranges: &mut Vec<Range<Offset>>, next: Range<Offset>) {
+    let is_full = ranges.len() >= RANGES_MAX;
+    match ranges.last_mut() {
+        _ if next.is_empty() => {}
+        Some(last) if is_full || next.start <= last.end.plus(GAP_MIN) => {
+            last.end = last.end.max(next.end);
+        }
+        Some(_) | None => ranges.push(next),
+    }
+}

@@ -1,0 +1,255 @@
+//! Walks the runs of one device that may have samples from a period, in the order of their offsets.
+//!
+//! A device's history is sorted by arrival. Each run has bounds for the times of its samples, so the walk opens no other runs.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::message::{Source, Sources, StoredMessage};
+use drover_core::readings::clock::{AHEAD_MS_MAX, BEHIND_MS_MAX, LATE_MS};
+use drover_proto::record;
+use prost::Message as _;
+
+use super::keys::Shelf;
+use super::segments::{Segment, history, overlaps};
+use super::stream::{self, View, between_cuts, earliest_stamp};
+use super::{Error, Order, Record, ScanLimit, Storage, Table, keys};
+use crate::wire::record::source_from_record;
+
+const RUNS_AT_ONCE: ScanLimit = ScanLimit::records(512);
+/// Limits of one page of messages.
+const PAGE_BYTES: usize = 512 * 1024;
+const PAGE_ROWS: usize = 2_048;
+
+#[derive(Debug, Clone)]
+pub struct Wanted<'a> {
+    pub device: &'a DeviceId,
+    /// Telemetry or imports.
+    pub source: Source,
+    /// When the samples were measured.
+    pub times: Range<LogTime>,
+    pub from: Offset,
+}
+
+/// An entry of a device's history.
+pub(super) struct Run {
+    pub(super) at: LogTime,
+    pub(super) first: Offset,
+    pub(super) record: record::HistoryRun,
+    stored: Record,
+}
+
+/// The messages of a run.
+pub(super) enum Opened<'a> {
+    /// Never empty.
+    Rows(Box<Segment<'a>>, Range<usize>),
+    Messages(Vec<StoredMessage>),
+}
+
+impl Run {
+    pub(super) fn of(stored: Record) -> Result<Self, Error> {
+        let found =
+            keys::history_place(&stored.0).zip(record::HistoryRun::decode(stored.1.clone()).ok());
+        let ((at, first), record) = found
+            .ok_or_else(|| Error::Corrupt { what: "a run of a history cannot be read".into() })?;
+        Ok(Self { at, first, record, stored })
+    }
+
+    pub(super) fn source(&self) -> Source {
+        source_from_record(self.record.source())
+    }
+
+    /// Bounds for the times of its samples.
+    pub(super) fn measured(&self) -> record::Measured {
+        // Only segments from before feature level 4 have none.
+        let behind_ms = if keys::is_sealed(&self.stored.0) { BEHIND_MS_MAX } else { LATE_MS };
+        self.record.measured.unwrap_or(record::Measured {
+            earliest_ms: self.at.minus_ms(behind_ms).get(),
+            latest_ms: self.at.get().max(self.record.last_at_ms).saturating_add(AHEAD_MS_MAX),
+        })
+    }
+
+    /// Opens its messages from an offset on. `None`: it has none, or is left over from a sealing.
+    pub(super) fn open<'a>(
+        &self,
+        storage: &'a dyn Storage,
+        shard: ShardId,
+        view: &View,
+        device: &DeviceId,
+        from: Offset,
+    ) -> Result<Option<Opened<'a>>, Error> {
+        let from = from.max(view.stream.first);
+        if !keys::is_sealed(&self.stored.0) {
+            let from = from.max(view.sealed.until);
+            let messages = stream::run_messages(
+                storage,
+                shard,
+                device,
+                self.stored.clone(),
+                from,
+                Sources::SAMPLES,
+            )?;
+            return Ok((!messages.is_empty()).then_some(Opened::Messages(messages)));
+        }
+        let segment = Segment::at(storage, shard, Offset::new(self.record.chunk))?;
+        let is_current = |segment: &Segment<'_>| {
+            segment.version() == self.record.version && from < segment.end()
+        };
+        let Some(segment) = segment.filter(is_current) else { return Ok(None) };
+        let mut rows = history::rows(&self.record);
+        if self.first < from {
+            rows.start +=
+                segment.numbers()?.offsets(&rows)?.partition_point(|offset| *offset < from);
+        }
+        Ok((!rows.is_empty()).then(|| Opened::Rows(segment.into(), rows)))
+    }
+}
+
+impl Opened<'_> {
+    /// The next run begins after this offset.
+    pub(super) fn last(&self) -> Offset {
+        match self {
+            Self::Rows(segment, _) => segment.last(),
+            Self::Messages(messages) => messages.last().map(|last| last.offset).unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn messages(self) -> Result<Vec<StoredMessage>, Error> {
+        match self {
+            Self::Rows(segment, rows) => segment.rows(rows),
+            Self::Messages(messages) => Ok(messages),
+        }
+    }
+}
+
+pub(super) struct Runs<'a> {
+    storage: &'a dyn Storage,
+    shard: ShardId,
+    view: &'a View,
+    /// The caller may shorten the period on the way.
+    pub(super) wanted: Wanted<'a>,
+    /// The keys that are left: of sealed runs, then of the others.
+    left: VecDeque<Range<Vec<u8>>>,
+    read: VecDeque<Run>,
+}
+
+impl<'a> Runs<'a> {
+    pub(super) fn new(
+        storage: &'a dyn Storage,
+        shard: ShardId,
+        view: &'a View,
+        wanted: Wanted<'a>,
+    ) -> Result<Self, Error> {
+        let (View { stream, sealed }, Wanted { device, source, times, from }) = (view, &wanted);
+        let stamp = |from| {
+            earliest_stamp(storage, shard, stream, from)
+                .map(|stamp| stamp.max(times.start.minus_ms(AHEAD_MS_MAX)))
+        };
+        let end = if *source == Source::Imports || !stream.regressions.is_empty() {
+            LogTime::new(u64::MAX)
+        } else {
+            times.end.plus_ms(BEHIND_MS_MAX)
+        };
+        let (shelf, mut left, mut read) = (Shelf::of(*source), VecDeque::new(), Vec::new());
+        if *from < sealed.until && !times.is_empty() {
+            let start = stamp(*from)?;
+            let before =
+                keys::history_between(shard, device, shelf.sealed(), LogTime::default(), start);
+            // The last runs before may reach into the period: one of each source.
+            read = storage.scan(
+                Table::History,
+                before,
+                Order::Descending,
+                ScanLimit::records(Source::ALL.len()),
+            )?;
+            read.reverse();
+            left.push_back(keys::history_between(shard, device, shelf.sealed(), start, end));
+        }
+        if !times.is_empty() {
+            left.push_back(keys::history_between(
+                shard,
+                device,
+                shelf,
+                stamp(sealed.until.max(*from))?,
+                end,
+            ));
+        }
+        let read = read.into_iter().map(Run::of).collect::<Result<_, _>>()?;
+        let mut runs = Self { storage, shard, view, wanted, left, read };
+        // After a regression of the log's time, the order of stamps is not that of offsets.
+        if !stream.regressions.is_empty() {
+            while runs.read_more()? {}
+            runs.read.make_contiguous().sort_by_key(|run| run.first);
+        }
+        Ok(runs)
+    }
+
+    /// `false`: there are no more.
+    fn read_more(&mut self) -> Result<bool, Error> {
+        let Some(range) = self.left.pop_front() else { return Ok(false) };
+        if range.start < range.end {
+            let found =
+                self.storage.scan(Table::History, range.clone(), Order::Ascending, RUNS_AT_ONCE)?;
+            if let Some((last, _)) = found.get(RUNS_AT_ONCE.records - 1) {
+                self.left.push_front([last, &[0][..]].concat()..range.end);
+            }
+            for record in found {
+                self.read.push_back(Run::of(record)?);
+            }
+        }
+        Ok(true)
+    }
+
+    pub(super) fn next_opened(&mut self) -> Result<Option<(Run, Opened<'a>)>, Error> {
+        loop {
+            while let Some(run) = self.read.pop_front() {
+                let Wanted { device, source, ref times, from } = self.wanted;
+                if run.source() == source
+                    && overlaps(run.measured(), times)
+                    && let Some(opened) =
+                        run.open(self.storage, self.shard, self.view, device, from)?
+                {
+                    return Ok(Some((run, opened)));
+                }
+            }
+            if !self.read_more()? {
+                return Ok(None);
+            }
+        }
+    }
+}
+
+/// Messages that may have samples from a period, in order, and the offset after which the next page begins; `None` after the last.
+pub fn page(
+    storage: &dyn Storage,
+    shard: ShardId,
+    wanted: &Wanted<'_>,
+) -> Result<(Vec<StoredMessage>, Option<Offset>), Error> {
+    between_cuts(storage, shard, |view| {
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut runs = Runs::new(storage, shard, view, wanted.clone())?;
+        while let Some((_, opened)) = runs.next_opened()? {
+            let mut parts = vec![];
+            match opened {
+                Opened::Rows(segment, rows) => {
+                    parts.extend(rows.clone().step_by(PAGE_ROWS).map(|start| {
+                        Opened::Rows(segment.clone(), start..rows.end.min(start + PAGE_ROWS))
+                    }));
+                }
+                Opened::Messages(_) => parts.push(opened),
+            }
+            for part in parts {
+                for message in part.messages()? {
+                    let offset = message.offset;
+                    bytes += message.message.0.len();
+                    page.push(message);
+                    if bytes >= PAGE_BYTES || page.len() >= PAGE_ROWS {
+                        return Ok((page, Some(offset)));
+                    }
+                }
+            }
+        }
+        Ok((page, None))
+    })
+}

@@ -1,0 +1,109 @@
+//! Measures how much disk a shard's stream takes on this replica, and how fast it grows.
+//!
+//! A segment counts with its [`Weight`]. All other items count as they were sent.
+
+use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::stream::Stream;
+use drover_proto::record::{self, Weight};
+
+use super::scan::for_each;
+use super::segments::Segment;
+use super::stream::{self, between_cuts};
+use super::{Error, Order, ScanLimit, Storage, Table, keys};
+use crate::wire::record::chunk_end;
+
+const DAY_MS: u64 = 24 * 3_600_000;
+/// The rate is a mean over this time, so that a weekend does not distort it.
+const RATE_OVER_MS: u64 = 7 * DAY_MS;
+/// A shorter time says nothing about a day.
+const RATE_OVER_MS_MIN: u64 = 10_000;
+const NEWEST: ScanLimit = ScanLimit { records: 256, bytes: 1024 * 1024 };
+
+/// A stream at one moment.
+#[derive(Debug)]
+pub struct Measured {
+    pub stream: Stream,
+    pub stored_bytes: u64,
+    /// The part of that which is not compressed yet.
+    pub unsealed_bytes: u64,
+    /// Without imports. `None`: there is too little to tell.
+    pub bytes_per_day: Option<u64>,
+}
+
+pub fn measure(storage: &dyn Storage, shard: ShardId, now: LogTime) -> Result<Measured, Error> {
+    between_cuts(storage, shard, |view| {
+        let (stream, until) = (view.stream.clone(), view.sealed.until);
+        let (mut stored_bytes, mut unsealed_bytes) = (0, stream.bytes);
+        let mut recent = Growth::default();
+        let sealed = keys::shard(shard).start..keys::chunk(shard, until);
+        for_each(storage, Table::Stream, sealed, |found| {
+            let chunk = stream::chunk(found)?;
+            if let Some(segment) = Segment::of(storage, shard, &chunk) {
+                let weight = segment.weight()?;
+                stored_bytes += weight.stored_bytes;
+                unsealed_bytes = unsealed_bytes.saturating_sub(weight.item_bytes);
+                if now.since_ms(segment.last_at()) < RATE_OVER_MS {
+                    let sent = weight.item_bytes.saturating_sub(weight.import_bytes);
+                    recent.add(chunk.at_ms, stored_part(weight, sent));
+                }
+            }
+            Ok(())
+        })?;
+        let bytes_per_day = match recent.per_day(sealed_until(storage, shard, until, now)?) {
+            None => unsealed(storage, shard, until)?.per_day(now),
+            known => known,
+        };
+        stored_bytes += unsealed_bytes;
+        Ok(Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day })
+    })
+}
+
+/// The disk that this many bytes of a segment's items take, on average.
+pub(super) fn stored_part(weight: Weight, item_bytes: u64) -> u64 {
+    let product = u128::from(weight.stored_bytes) * u128::from(item_bytes.min(weight.item_bytes));
+    (product / u128::from(weight.item_bytes.max(1))) as u64
+}
+
+/// The bytes that were appended since a time.
+#[derive(Debug, Default)]
+struct Growth {
+    since: Option<LogTime>,
+    bytes: u64,
+}
+
+impl Growth {
+    fn add(&mut self, at_ms: u64, bytes: u64) {
+        let at = LogTime::new(at_ms);
+        self.since = Some(self.since.map_or(at, |since| since.min(at)));
+        self.bytes += bytes;
+    }
+
+    fn per_day(&self, until: LogTime) -> Option<u64> {
+        let span_ms = until.since_ms(self.since?);
+        (span_ms >= RATE_OVER_MS_MIN).then(|| self.bytes.saturating_mul(DAY_MS) / span_ms)
+    }
+}
+
+/// The time of the first item that is not sealed, or `now` if there is none.
+fn sealed_until(
+    storage: &dyn Storage,
+    shard: ShardId,
+    until: Offset,
+    now: LogTime,
+) -> Result<LogTime, Error> {
+    let chunk = stream::chunk_before(storage, shard, until.next())?;
+    let unsealed = chunk.filter(|chunk| chunk_end(chunk) > until);
+    Ok(unsealed.map_or(now, |chunk| LogTime::new(chunk.at_ms)))
+}
+
+/// The newest chunks. They tell the rate until there are segments.
+fn unsealed(storage: &dyn Storage, shard: ShardId, from: Offset) -> Result<Growth, Error> {
+    let (range, mut growth) = (keys::chunk(shard, from)..keys::shard(shard).end, Growth::default());
+    for record in storage.scan(Table::Stream, range, Order::Descending, NEWEST)? {
+        let chunk = stream::chunk(record)?;
+        let sent = chunk.runs.iter().filter(|run| run.source() != record::Source::Imports);
+        let bytes = sent.flat_map(|run| &run.messages).map(|message| message.len() as u64);
+        growth.add(chunk.at_ms, bytes.sum());
+    }
+    Ok(growth)
+}

@@ -1,0 +1,311 @@
+//! Reads the file of a segment: single columns, or the messages byte for byte.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use drover_core::change::Message;
+use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, SessionEpoch, ShardId};
+use drover_core::message::{Source, StoredMessage, authentication_kind};
+use parquet::column::reader::ColumnReaderImpl;
+use parquet::data_type::{ByteArray, ByteArrayType, DataType, Int64Type};
+use parquet::errors::ParquetError;
+use parquet::file::metadata::{
+    PageIndexPolicy, ParquetMetaData, ParquetMetaDataOptions, ParquetMetaDataReader,
+    ParquetStatisticsPolicy,
+};
+use parquet::file::page_index::offset_index::PageLocation;
+use parquet::file::serialized_reader::SerializedPageReader;
+
+use super::file::general;
+use super::pieces::Pieces;
+use super::schema::Leaf;
+use super::shapes::{self, Known};
+use super::{deltas, readings};
+use crate::wire::message::{Content, Property};
+
+/// An open file. The caller loads the pieces of the rows that it reads.
+pub struct Reader {
+    pub(super) pieces: Arc<Pieces>,
+    /// What the end of the file says about its columns and pages.
+    pub(super) columns: Arc<ParquetMetaData>,
+}
+
+/// Parses the index of a file, which `pieces` must contain.
+pub(super) fn footer(pieces: &Pieces) -> Result<ParquetMetaData, ParquetError> {
+    let without_statistics = ParquetMetaDataOptions::new()
+        .with_column_stats_policy(ParquetStatisticsPolicy::SkipAll)
+        .with_encoding_stats_policy(ParquetStatisticsPolicy::SkipAll)
+        .with_size_stats_policy(ParquetStatisticsPolicy::SkipAll);
+    ParquetMetaDataReader::new()
+        .with_offset_index_policy(PageIndexPolicy::Required)
+        .with_metadata_options(Some(without_statistics))
+        .parse_and_finish(pieces)
+}
+
+impl Reader {
+    fn pages(&self, leaf: usize) -> Option<&Vec<PageLocation>> {
+        Some(self.columns.offset_index()?.first()?.get(leaf)?.page_locations())
+    }
+
+    /// Where the dictionary of a column is in the file, and where its pages with these rows are.
+    #[expect(clippy::cast_sign_loss, reason = "places and sizes in a file are not negative")]
+    pub(super) fn bytes_of(&self, leaf: usize, rows: &Range<usize>) -> [Range<usize>; 2] {
+        let (start, length) = self.columns.row_group(0).column(leaf).byte_range();
+        let pages = self.pages(leaf).map_or(&[][..], Vec::as_slice);
+        let begun_before =
+            |row| pages.partition_point(|page| (page.first_row_index as usize) < row);
+        let place = |page: usize| {
+            pages.get(page).map_or((start + length) as usize, |page| page.offset as usize)
+        };
+        let first = begun_before(deltas::start(rows.start) + 1).saturating_sub(1);
+        [start as usize..place(0), place(first)..place(begun_before(rows.end))]
+    }
+
+    pub(super) fn has_samples(&self) -> bool {
+        readings::has_samples(self.columns.file_metadata())
+    }
+
+    /// When the sample of each row was measured. A row without a sample has the time of its item.
+    pub fn times(&self, rows: &Range<usize>) -> Result<Vec<LogTime>, ParquetError> {
+        self.integers(Leaf::Time, rows, LogTime::new)
+    }
+
+    /// When the item of each row was appended.
+    pub fn received(&self, rows: &Range<usize>) -> Result<Vec<LogTime>, ParquetError> {
+        let mut times = self.times(rows)?;
+        if self.has_samples() {
+            for (time, lag) in times.iter_mut().zip(self.integers(Leaf::Received, rows, |lag| lag)?)
+            {
+                *time = LogTime::new(time.get().wrapping_add(lag));
+            }
+        }
+        Ok(times)
+    }
+
+    pub fn offsets(&self, rows: &Range<usize>) -> Result<Vec<Offset>, ParquetError> {
+        self.integers(Leaf::Offset, rows, Offset::new)
+    }
+
+    /// The number of each row within its item. An item begins at 0.
+    pub fn sample_numbers(&self, rows: &Range<usize>) -> Result<Vec<u64>, ParquetError> {
+        if self.has_samples() {
+            self.integers(Leaf::Sample, rows, |number| number)
+        } else {
+            Ok(vec![0; rows.len()])
+        }
+    }
+
+    /// The numbers in the column of a reading, one for each row. A boolean is 0 or 1. `None`: there is no such column.
+    pub fn values(
+        &self,
+        name: &str,
+        rows: &Range<usize>,
+    ) -> Result<Option<Vec<Option<f64>>>, ParquetError> {
+        let column = readings::column(self.columns.file_metadata(), name);
+        column.map(|(place, _)| self.reading(place, rows)).transpose()
+    }
+
+    pub(super) fn reading(
+        &self,
+        place: usize,
+        rows: &Range<usize>,
+    ) -> Result<Vec<Option<f64>>, ParquetError> {
+        let number =
+            readings::number(readings::decimals(self.columns.file_metadata()).nth(place).flatten());
+        let column = self.decoded(Leaf::Readings.index() + place, rows)?;
+        Ok(column.by_row().map(|integer| integer.map(&number)).collect())
+    }
+
+    fn integers<T>(
+        &self,
+        leaf: Leaf,
+        rows: &Range<usize>,
+        typed: impl Fn(u64) -> T,
+    ) -> Result<Vec<T>, ParquetError> {
+        let integers = self.decoded(leaf.index(), rows)?.values.into_iter();
+        Ok(integers.map(|integer| typed(integer.cast_unsigned())).collect())
+    }
+
+    /// A column of integers, with its differences summed up.
+    fn decoded(&self, leaf: usize, rows: &Range<usize>) -> Result<Column<Int64Type>, ParquetError> {
+        if !self.has_samples() {
+            return self.read(leaf, rows);
+        }
+        let start = deltas::start(rows.start);
+        let mut column = self.read::<Int64Type>(leaf, &(start..rows.end))?;
+        let Column { values, definitions, .. } = &mut column;
+        let is_there = |row: &usize| definitions.get(row - start).is_none_or(|level| *level > 0);
+        deltas::decode(values, (start..rows.end).filter(is_there));
+        values.drain(..(start..rows.start).filter(is_there).count());
+        definitions.drain(..definitions.len().min(rows.start - start));
+        Ok(column)
+    }
+
+    /// The items in these rows, in the order of the rows. The rows begin and end with an item.
+    pub(super) fn messages(
+        &self,
+        shard: ShardId,
+        rows: &Range<usize>,
+    ) -> Result<Vec<StoredMessage>, ParquetError> {
+        let texts =
+            |leaf: Leaf| self.read::<ByteArrayType>(leaf.index(), rows).map(|column| column.values);
+        let (devices, sources) = (texts(Leaf::Device)?, texts(Leaf::Source)?);
+        let authentications = texts(Leaf::Authentication)?;
+        let (offsets, received) = (self.offsets(rows)?, self.received(rows)?);
+        let generations = self.integers(Leaf::Generation, rows, GenerationId::new)?;
+        let connections: Vec<_> = self.decoded(Leaf::Connection.index(), rows)?.by_row().collect();
+        let mut device: Option<DeviceId> = None;
+        let message = |(row, message): (usize, Message)| {
+            let name = devices[row].as_utf8()?;
+            let device = match device.take_if(|last| last.as_str() == name) {
+                Some(last) => device.insert(last),
+                None => device.insert(DeviceId::from_key(name).map_err(general)?),
+            };
+            let source = Source::from_name(sources[row].as_utf8()?);
+            Ok(StoredMessage {
+                shard,
+                offset: offsets[row],
+                at: received[row],
+                device: device.clone(),
+                generation: generations[row],
+                epoch: connections[row].map(|epoch| SessionEpoch::new(epoch.cast_unsigned())),
+                authentication: authentication_kind(authentications[row].as_utf8()?),
+                source: source.ok_or_else(|| general("there is no such source"))?,
+                message,
+            })
+        };
+        self.encoded(rows, &offsets)?.into_iter().map(message).collect()
+    }
+
+    /// The items as they were stored before, each with its first row.
+    fn encoded(
+        &self,
+        rows: &Range<usize>,
+        offsets: &[Offset],
+    ) -> Result<Vec<(usize, Message)>, ParquetError> {
+        let optional = |leaf: Leaf| {
+            self.read::<ByteArrayType>(leaf.index(), rows)
+                .map(|column| column.by_row().collect::<Vec<_>>())
+        };
+        let (binary, whole) = (optional(Leaf::BinaryBody)?, optional(Leaf::Encoded)?);
+        let mut system = self.map(Leaf::SystemKey, Leaf::SystemValue, rows)?;
+        let mut application = self.map(Leaf::PropertyKey, Leaf::PropertyValue, rows)?;
+        let (texts, ends) = self.texts(rows, &optional(Leaf::Body)?)?;
+        let (mut bytes, mut places, mut row) = (BytesMut::new(), Vec::new(), 0);
+        for item in offsets.chunk_by(PartialEq::eq) {
+            let start = bytes.len();
+            if let Some(whole) = &whole[row] {
+                bytes.extend_from_slice(whole.data());
+            } else {
+                let binary = binary[row].as_ref().map(|body| Bytes::copy_from_slice(body.data()));
+                let body = binary.unwrap_or_else(|| texts.slice(ends[row]..ends[row + item.len()]));
+                let [system, application] =
+                    [&mut system[row], &mut application[row]].map(std::mem::take);
+                bytes.extend_from_slice(&Content { body, system, application }.encode().0);
+            }
+            places.push((row, start..bytes.len()));
+            row += item.len();
+        }
+        let bytes = bytes.freeze();
+        Ok(places.into_iter().map(|(row, place)| (row, Message(bytes.slice(place)))).collect())
+    }
+
+    /// The filled shapes of all rows, one after the other, and the bounds between them.
+    fn texts(
+        &self,
+        rows: &Range<usize>,
+        shapes: &[Option<ByteArray>],
+    ) -> Result<(Bytes, Vec<usize>), ParquetError> {
+        let column = |(place, decimals)| {
+            let column = self.decoded(Leaf::Readings.index() + place, rows)?;
+            Ok((column.by_row(), readings::number(decimals)))
+        };
+        let columns = readings::decimals(self.columns.file_metadata()).enumerate().map(column);
+        let mut columns = columns.collect::<Result<Vec<_>, ParquetError>>()?;
+        let (mut texts, mut ends, mut known) = (Vec::new(), vec![0], Known::default());
+        for (shape, time) in shapes.iter().zip(self.times(rows)?) {
+            known.time = time;
+            known.numbers.clear();
+            for ((integers, number), column) in columns.iter_mut().zip(0..) {
+                known
+                    .numbers
+                    .extend(integers.next().flatten().map(|integer| (column, number(integer))));
+            }
+            let shape = shape.as_ref().map_or(&[][..], ByteArray::data);
+            shapes::fill(shape, &known, &mut texts)
+                .ok_or_else(|| general("a shape lacks a value"))?;
+            ends.push(texts.len());
+        }
+        Ok((texts.into(), ends))
+    }
+
+    fn map(
+        &self,
+        keys: Leaf,
+        values: Leaf,
+        rows: &Range<usize>,
+    ) -> Result<Vec<Vec<Property>>, ParquetError> {
+        let keys = self.read::<ByteArrayType>(keys.index(), rows)?;
+        let values = self.read::<ByteArrayType>(values.index(), rows)?;
+        let (mut names, mut texts) = (keys.values.iter(), values.values.iter());
+        let text = |text: Option<&ByteArray>| {
+            text.ok_or_else(|| general("a property is missing"))?.as_utf8().map(str::to_owned)
+        };
+        let mut maps: Vec<Vec<Property>> = Vec::with_capacity(rows.len());
+        for (level, repetition) in values.definitions.iter().zip(&keys.repetitions) {
+            if *repetition == 0 {
+                maps.push(Vec::new());
+            }
+            if *level > 0 {
+                let key = text(names.next())?;
+                let value = (*level > 1).then(|| text(texts.next())).transpose()?;
+                if let Some(map) = maps.last_mut() {
+                    map.push((key, value));
+                }
+            }
+        }
+        Ok(maps)
+    }
+
+    fn read<T: DataType>(
+        &self,
+        leaf: usize,
+        rows: &Range<usize>,
+    ) -> Result<Column<T>, ParquetError> {
+        let group = self.columns.row_group(0);
+        let total = usize::try_from(group.num_rows()).map_err(general)?;
+        let pages = self.pages(leaf).cloned();
+        let reader =
+            SerializedPageReader::new(Arc::clone(&self.pieces), group.column(leaf), total, pages)?;
+        let description = self.columns.file_metadata().schema_descr().column(leaf);
+        let mut reader = ColumnReaderImpl::<T>::new(description, Box::new(reader));
+        reader.skip_records(rows.start)?;
+        let mut column =
+            Column { values: Vec::new(), definitions: Vec::new(), repetitions: Vec::new() };
+        let (read, ..) = reader.read_records(
+            rows.len(),
+            Some(&mut column.definitions),
+            Some(&mut column.repetitions),
+            &mut column.values,
+        )?;
+        if read != rows.len() {
+            return Err(general(format!("column {leaf} has {read} of {} rows", rows.len())));
+        }
+        Ok(column)
+    }
+}
+
+struct Column<T: DataType> {
+    values: Vec<T::T>,
+    definitions: Vec<i16>,
+    repetitions: Vec<i16>,
+}
+
+impl<T: DataType> Column<T> {
+    /// The value of each row of an optional column.
+    fn by_row(self) -> impl Iterator<Item = Option<T::T>> {
+        let mut values = self.values.into_iter();
+        self.definitions.into_iter().map(move |level| (level > 0).then(|| values.next()).flatten())
+    }
+}

@@ -1,0 +1,152 @@
+//! Imports, erasure and retention, when messages are in segments.
+
+use std::collections::BTreeSet;
+
+use drover_core::ids::LogTime;
+use drover_core::message::StoredMessage;
+use drover_core::operations::Delete;
+use drover_core::shard::retention::Retention;
+use tokio::time::Instant;
+
+use super::*;
+use crate::clock::Clock;
+use crate::storage::segments::sealed_until;
+use crate::storage::{Order, ScanLimit, Table, erasure, keys, state};
+use crate::wire::message::{Content, samples};
+
+const START: LogTime = LogTime::new(1_800_000_000_000);
+const EVER: std::ops::Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
+
+/// Follows tokio's paused time.
+#[derive(Debug)]
+struct Paused(Instant);
+
+impl Clock for Paused {
+    fn now(&self) -> LogTime {
+        START.plus_ms(self.0.elapsed().as_millis() as u64)
+    }
+}
+
+async fn sealing_soon(count: u32, bytes_max: Option<u64>) -> Vec<Node> {
+    let clock: Arc<dyn Clock> = Arc::new(Paused(Instant::now()));
+    start_in_memory_with(count, |config| {
+        config.clock = Arc::clone(&clock);
+        config.retention = Retention { age_ms_max: None, bytes_max };
+        config.limits.retention_interval = Duration::from_millis(500);
+        (config.sealing.after_ms, config.sealing.span_ms) = (1_000, 1_000);
+    })
+    .await
+}
+
+async fn until_sealed(nodes: &[Node], shard: ShardId) {
+    let next = nodes[0].cluster.stream_state(shard).await.expect("a leader").next;
+    let is_sealed = |node: &Node| sealed_until(&*node.cluster.shared.storage, shard) == Ok(next);
+    until("everything is sealed", async || nodes.iter().all(is_sealed)).await;
+}
+
+async fn send(cluster: &Cluster, device: &DeviceId, bodies: &[String]) {
+    let (session, _queue) = open(cluster, device).await;
+    let message = |body: &String| Content { body: body.clone().into(), ..Content::default() };
+    session.append(bodies.iter().map(|it| message(it).encode()).collect()).await.expect("stored");
+    session.close(None).await.expect("closed");
+}
+
+async fn items(cluster: &Cluster, device: &DeviceId, sources: Sources) -> Vec<StoredMessage> {
+    cluster.history(device, EVER, None, 1_000, sources).await.expect("a history")
+}
+
+#[tokio::test(start_paused = true)]
+async fn imports_that_race_or_are_repeated_after_sealing_store_each_reading_once() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    create(cluster, &pump).await;
+    let time = |minute: u64| START.minus_ms(minute * 60_000);
+    send(cluster, &pump, &[format!(r#"{{"ts":{},"t":1}}"#, time(7).get())]).await;
+    let import = async |minutes: std::ops::Range<u64>| {
+        let given = minutes.map(|minute| (time(minute), r#"{"t":2,"state":"on"}"#.to_owned()));
+        let done = cluster.import_readings(&pump, given.collect()).await.expect("imported");
+        (done.stored, done.duplicates)
+    };
+    let (one, other) = tokio::join!(import(0..1_000), import(0..1_000));
+    assert_eq!(BTreeSet::from([one, other]), [(0, 2_000), (1_999, 1)].into());
+    until_sealed(&nodes, shard(cluster, &pump)).await;
+    assert_eq!(import(7..8).await, (0, 2));
+    assert_eq!(import(900..1_100).await, (200, 200));
+    let stored = items(cluster, &pump, Sources::SAMPLES).await;
+    assert_eq!(stored.iter().flat_map(samples).count(), 1_101);
+
+    cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
+    create(cluster, &pump).await;
+    assert_eq!(import(0..10).await, (20, 0), "the former device's readings are not its own");
+    let own = cluster.own_history(&pump, EVER, None, 1, Sources::SAMPLES).await.expect("a page");
+    assert_eq!(own.iter().map(|item| samples(item).len()).collect::<Vec<_>>(), [10]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_takes_a_deleted_device_and_its_module_from_every_replica() {
+    let nodes = sealing_soon(3, None).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let (module, shard) = (pump.module(&"ai".parse().expect("legal")), shard(cluster, &pump));
+    let mut others = (0..100).map(|number| id(&format!("pump{number}")));
+    let other = others.find(|it| super::shard(cluster, it) == shard).expect("one in four is");
+    for device in [&pump, &module, &other] {
+        create(cluster, device).await;
+        send(cluster, device, &[r#"{"t":1}"#.to_owned()]).await;
+    }
+    until_sealed(&nodes, shard).await;
+    send(cluster, &pump, &[r#"{"t":2}"#.to_owned()]).await;
+    cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
+    let kept = items(cluster, &other, Sources::ALL).await;
+
+    assert!(cluster.erase(&pump).await.expect("erased") > 0);
+    for device in [&pump, &module] {
+        assert_eq!(items(cluster, device, Sources::ALL).await, []);
+        assert_eq!(cluster.newest_readings(device).await, Ok(Vec::new()));
+    }
+    assert_eq!(items(cluster, &other, Sources::ALL).await, kept);
+    for node in &nodes {
+        let storage = &*node.cluster.shared.storage;
+        let scrubbed = || erasure::scrubbed(storage).expect("readable").remove(&shard)?.erased;
+        until("the replica is scrubbed", async || scrubbed().is_some()).await;
+        let bytes = kept.iter().map(|item| item.message.bytes()).sum::<u64>();
+        assert_eq!(state::stream(storage, shard).expect("readable").bytes, bytes);
+        for table in Table::ALL {
+            let all = storage.scan(table, keys::shard(shard), Order::Ascending, ScanLimit::NONE);
+            let all = all.expect("readable").into_iter().flat_map(<[_; 2]>::from);
+            let names_it = |part: &[u8]| part.starts_with(b"pump") && !part[4].is_ascii_digit();
+            let left: Vec<_> = all.filter(|bytes| bytes.windows(5).any(names_it)).collect();
+            assert!(left.is_empty(), "{table:?}: {left:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_by_size_counts_compressed_bytes() {
+    const BYTES_MAX: u64 = 60_000;
+    let nodes = sealing_soon(1, Some(BYTES_MAX)).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    create(cluster, &pump).await;
+    let (shard, bodies) = (shard(cluster, &pump), vec!["x".repeat(200); 100]);
+    let stream = || state::stream(&*cluster.shared.storage, shard).expect("readable");
+    for _ in 0..100 {
+        send(cluster, &pump, &bodies).await;
+        until_sealed(&nodes, shard).await;
+        if stream().first > Offset::default() {
+            break;
+        }
+    }
+    assert!(stream().first > Offset::default(), "the limit has no effect");
+    assert!(stream().bytes > 3 * BYTES_MAX, "only {} bytes are left", stream().bytes);
+    let status = cluster.status().await.expect("a status");
+    let of_shard = status.shards.iter().find(|it| it.shard == Some(shard));
+    let occupancy = of_shard.and_then(|it| it.occupancy).expect("the leader has measured it");
+    assert!(occupancy.stored_bytes < 2 * BYTES_MAX && occupancy.bytes_per_day > Some(0));
+
+    // The shard is full, so an import goes no further than sealing has come.
+    let samples = |from| (from..from + 500).map(|ms| (LogTime::new(ms), r#"{"t":1}"#.to_owned()));
+    let import = async |from| cluster.import_readings(&pump, samples(from).collect()).await.is_ok();
+    until("there is room for an import", async || import(0).await).await;
+    let refused = cluster.import_readings(&pump, samples(500).collect()).await;
+    assert_eq!(refused, Err(Refusal::ImportMustWait { shard }.into()));
+    until("sealing has made room", async || import(500).await).await;
+}

@@ -1,0 +1,211 @@
+//! `drover import readings`: sends the readings of a file to the hub.
+//!
+//! A thread reads the file and collects the samples of each device. Several lanes send them, so that several shards work at once.
+//! A device always uses the same lane, because the hub would make two of its imports take turns.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use clap::Args;
+use drover_proto::admin::{ImportReadingsRequest, ImportedSamples};
+use futures::future::try_join_all;
+use jiff::tz::TimeZone;
+use serde_json::json;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use super::batches::{Batch, Batches, Counts};
+use super::table::Options;
+use super::{parquet_file, text_file};
+use crate::client::Client;
+use crate::output::{Output, counted, printable};
+use crate::{Failure, progress};
+
+const LANES: usize = 8;
+/// Batches that wait for each lane.
+const WAITING_MAX: usize = 32;
+/// A call ends with the batch that reaches one of these limits.
+const CALL_BYTES: usize = 512 * 1024;
+const CALL_DEVICES: usize = 256;
+/// A call is repeated for this long: enough for a failover.
+const PATIENCE: Duration = Duration::from_mins(1);
+/// A full shard makes an import wait until it has been sealed.
+const ROOM_PATIENCE: Duration = Duration::from_hours(2);
+const ROOM_PAUSE: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// CSV, JSON lines or Parquet. - reads CSV or JSON lines from standard input.
+    file: String,
+    /// The device of all readings, if the file names none. Write DEVICE/MODULE for a module.
+    #[arg(long, value_name = "ID")]
+    device: Option<String>,
+    /// The time zone of times that have none, such as Europe/Berlin or UTC.
+    #[arg(long, value_name = "NAME")]
+    zone: Option<String>,
+    /// The column with the times [default: ts, time, timestamp, datetime or date].
+    #[arg(long, value_name = "NAME")]
+    time_column: Option<String>,
+    /// The column with the devices [default: device or deviceId].
+    #[arg(long, value_name = "NAME", conflicts_with = "device")]
+    device_column: Option<String>,
+}
+
+pub(super) async fn call(
+    arguments: Arguments,
+    client: &Client,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    let Arguments { file, device, zone, time_column, device_column } = arguments;
+    let zone = zone.map(|name| {
+        let problem = format!("there is no time zone {name}: use one such as Europe/Berlin");
+        TimeZone::get(&name).map_err(|_| Failure::Usage(problem))
+    });
+    let options = Options { device, zone: zone.transpose()?, time_column, device_column };
+    // Only a hub that has answered once is waited for.
+    client.call(ImportReadingsRequest::default()).await?;
+
+    let counts = Arc::new(Counts::default());
+    let (senders, lanes): (Vec<_>, Vec<_>) = (0..LANES).map(|_| mpsc::channel(WAITING_MAX)).unzip();
+    let (mut batches, (done, ended)) =
+        (Batches::new(senders, Arc::clone(&counts)), oneshot::channel());
+    // Unlike a task, a thread that waits for standard input does not delay the end of the program.
+    std::thread::spawn(move || {
+        let read = read(&file, options, &mut batches);
+        batches.finish();
+        let problem = |problem| Failure::Usage(format!("cannot import {file}: {problem}"));
+        done.send(read.map_err(problem)).ok();
+    });
+    let work = async {
+        try_join_all(lanes.into_iter().map(|lane| send(lane, client, &counts))).await?;
+        ended.await.unwrap_or_else(|_| Err(Failure::Failed("the file is damaged".to_owned())))
+    };
+    let outcome = progress::show(|| summary(&counts), work).await;
+    let [stored, duplicates, broken] =
+        [&counts.stored, &counts.duplicates, &counts.broken].map(|count| count.load(Relaxed));
+    if outcome.is_err() && stored > 0 {
+        eprintln!("drover: the import broke off with {}: repeat it to go on", summary(&counts));
+    }
+    outcome?;
+    let result = json!({"stored": stored, "duplicates": duplicates, "brokenLines": broken});
+    out.either(&result, &summary(&counts))?;
+    if broken > 0 {
+        return Err(Failure::Failed("mend the broken lines, and repeat the command".to_owned()));
+    }
+    Ok(())
+}
+
+fn summary(counts: &Counts) -> String {
+    format!(
+        "{} read, {} stored, {} skipped, {}",
+        counted(counts.lines.load(Relaxed), "line"),
+        counted(counts.stored.load(Relaxed), "reading"),
+        counted(counts.duplicates.load(Relaxed), "duplicate"),
+        counted(counts.broken.load(Relaxed), "broken line"),
+    )
+}
+
+fn read(path: &str, options: Options, batches: &mut Batches) -> Result<(), String> {
+    let file = (path != "-").then(|| File::open(path)).transpose().map_err(|it| it.to_string())?;
+    let source: Box<dyn Read> = match &file {
+        Some(file) => Box::new(file),
+        None => Box::new(std::io::stdin()),
+    };
+    let mut source = BufReader::with_capacity(64 * 1024, source);
+    if !source.fill_buf().map_err(|error| error.to_string())?.starts_with(b"PAR1") {
+        return text_file::read(source, options, batches);
+    }
+    drop(source);
+    parquet_file::read(file.ok_or("Parquet cannot be read from a pipe")?, options, batches)
+}
+
+/// Sends the batches of one lane, until the file has ended.
+async fn send(
+    mut lane: mpsc::Receiver<Batch>,
+    client: &Client,
+    counts: &Counts,
+) -> Result<(), Failure> {
+    let mut next = lane.recv().await;
+    while let Some(first) = next.take() {
+        let (mut bytes, mut call) = (first.bytes, vec![first]);
+        while bytes < CALL_BYTES
+            && call.len() < CALL_DEVICES
+            && let Ok(batch) = lane.try_recv()
+        {
+            if call.iter().any(|earlier| earlier.device == batch.device) {
+                next = Some(batch);
+                break;
+            }
+            bytes += batch.bytes;
+            call.push(batch);
+        }
+        send_patiently(call, client, counts).await?;
+        if next.is_none() {
+            next = lane.recv().await;
+        }
+    }
+    Ok(())
+}
+
+/// Repeats the batches whose outcome is unknown. The hub drops what it has already stored.
+async fn send_patiently(
+    mut batches: Vec<Batch>,
+    client: &Client,
+    counts: &Counts,
+) -> Result<(), Status> {
+    let since = Instant::now();
+    loop {
+        let devices = batches.iter().map(Batch::request).collect();
+        let mut failure = None;
+        match client.call(ImportReadingsRequest { devices }).await {
+            Ok(answer) => {
+                for (batch, result) in std::mem::take(&mut batches).into_iter().zip(answer.results)
+                {
+                    if let Err(status) = count(&batch, result, counts) {
+                        failure = Some(status);
+                        batches.push(batch);
+                    }
+                }
+            }
+            Err(status) => failure = Some(status),
+        }
+        match failure {
+            None => return Ok(()),
+            Some(status)
+                if status.code() == Code::ResourceExhausted && since.elapsed() < ROOM_PATIENCE =>
+            {
+                eprintln!("drover: waiting: {}", printable(status.message()));
+                sleep((since.elapsed() / 10).clamp(PAUSE, ROOM_PAUSE)).await;
+            }
+            Some(status) if passes(&status) && since.elapsed() < PATIENCE => sleep(PAUSE).await,
+            Some(status) => return Err(status),
+        }
+    }
+}
+
+/// Fails if the batch was neither stored nor refused for its content.
+fn count(batch: &Batch, result: ImportedSamples, counts: &Counts) -> Result<(), Status> {
+    if let Some(error) = result.error {
+        let code = Code::from(error.code);
+        if !matches!(code, Code::NotFound | Code::InvalidArgument) {
+            return Err(Status::with_details(code, error.message, "from the hub".into()));
+        }
+        counts.refuse_device(batch, &error.message);
+    }
+    for refused in result.refused {
+        batch.lines_of(refused.index).for_each(|line| counts.report(line, &refused.problem));
+    }
+    counts.stored.fetch_add(result.stored, Relaxed);
+    counts.duplicates.fetch_add(result.duplicates, Relaxed);
+    Ok(())
+}
+
+fn passes(status: &Status) -> bool {
+    let passing = [Code::DeadlineExceeded, Code::Unknown, Code::Aborted];
+    crate::follow::passes(status) || passing.contains(&status.code())
+}

@@ -1,0 +1,95 @@
+//! What the type of a device says about its readings: their labels, units and decimals, and which are counters.
+
+use std::collections::BTreeMap;
+
+use drover_core::definitions::{Content, DeviceType, Kind, ReadingType, Spec};
+use drover_core::json::parse_object;
+use drover_proto::admin::{Bucket, GetDefinitionRequest, GetTwinRequest};
+use serde_json::Value;
+
+use crate::client::Client;
+use crate::plot;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Meaning {
+    pub(super) label: String,
+    pub(super) unit: String,
+    decimals: Option<u32>,
+    pub(super) counter: bool,
+}
+
+/// By the names of the readings. Empty if the device has no type or the type cannot be read: readings are useful without it.
+pub(super) async fn of(client: &Client, device: &str, module: &str) -> BTreeMap<String, Meaning> {
+    let read = async {
+        let request = GetTwinRequest { device_id: device.to_owned(), module_id: module.to_owned() };
+        let tags: Value = serde_json::from_str(&client.call(request).await.ok()?.tags).ok()?;
+        let (kind, name) =
+            (Kind::DeviceType.name().to_owned(), tags[DeviceType::TAG].as_str()?.to_owned());
+        let definition = client.call(GetDefinitionRequest { kind, name }).await.ok()?;
+        let document = parse_object(definition.document.as_bytes()).ok()?;
+        let content = Content::read(Kind::DeviceType, document).ok()?;
+        let Spec::DeviceType(found) = content.spec() else { return None };
+        Some(found.readings.iter().map(|(name, it)| (name.clone(), Meaning::of(it))).collect())
+    };
+    read.await.unwrap_or_default()
+}
+
+impl Meaning {
+    fn of(reading: &ReadingType) -> Self {
+        let ReadingType { label, unit, decimals, is_counter } = reading.clone();
+        Self {
+            label: label.unwrap_or_default(),
+            unit: unit.unwrap_or_default(),
+            decimals,
+            counter: is_counter,
+        }
+    }
+
+    pub(super) fn number(&self, number: f64) -> String {
+        let fixed = |decimals| format!("{number:.0$}", decimals as usize);
+        self.decimals.map_or_else(|| plot::number(number), fixed)
+    }
+
+    /// A JSON value. It keeps the digits that the device sent, unless the type gives decimals.
+    pub(super) fn value(&self, json: &str) -> String {
+        let number = number_in(json).filter(|_| self.decimals.is_some());
+        number.map_or_else(|| json.to_owned(), |number| self.number(number))
+    }
+}
+
+/// How much a counter has grown. After a reset it counts from zero. Only one reset in each bucket is seen.
+pub(super) fn increase(buckets: &[Bucket]) -> f64 {
+    let turns = |bucket: &Bucket| {
+        let (first, last) = (number_in(&bucket.first)?, number_in(&bucket.last)?);
+        let peak = bucket.greatest.filter(|peak| *peak > last).unwrap_or(first);
+        Some([first, peak, bucket.least.filter(|least| *least < first).unwrap_or(last), last])
+    };
+    let values: Vec<_> = buckets.iter().filter_map(turns).flatten().collect();
+    values
+        .windows(2)
+        .fold(0.0, |sum, two| sum + if two[1] < two[0] { two[1] } else { two[1] - two[0] })
+}
+
+/// A text that is a number counts as that number.
+fn number_in(json: &str) -> Option<f64> {
+    serde_json::from_str(json.trim_matches('"')).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_counter_that_is_reset_keeps_growing() {
+        let bucket = |[first, least, greatest, last]: [f64; 4]| Bucket {
+            first: first.to_string(),
+            least: Some(least),
+            greatest: Some(greatest),
+            last: last.to_string(),
+            ..Bucket::default()
+        };
+        let (rising, reset) = (bucket([10.0, 10.0, 14.0, 14.0]), bucket([15.0, 1.0, 20.0, 3.0]));
+        let total = increase(&[rising, Bucket::default(), reset, bucket([2.0; 4])]);
+        assert_eq!(total.to_string(), "15");
+    }
+}

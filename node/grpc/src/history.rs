@@ -1,0 +1,94 @@
+//! The gRPC service `drover.admin.v1.History`: imports readings, and erases devices.
+
+use drover_cluster::Error;
+use drover_core::definitions::{Kind, Receiver};
+use drover_core::ids::LogTime;
+use drover_proto::admin::history_server::History;
+use drover_proto::admin::{
+    DeviceSamples, EraseDeviceRequest, EraseDeviceResponse, ImportReadingsRequest,
+    ImportReadingsResponse, ImportedSamples, RefusedSample,
+};
+use futures::{StreamExt as _, stream};
+use tonic::{Code, Request, Response, Status};
+
+use super::convert;
+use super::service::{Reply, Service};
+use super::status::{self, Invalid};
+
+const DEVICES_MAX: usize = 1_000;
+/// Devices of one call that are imported at the same time: enough to share an fsync.
+const DEVICES_AT_ONCE: usize = 32;
+const ROUTES_AT_ONCE: u32 = 1_000;
+
+#[tonic::async_trait]
+impl History for Service {
+    async fn import_readings(
+        &self,
+        request: Request<ImportReadingsRequest>,
+    ) -> Reply<ImportReadingsResponse> {
+        let devices = request.into_inner().devices;
+        if devices.len() > DEVICES_MAX {
+            return Err(status::of(Invalid::new("devices", format!("give at most {DEVICES_MAX}"))));
+        }
+        let import = |samples| async move {
+            self.import(samples).await.unwrap_or_else(|status| ImportedSamples {
+                error: Some(status::bulk_error(&status)),
+                ..ImportedSamples::default()
+            })
+        };
+        let results = stream::iter(devices).map(import).buffered(DEVICES_AT_ONCE).collect().await;
+        Ok(Response::new(ImportReadingsResponse { results }))
+    }
+
+    async fn erase_device(
+        &self,
+        request: Request<EraseDeviceRequest>,
+    ) -> Reply<EraseDeviceResponse> {
+        let EraseDeviceRequest { device_id, module_id } = request.into_inner();
+        let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
+        let bytes = self.cluster.erase(&device).await.map_err(status::of)?;
+        let files = match self.uploads.as_ref().filter(|_| !device.is_module()) {
+            None => 0,
+            Some(uploads) => uploads.erase(&device).await.map_err(|problem| {
+                let text = format!("the messages are erased, but not the uploads: {problem}");
+                status::refused(Code::Unavailable, "UPLOADS_NOT_ERASED", &text)
+            })?,
+        };
+        let exists = self.cluster.credentials(&device).await.map_err(status::of)?.is_some();
+        let out_of_reach = self.out_of_reach().map_err(status::of)?;
+        Ok(Response::new(EraseDeviceResponse { bytes, files, out_of_reach, exists }))
+    }
+}
+
+impl Service {
+    async fn import(&self, given: DeviceSamples) -> Result<ImportedSamples, Status> {
+        let device = convert::identity(&given.device_id, &given.module_id).map_err(status::of)?;
+        let samples = given.samples.into_iter();
+        let samples = samples.map(|sample| (LogTime::new(sample.time_ms), sample.values)).collect();
+        let done = self.cluster.import_readings(&device, samples).await.map_err(status::of)?;
+        let refused = done.refused.into_iter();
+        let refused =
+            refused.map(|(index, problem)| RefusedSample { index: index as u32, problem });
+        let (stored, duplicates) = (done.stored, done.duplicates);
+        Ok(ImportedSamples { stored, duplicates, refused: refused.collect(), error: None })
+    }
+
+    /// Routes are named without their URLs, which only administrators of the cluster may read.
+    fn out_of_reach(&self) -> Result<Vec<String>, Error> {
+        let mut places = vec!["backups that were made before now".to_owned()];
+        let mut after: Option<String> = None;
+        loop {
+            let routes = self.cluster.definitions(Kind::Route, after.as_deref(), ROUTES_AT_ONCE)?;
+            let Some(last) = routes.last() else { break };
+            after = Some(last.name.clone());
+            places.extend(routes.iter().filter_map(|definition| {
+                let receiver = definition.route()?.receiver;
+                let place = if receiver == Receiver::Files { "archive" } else { "receiver" };
+                let place = format!("the {place} of the route {}", definition.name);
+                (receiver != Receiver::BuiltIn).then_some(place)
+            }));
+        }
+        places.push("receivers of deleted routes, and clients that have read the data".to_owned());
+        Ok(places)
+    }
+}

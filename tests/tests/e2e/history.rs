@@ -1,0 +1,169 @@
+//! Tests the import of readings, the erasure of a device, and device types, through the command line.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use drover_chaos::http::metric;
+use drover_tests::clients::Device;
+use drover_tests::https::Https;
+use drover_tests::nodes::{Nodes, program};
+use drover_tests::programs::{self, python};
+use drover_tests::until;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use crate::archive::SEALED_SOON;
+use crate::https::begin;
+use crate::revocation::run;
+
+fn files_in(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] }).collect()
+}
+
+/// The counts that an import prints, and its standard error.
+async fn import(arguments: &[String], file: &Path, options: &[&str]) -> Result<(Value, String)> {
+    let mut command = Command::new(program()?);
+    command.args(["import", "readings", "--json"]).arg(file).args(options).args(arguments);
+    let output = programs::output(&mut command).await?;
+    let said = String::from_utf8(output.stderr)?;
+    let counts: Value = serde_json::from_slice(&output.stdout).with_context(|| said.clone())?;
+    assert_eq!(output.status.success(), counts["brokenLines"] == 0, "{said}");
+    Ok((json!([counts["stored"], counts["duplicates"], counts["brokenLines"]]), said))
+}
+
+async fn sql(nodes: &Nodes, statement: &str) -> Result<String> {
+    let csv = nodes.drover(0, &["sql", statement, "--csv"]).await?;
+    Ok(csv.lines().skip(1).collect::<Vec<_>>().join(" "))
+}
+
+#[tokio::test]
+async fn an_import_survives_broken_lines_a_failover_and_being_repeated() -> Result<()> {
+    const ROWS: u64 = 12_000;
+    let (mut nodes, folder) = (Nodes::start(3).await?, tempfile::tempdir()?);
+    let (file, at_node) = (|name| folder.path().join(name), nodes.cli_arguments(0)?);
+    for device in ["pump", "m0", "m1", "m2", "m3", "m4", "m5"] {
+        nodes.admin(0)?.create_device(device).await?;
+    }
+    for source in ["telemetry", "imports"] {
+        let to = format!("file://{}/{source}", folder.path().display());
+        let options = format!("--source {source} --format parquet --every 1 --from-beginning");
+        run(&nodes, &format!("routes put {source} --to {to} {options}")).await?;
+    }
+
+    programs::run(python("write_parquet.py").arg(folder.path())).await?;
+    let local = ["--device", "pump", "--zone", "Europe/Berlin"];
+    assert_eq!(import(&at_node, &file("pandas.parquet"), &local).await?.0, json!([3, 0, 0]));
+    assert_eq!(import(&at_node, &file("duckdb.parquet"), &[]).await?.0, json!([2, 1, 0]));
+    let pump = "SELECT value FROM readings WHERE device = 'pump' AND name = 't' ORDER BY time";
+    assert_eq!(sql(&nodes, pump).await?, "21.1 0.25 0.5");
+    let archived = async || {
+        let mut duplicates = 0;
+        for archive in files_in(&file("imports")) {
+            let (counts, _) = import(&at_node, &archive, &[]).await.ok()?;
+            assert_eq!(counts[0], 0, "{archive:?}");
+            duplicates += counts[1].as_u64()?;
+        }
+        Some(duplicates)
+    };
+    until("the archive has all five readings", archived, |found| *found == Some(5)).await;
+    assert_eq!(files_in(&file("telemetry")), [""; 0].map(PathBuf::from));
+
+    let mut csv = "device,time,t\nm0,yesterday,1\nm0,4102444800,1\nghost,1600000000,1\n".to_owned();
+    for row in 0..ROWS {
+        writeln!(csv, "m{},{},{row}", row % 6, 1_600_000_000 + row)?;
+    }
+    fs::write(file("big.csv"), csv)?;
+    // The frozen node leads some shards. The outcome of the imports that are sent to it stays unknown.
+    nodes.freeze(1)?;
+    let stored = async || sql(&nodes, "SELECT count(*) FROM readings WHERE device <> 'pump'").await;
+    let (counts, said) = import(&at_node, &file("big.csv"), &[]).await?;
+    assert_eq!(counts[2], 3, "{said}");
+    for report in [
+        "line 2: yesterday is no time",
+        "line 3: its time is in the future",
+        "line 4: there is no device ghost",
+    ] {
+        assert!(said.contains(report), "{said}");
+    }
+    assert_eq!(import(&at_node, &file("big.csv"), &[]).await?.0, json!([0, ROWS, 3]));
+    assert_eq!(stored().await?, ROWS.to_string());
+    nodes.kill(1)?;
+    let device: Value = serde_json::from_str(&run(&nodes, "devices get m0 --json").await?)?;
+    assert_eq!(device["lastActivityTime"], Value::Null, "{device}");
+    Ok(())
+}
+
+/// Whether a file in the folder has a part of these bytes. No compression changes random ones.
+fn has(folder: &Path, random: &[u8]) -> bool {
+    let parts: Vec<_> = random.chunks(1_000).map(|chunk| &chunk[..16]).collect();
+    let mut contents = files_in(folder).into_iter().filter_map(|file| fs::read(file).ok());
+    contents.any(|bytes| bytes.windows(16).any(|window| parts.contains(&window)))
+}
+
+#[tokio::test]
+async fn an_erased_device_leaves_no_byte_on_the_disk_even_if_the_node_restarts() -> Result<()> {
+    let uploads = tempfile::tempdir()?;
+    let url = format!("file://{}", uploads.path().display());
+    let mut nodes =
+        Nodes::start_with(1, &[SEALED_SOON[0], SEALED_SOON[1], ("uploads.url", &url)]).await?;
+    let [sealed, fresh, kept] = [(); 3].map(|()| rand::random::<[u8; 4_000]>());
+    let key = nodes.admin(0)?.create_device("camera").await?;
+    let mut camera = Device::connect(nodes.mqtt(0), "camera", &key).await?;
+    camera.publish(&camera.events(), &sealed).await?;
+    let mut https = Https::log_in(nodes.https(0), &nodes.tls()?, "camera", &key).await?;
+    let (_, path) = begin(&mut https, "camera", "faces/1.jpg").await?;
+    assert_eq!(https.ask(&format!("PUT {path}"), &[], b"x").await?.status, 201);
+    let (neighbour, _) = crate::isolation::neighbour(&nodes, "camera").await?;
+    let key = nodes.admin(0)?.create_device(&neighbour).await?;
+    let mut other = Device::connect(nodes.mqtt(0), &neighbour, &key).await?;
+    other.publish(&other.events(), &kept).await?;
+
+    // The other device gets a type while it is connected.
+    let document = r#"{"time":"at","timeZone":"Europe/Berlin"}"#;
+    let put = async |document: &str| {
+        nodes.drover(0, &["definitions", "put", "device-type", "logger", document]).await
+    };
+    let refused = put(&document.replace("Berlin", "Nowhere")).await.expect_err("no such zone");
+    assert!(refused.to_string().contains("there is no time zone"), "{refused}");
+    put(document).await?;
+    let at = time::OffsetDateTime::now_utc().date() - time::Duration::days(2);
+    let body = json!({ "at": format!("{at} 12:00:00"), "t": 1 }).to_string();
+    other.send(&body).await?;
+    run(&nodes, &format!(r#"twins patch {neighbour} --tags {{"deviceType":"logger"}}"#)).await?;
+    let oldest = async || {
+        other.send(&body).await.ok()?;
+        sql(&nodes, "SELECT min(time) AT TIME ZONE 'Europe/Berlin' FROM readings WHERE name = 't'")
+            .await
+            .ok()
+    };
+    until("the type takes effect", oldest, |time| *time == Some(format!("{at}T12:00:00"))).await;
+
+    let segments = async || {
+        metric(&nodes.get(0, "/metrics").await.ok()?, "drover_storage_sealed_messages_total")
+    };
+    until("the first message is in a segment", segments, |count| *count >= Some(3.0)).await;
+    camera.publish(&camera.events(), &fresh).await?;
+    assert!(has(&nodes.data(0), &sealed) && has(&nodes.data(0), &fresh));
+    run(&nodes, "devices delete camera").await?;
+    run(&nodes, "routes put erp --to https://localhost:1/ --disabled").await?;
+    let said = run(&nodes, "devices erase camera").await?;
+    assert!(said.contains("1 uploaded file") && said.contains("the route erp"), "{said}");
+    assert_eq!(run(&nodes, "devices log camera").await?, "");
+    assert!(!uploads.path().join("camera").exists());
+
+    nodes.kill(0)?;
+    nodes.restart(0)?;
+    let scrubbed = async || nodes.log(0).contains("erased data has been removed");
+    until("the node has scrubbed its disk", scrubbed, |is_done| *is_done).await;
+    let found = [sealed, fresh, kept].map(|bytes| has(&nodes.data(0), &bytes));
+    assert_eq!(found, [false, false, true]);
+    let status = run(&nodes, "cluster status").await?;
+    assert!(
+        status.contains("kept for 400 days; ") && status.contains("fit at the present rate"),
+        "{status}"
+    );
+    Ok(())
+}
