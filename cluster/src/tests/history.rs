@@ -144,9 +144,11 @@ async fn the_limit_by_size_counts_compressed_bytes() {
 
     // The shard is full, so an import goes no further than sealing has come.
     let samples = |from| (from..from + 500).map(|ms| (LogTime::new(ms), r#"{"t":1}"#.to_owned()));
-    let import = async |from| cluster.import_readings(&pump, samples(from).collect()).await.is_ok();
-    until("there is room for an import", async || import(0).await).await;
-    let refused = cluster.import_readings(&pump, samples(500).collect()).await;
-    assert_eq!(refused, Err(Refusal::ImportMustWait { shard }.into()));
-    until("sealing has made room", async || import(500).await).await;
+    let import = async |from| cluster.import_readings(&pump, samples(from).collect()).await;
+    let mut from = 0;
+    while import(from).await != Err(Refusal::ImportMustWait { shard }.into()) {
+        from += 500;
+        assert!(from < 100_000, "no import had to wait");
+    }
+    until("sealing has made room", async || import(from).await.is_ok()).await;
 }

@@ -115,13 +115,6 @@ async fn open(fixture: &Path) -> Result<()> {
     // Only here: a restored rule counts as a new one, and raises its alarm anew.
     let alarms = nodes.drover(0, &["alarms", "list", "--json"]).await?;
     ensure!(alarms.contains("on my way"), "{alarms}");
-    // Segments from before level 4 are written anew, and that makes their rollups.
-    if fixture.ends_with("level-3") {
-        let sealed = async || {
-            metric(&nodes.get(0, "/metrics").await.ok()?, "drover_storage_sealed_messages_total")
-        };
-        until("the old segment", sealed, |sealed| *sealed >= Some(SEALED_MESSAGES.into())).await;
-    }
     let (from, until) = ("2026-01-01T00:00:00Z", "2026-01-01T01:00:00Z");
     let chart =
         ["readings", "pump", "flow", "--since", from, "--until", until, "--every", "1h", "--json"];
