@@ -30,7 +30,9 @@ async function uploads(page, given) {
   await page.getByLabel('Name', { exact: true }).fill(MARKUP);
   await resume.click();
   await page.getByRole('alert').getByText(/name/i).waitFor();
+  say('refused');
   await page.look('upload');
+  say('inspected');
   await page.getByLabel('Name', { exact: true }).fill('pump');
   await page.getByLabel('Only from these versions').fill('1.0');
   await resume.click();
@@ -54,6 +56,7 @@ module.exports = {
     await page.link('Firmware').click();
     await page.answer('^1.0 is on 67 % of devices');
     await page.getByRole('link', { name: MARKUP }).waitFor();
+    say('signed in');
     await uploads(page, given);
     say('uploaded');
 
@@ -65,6 +68,7 @@ module.exports = {
     await page.getByText('More:').click();
     await page.getByLabel('Wait for approval').check();
     await page.look('form');
+    say('inspected');
     await page.button('Start campaign').click();
     await offered(page);
     await page.button('Approve phase 2').waitFor();

@@ -41,7 +41,10 @@ async fn a_person_uploads_firmware_and_sees_its_campaign_stop_and_roll_back() ->
     let mut given = given(&nodes)?;
     given["reader"] = json!({ "policy": "serviceRead", "key": reader_key(&nodes).await? });
     let mut person = person("firmware", &given)?;
-    person.says("uploaded").await?;
+    // Each step has its own deadline, because a browser on a busy machine is slow.
+    for step in ["signed in", "refused", "inspected", "uploaded", "inspected"] {
+        person.says(step).await?;
+    }
 
     let first = person.says("offered").await?;
     answer(&first, Some("2.0"), running("2.0")).await;
