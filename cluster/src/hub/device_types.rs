@@ -6,6 +6,7 @@ use drover_core::document::{Object, Value};
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::readings::clock::{BEHIND_MS_MAX, Zone};
 use drover_core::readings::layout::Layout;
+use drover_core::readings::rollup::DAY_MS;
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 use time::UtcOffset;
@@ -15,8 +16,7 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::reads::history::GetDeviceType;
 use crate::wire::message::Content;
-
-const DAY_MS: u64 = 24 * 3_600_000;
+use crate::wire::zones;
 
 impl Cluster {
     /// Adds the layout of the device's type to its messages, if that has one.
@@ -57,8 +57,7 @@ impl Cluster {
 /// Refuses a type with an unknown time zone. The core cannot, because it has no database of zones.
 pub(super) fn check_zone(document: &Object) -> Result<(), Error> {
     let zone = document.get("timeZone").and_then(Value::as_text);
-    let Some(zone) = zone.filter(|zone| TimeZone::get(zone).is_err()) else { return Ok(()) };
-    let problem = format!("there is no time zone {zone}: use one such as Europe/Berlin");
+    let Some(problem) = zone.and_then(zones::problem) else { return Ok(()) };
     Err(Error::Invalid { field: "timeZone".to_owned(), problem })
 }
 

@@ -3,6 +3,7 @@
 //! A segment counts with its [`Weight`]. All other items count as they were sent.
 
 use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::readings::rollup::DAY_MS;
 use drover_core::stream::Stream;
 use drover_proto::record::{self, Weight};
 
@@ -12,7 +13,6 @@ use super::stream::{self, between_cuts};
 use super::{Error, Order, ScanLimit, Storage, Table, keys};
 use crate::wire::record::chunk_end;
 
-const DAY_MS: u64 = 24 * 3_600_000;
 /// The rate is a mean over this time, so that a weekend does not distort it.
 const RATE_OVER_MS: u64 = 7 * DAY_MS;
 /// A shorter time says nothing about a day.

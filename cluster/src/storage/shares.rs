@@ -108,7 +108,7 @@ fn counted(
 }
 
 /// A segment is as old as its last message.
-fn last_at(chunk: &record::Chunk) -> LogTime {
+pub(super) fn last_at(chunk: &record::Chunk) -> LogTime {
     LogTime::new(chunk.segment.as_ref().map_or(chunk.at_ms, |segment| segment.last_at_ms))
 }
 

@@ -8,6 +8,7 @@ use drover_proto::record;
 
 use super::Segment;
 use super::seal::{Seal, Sealing, Size};
+use crate::storage::shares::last_at;
 use crate::storage::stream::{self, View, between_cuts};
 use crate::storage::{Error, Storage};
 use crate::wire::record::chunk_end;
@@ -154,10 +155,6 @@ fn size(chunk: &record::Chunk) -> (u64, u64) {
     let size =
         |segment: &record::Segment| (segment.rows, segment.weight.unwrap_or_default().item_bytes);
     chunk.segment.as_ref().map_or((0, 0), size)
-}
-
-fn last_at(chunk: &record::Chunk) -> LogTime {
-    LogTime::new(chunk.segment.as_ref().map_or(chunk.at_ms, |segment| segment.last_at_ms))
 }
 
 fn renewed(

@@ -65,7 +65,7 @@ const FIRST_READING_ID: i32 = 1 << 16;
 
 const PAGE_BYTES: usize = 64 * 1024;
 const PAGE_ROWS: usize = 4 * 1024;
-/// Whoever reads one shape loads the whole dictionary.
+/// The reader loads the whole dictionary, even for one shape.
 const SHAPES_BYTES: usize = 32 * 1024;
 /// Level 3 is the default of Zstandard.
 const ZSTD_LEVEL: i32 = 3;
