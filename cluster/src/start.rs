@@ -109,6 +109,7 @@ impl Cluster {
             leases: Leases::default(),
             layouts: Layouts::default(),
             occupancy: Mutex::default(),
+            reported: Mutex::default(),
             device_problems: DeviceProblems::default(),
             flow_control: FlowControl::default(),
             closing,

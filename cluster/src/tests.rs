@@ -14,6 +14,7 @@ mod members;
 mod methods;
 mod modules;
 mod network;
+mod old_segments;
 mod partition;
 mod past;
 mod presence;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use datafusion::arrow::array::RecordBatch;
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::GreedyMemoryPool;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
@@ -44,6 +45,9 @@ const BATCH_ROWS: usize = 4_096;
 const BATCHES_MAX: usize = 2;
 /// A query that ignores its deadline for this long is left to the watchdog.
 const CANCEL_GRACE: Duration = Duration::from_secs(1);
+/// The rules for a physical plan that is a chain. It is valid as it is planned, and the other rules take longer than they save.
+const CHAIN_RULES: [&str; 3] =
+    ["CombinePartialFinalAggregate", "EnsureCooperative", "SanityCheckPlan"];
 
 /// The SQL engine of a node. Cheap to clone.
 #[derive(Clone)]
@@ -54,6 +58,8 @@ struct Shared {
     state: SessionState,
     /// The same with one partition. To spread the rows of one device over threads costs more than it saves.
     serial: SessionState,
+    /// The same with only [`CHAIN_RULES`].
+    chain: SessionState,
     tables: tables::Tables,
     catalog: Catalog,
     threads: Handle,
@@ -68,6 +74,7 @@ impl Engine {
         Self(Opaque::new(Arc::new(Shared {
             state: initial_state(PARTITIONS),
             serial: initial_state(1),
+            chain: for_chains(initial_state(1)),
             catalog: Catalog::new(&tables, binder::signatures()),
             tables,
             threads,
@@ -99,6 +106,25 @@ fn initial_state(partitions: usize) -> SessionState {
     // The rows of a series or of VALUES stay in their order.
     config.options_mut().optimizer.enable_round_robin_repartition = false;
     SessionStateBuilder::new().with_config(config).build()
+}
+
+fn for_chains(state: SessionState) -> SessionState {
+    let mut rules = state.physical_optimizers().to_vec();
+    rules.retain(|rule| CHAIN_RULES.contains(&rule.name()));
+    SessionStateBuilder::new_from_existing(state).with_physical_optimizer_rules(rules).build()
+}
+
+/// Whether each step of a plan has at most one input, and needs no order in it.
+fn is_chain(plan: &LogicalPlan) -> Result<bool> {
+    use LogicalPlan::{Aggregate, Filter, Limit, Projection, Sort, SubqueryAlias, TableScan};
+    let end = plan.apply_with_subqueries(|step| {
+        Ok(match step {
+            TableScan(_) | Filter(_) | Projection(_) | Aggregate(_) | Sort(_) | Limit(_)
+            | SubqueryAlias(_) => TreeNodeRecursion::Continue,
+            _ => TreeNodeRecursion::Stop,
+        })
+    })?;
+    Ok(end != TreeNodeRecursion::Stop)
 }
 
 /// The statements of one client, one after the other.
@@ -220,7 +246,7 @@ async fn compute(
 
 /// Queries never spill to disk. One that does not fit into its memory fails.
 async fn start(
-    Shared { state, serial, budget, .. }: &Shared,
+    Shared { state, serial, chain, budget, .. }: &Shared,
     plan: &LogicalPlan,
     cancellation: Cancellation,
 ) -> Result<SendableRecordBatchStream> {
@@ -230,6 +256,7 @@ async fn start(
         .with_memory_pool(Arc::new(GreedyMemoryPool::new(budget.memory)))
         .build_arc()?;
     let plan = rewrites::rewrite(tables::group_by_numbers(state.optimize(plan)?)?)?;
+    let serial = if is_chain(&plan)? { chain } else { serial };
     let state = if tables::reads_one_device(&plan)? { serial } else { state };
     let state = &*rewrites::with_top_rows(state, &plan)?;
     let plan = cancellation::plan(state, plan, cancellation).await?;

@@ -16,6 +16,7 @@ use super::stream_tail::Publisher;
 use super::view::View;
 use super::working_set::WorkingSet;
 use super::{mailbox, mutant, thinning};
+use crate::storage::former::Reuse;
 use crate::storage::segments::cut::{self, Cause};
 use crate::storage::segments::seal;
 use crate::storage::{
@@ -32,6 +33,7 @@ pub(crate) struct ShardState {
     stream: Stream,
     /// Collected, and not stored yet.
     writes: Vec<Write>,
+    reuse: Reuse,
     stream_end: watch::Sender<Offset>,
     tail: Publisher,
 }
@@ -42,7 +44,8 @@ impl ShardState {
         let (stream_end, end) = watch::channel(Offset::default());
         let (tail, readers) = Publisher::new();
         let (records, stream) = (WorkingSet::new(Arc::clone(&storage), shard), Stream::default());
-        let state = Self { shard, storage, records, stream, writes: Vec::new(), stream_end, tail };
+        let (writes, reuse) = (Vec::new(), Reuse::default());
+        let state = Self { shard, storage, records, stream, writes, reuse, stream_end, tail };
         (state, View { stream_end: end, tail: readers, ..View::default() })
     }
 
@@ -69,6 +72,7 @@ impl ShardState {
         writes.push(position);
         self.storage.write(storage::Batch { writes })?;
         self.records.settle();
+        self.reuse = Reuse::default();
         self.publish();
         Ok(())
     }
@@ -172,7 +176,7 @@ impl ShardState {
         at: LogTime,
     ) -> Result<(Outcome, Vec<Effect>), Error> {
         let records = self.records.load(id, change, at)?;
-        let feedback_from = self.stream.feedback.next;
+        let (next, feedback_from) = (self.stream.next, self.stream.feedback.next);
         let origin =
             |records: &Records| records.device.as_ref().map(|device| Origin::new(device, change));
         let before = origin(records);
@@ -183,6 +187,9 @@ impl ShardState {
         // This cannot wait for the next flush: by then the device may exist again.
         if before.is_some() && records.device.is_none() {
             self.writes.push(rules::forget(self.shard, id));
+            self.writes.extend(self.reuse.deleted(&*self.storage, self.shard, id)?);
+        } else if before.is_none() && records.device.is_some() && self.stream.retired > 0 {
+            self.writes.extend(self.reuse.created(&*self.storage, self.shard, id, next)?);
         }
         let retagged = applied.retagged.as_ref();
         self.writes

@@ -7,11 +7,14 @@ use std::ops::Range;
 use drover_core::change::Refusal;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
+use drover_core::readings;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::reads::devices::GetCredentials;
-use crate::reads::history::{ListRemembered, PlanErasure};
+use crate::reads::history::{GetFormer, ListRemembered, PlanErasure};
+pub use crate::storage::former::Former;
+use crate::storage::{state, stream};
 
 /// How often a step is planned again when retention or another erasure has overtaken it.
 const ATTEMPTS_MAX: usize = 64;
@@ -55,6 +58,25 @@ impl Cluster {
                 return Ok(bytes);
             }
         }
+    }
+
+    /// The items that a reader of a whole stream must skip. They are at least as new as the last [`Self::stream_state`].
+    pub async fn former(&self, shard: ShardId) -> Result<Former, Error> {
+        let (next, _) = self.reported(shard);
+        let current = self
+            .local_store(shard)
+            .filter(|store| state::stream(*store, shard).is_ok_and(|stream| stream.next >= next));
+        match current.and_then(|store| Former::of(store, shard).ok()) {
+            Some(former) => Ok(former),
+            None if self.shared.check_level(readings::LEVEL).is_err() => Ok(Former::default()),
+            None => self.read(shard, GetFormer).await,
+        }
+    }
+
+    /// Whether this node's segment with this offset may have some of these items.
+    pub fn has_former(&self, shard: ShardId, at: Offset, former: &Former) -> bool {
+        let segment = || stream::segment_at(self.local_store(shard)?, shard, at).ok()?;
+        !former.ends_before(at) && segment().is_none_or(|segment| former.is_in(&segment))
     }
 
     /// Like [`Self::history`], without the items of former devices with this id. A deleted device has all of them.

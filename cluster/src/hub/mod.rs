@@ -13,7 +13,7 @@ mod dead_letters;
 mod definitions;
 pub mod device_problems;
 mod device_types;
-mod erasure;
+pub mod erasure;
 mod founding;
 pub mod imports;
 pub mod initial;

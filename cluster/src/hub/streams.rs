@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage, StreamPage};
 use drover_core::shard_operations::{DeleteCursor, Log};
 use drover_proto::engine::{Projection, SealedPart};
@@ -20,6 +20,7 @@ use crate::storage::{Storage, state};
 impl Cluster {
     /// Items from an offset on, in order, without holes. A page may be empty; the stream has ended only if `next` does not move.
     /// This node answers from its own replica as far as that has items; only the leader answers that the stream has ended.
+    /// A replica does not answer while it lacks an erasure that [`Self::stream_state`] has reported.
     pub async fn read_stream(
         &self,
         shard: ShardId,
@@ -27,7 +28,9 @@ impl Cluster {
         limits: ReadLimits,
     ) -> Result<StreamPage, Error> {
         self.check_restored()?;
-        if let Some(page) = serve::local_page(&self.shared, shard, from, limits.page()) {
+        if !self.lacks_erasure(shard)
+            && let Some(page) = serve::local_page(&self.shared, shard, from, limits.page())
+        {
             return Ok(page);
         }
         let limits = ReadLimits { wait_ms: self.bounded_wait(limits.wait_ms), ..limits };
@@ -73,14 +76,24 @@ impl Cluster {
 
     /// Fails while this node's replica lacks an erasure that the leader has applied. Call it before reading from that replica.
     pub async fn check_erased(&self, shard: ShardId) -> Result<(), Error> {
-        let store =
-            self.local_store(shard).filter(|_| serve::serving(&self.shared, shard).is_err());
-        let Some(store) = store else { return Ok(()) };
-        let erased = self.stream_state(shard).await?.erased;
-        if state::stream(store, shard).is_ok_and(|stream| stream.erased < erased) {
+        if self.local_store(shard).is_none() || serve::serving(&self.shared, shard).is_ok() {
+            return Ok(());
+        }
+        self.stream_state(shard).await?;
+        if self.lacks_erasure(shard) {
             return Err(Error::Busy { what: format!("this node's backlog of shard {shard}") });
         }
         Ok(())
+    }
+
+    fn lacks_erasure(&self, shard: ShardId) -> bool {
+        let (_, erased) = self.reported(shard);
+        let store = erased.and(self.local_store(shard));
+        store.is_some_and(|store| state::stream(store, shard).is_ok_and(|it| it.erased < erased))
+    }
+
+    pub(super) fn reported(&self, shard: ShardId) -> (Offset, Option<CutCount>) {
+        self.shared.reported.lock().get(&shard).copied().unwrap_or_default()
     }
 
     /// The number of items that were ever appended to the shards of this node's replicas.
@@ -100,7 +113,11 @@ impl Cluster {
     }
 
     pub async fn stream_state(&self, shard: ShardId) -> Result<StreamState, Error> {
-        self.read(shard, GetStreamState).await
+        let state = self.read(shard, GetStreamState).await?;
+        let mut reported = self.shared.reported.lock();
+        let (next, erased) = reported.entry(shard).or_default();
+        (*next, *erased) = (state.next.max(*next), state.erased.max(*erased));
+        Ok(state)
     }
 
     pub async fn delete_cursor(&self, shard: ShardId, group: String) -> Result<(), Error> {

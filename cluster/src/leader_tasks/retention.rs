@@ -22,7 +22,7 @@ use crate::leader_tasks::source_limits;
 use crate::shard::leader::ShardLeader;
 use crate::shard::shared::Shared;
 use crate::storage;
-use crate::storage::occupancy::{self, Measured};
+use crate::storage::occupancy::{Measured, Meter};
 use crate::storage::{at_length, mailbox, shares, state};
 use crate::wire::request::Occupancy;
 
@@ -54,13 +54,13 @@ impl LeaderTask for EnforceRetention {
     fn run(&self, _: Cluster, leader: ShardLeader, (): ()) -> BoxFuture<'static, ()> {
         let turn = Arc::clone(&self.turn);
         Box::pin(async move {
-            let (mut device_shares, mut source_shares) = Default::default();
+            let (mut meter, mut device_shares, mut source_shares) = Default::default();
             loop {
                 let turn = turn.lock().await;
                 let results = [
                     retain_feedback(&leader).await,
-                    retain(&leader, &mut device_shares).await,
-                    source_limits::retain(&leader, &mut source_shares).await,
+                    retain(&leader, &mut meter, &mut device_shares).await,
+                    source_limits::retain(&leader, &mut meter, &mut source_shares).await,
                 ];
                 drop(turn);
                 for error in results.into_iter().filter_map(Result::err) {
@@ -75,12 +75,13 @@ impl LeaderTask for EnforceRetention {
 /// One round for a shard. The shares of its devices are kept for the next round.
 async fn retain(
     leader: &ShardLeader,
+    meter: &mut Meter,
     device_shares: &mut Option<DeviceShares>,
 ) -> Result<(), storage::Error> {
     let ShardLeader { shared, shard, .. } = leader;
     let mut chunks = CHUNKS_AT_FIRST;
     for _ in 0..STEPS_MAX {
-        let Some(cut) = plan(shared, *shard, device_shares, chunks).await? else { break };
+        let Some(cut) = plan(shared, *shard, meter, device_shares, chunks).await? else { break };
         if let Err(error) = leader.commit(cut.change.clone()).await {
             debug!(%shard, %error, "old messages cannot be deleted yet");
             break;
@@ -120,13 +121,14 @@ async fn retain_feedback(leader: &ShardLeader) -> Result<(), storage::Error> {
 async fn plan(
     shared: &Shared,
     shard: ShardId,
+    meter: &mut Meter,
     device_shares: &mut Option<DeviceShares>,
     chunks: usize,
 ) -> Result<Option<Cut>, storage::Error> {
     let storage = &*shared.storage;
     let policy @ Retention { age_ms_max, bytes_max } = shared.retention();
     let Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day } =
-        at_length(|| occupancy::measure(storage, shard, shared.clock.now()))?;
+        at_length(|| meter.measure(storage, shard, shared.clock.now()))?;
     let item_bytes = stream.bytes;
     let occupancy = Occupancy {
         stored_bytes,

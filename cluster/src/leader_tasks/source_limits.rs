@@ -13,7 +13,8 @@ use tracing::debug;
 use crate::clock::Clock as _;
 use crate::shard::leader::ShardLeader;
 use crate::shard::shared::Shared;
-use crate::storage::{Error, at_length, occupancy, shares, state};
+use crate::storage::occupancy::Meter;
+use crate::storage::{Error, at_length, shares, state};
 
 const CHUNKS_AT_ONCE: usize = 1024;
 /// Limit of steps in one round for one source: other shards wait for their turn.
@@ -31,9 +32,13 @@ pub(crate) struct SourceShares {
 }
 
 /// One round for a shard.
-pub(crate) async fn retain(leader: &ShardLeader, known: &mut SourceShares) -> Result<(), Error> {
+pub(crate) async fn retain(
+    leader: &ShardLeader,
+    meter: &mut Meter,
+    known: &mut SourceShares,
+) -> Result<(), Error> {
     for limit in &leader.shared.config.source_limits {
-        retain_source(leader, limit, known).await?;
+        retain_source(leader, limit, meter, known).await?;
     }
     Ok(())
 }
@@ -41,11 +46,12 @@ pub(crate) async fn retain(leader: &ShardLeader, known: &mut SourceShares) -> Re
 async fn retain_source(
     leader: &ShardLeader,
     limit: &SourceLimit,
+    meter: &mut Meter,
     known: &mut SourceShares,
 ) -> Result<(), Error> {
     let (shared, shard, mut limit) = (&leader.shared, leader.shard, *limit);
     if limit.retention.bytes_max.is_some() {
-        let whole = at_length(|| occupancy::measure(&*shared.storage, shard, shared.clock.now()))?;
+        let whole = at_length(|| meter.measure(&*shared.storage, shard, shared.clock.now()))?;
         limit = limit.uncompressed(&whole.stream, whole.stored_bytes);
     }
     for _ in 0..STEPS_MAX {

@@ -1,4 +1,4 @@
-//! Reads that prepare a change of a device's history: an import, an erasure, or messages with a layout.
+//! Reads about the history of devices: for imports, erasures, reused ids, and messages with a layout.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -12,6 +12,7 @@ use drover_core::shard_operations::Erase;
 use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
+use crate::storage::former::Former;
 use crate::storage::{at_length, duplicates, erasure, state};
 use crate::wire::request::Response;
 
@@ -71,6 +72,17 @@ impl Read for PlanErasure {
     fn run(&self, view: &ShardView<'_>) -> Result<Erase, ReadError> {
         let (devices, left) = (self.devices.clone(), self.left.clone());
         Ok(at_length(|| erasure::plan(view.store, view.shard, devices, left))?)
+    }
+}
+
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct GetFormer;
+
+impl Read for GetFormer {
+    type Answer = Former;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<Former, ReadError> {
+        Ok(Former::of(view.store, view.shard)?)
     }
 }
 

@@ -82,6 +82,7 @@ reads! {
     36 => history::ListRemembered,
     37 => history::PlanErasure,
     38 => history::GetDeviceType,
+    39 => history::GetFormer,
 }
 
 /// Sends a read to the shard's leader, which may be this node, and retries until `deadline`.

@@ -19,9 +19,10 @@ use tokio::time::Instant;
 
 use super::view::{Read, ReadError, ShardView};
 use crate::storage::readings::Subject;
+use crate::storage::scan::first_id;
 use crate::storage::state::{self, decoded};
 use crate::storage::stream::{self, PageLimit};
-use crate::storage::{Error, Order, ScanLimit, Table, at_length, keys, measured, rollups, rules};
+use crate::storage::{Error, Order, Table, at_length, keys, measured, rollups, rules};
 use crate::wire::message::samples;
 use crate::wire::record;
 
@@ -189,20 +190,11 @@ impl ReadSummary {
                 .get(devices.partition_point(|device| Some(device) <= after))
                 .cloned());
         }
-        // In both tables, the byte after an id is below the space, and all characters of ids are above it.
         let mut later = keys::shard(view.shard);
-        let prefix = later.start.len();
         later
             .start
             .extend(after.into_iter().flat_map(|device| device.as_str().bytes().chain([b' '])));
-        let first = |table| {
-            let found =
-                view.store.scan(table, later.clone(), Order::Ascending, ScanLimit::records(1))?;
-            Ok::<_, Error>(found.first().and_then(|(key, _)| {
-                let id = key.get(prefix..)?.split(|byte| *byte < b' ').next()?;
-                DeviceId::from_key(str::from_utf8(id).ok()?).ok()
-            }))
-        };
+        let first = |table| first_id(view.store, table, later.clone());
         let other = match self.summary {
             Summary::Hours | Summary::Latest => first(Table::Rollup)?,
             Summary::Alarms => rules::alarms_after(view.store, view.shard, after, 1)?
@@ -229,9 +221,10 @@ impl ReadSummary {
         if let Some(last) = days.get(DAYS_AT_ONCE - 1) {
             times.end = times.end.min(last.midnight.plus_ms(DAY_MS));
         }
-        let add = |entries: &mut Vec<Entry>, rollups::Stored { midnight, mut day, .. }| {
+        let subject = Subject::new(store, shard, &place.device)?;
+        let add = |entries: &mut Vec<Entry>, rollups::Stored { midnight, generation, mut day }| {
             day.retain(|name| self.wants(name));
-            entries.push(Entry::Day(midnight, day));
+            entries.extend(subject.has(generation).then_some(Entry::Day(midnight, day)));
         };
         let (entries, first) = rollups::fold(store, shard, &place.device, &times, add)?;
         let unrolled = Unrolled { until: times.end, first, source: Source::Telemetry };
@@ -248,7 +241,11 @@ impl ReadSummary {
         let (times, from) =
             (place.from.max(self.times.start)..until, place.after.map_or(first, Offset::next));
         let wanted = measured::Wanted { device: &place.device, source, times, from };
-        let (messages, after) = measured::page(view.store, view.shard, &wanted)?;
+        let (mut messages, after) = measured::page(view.store, view.shard, &wanted)?;
+        if !messages.is_empty() {
+            let subject = Subject::new(view.store, view.shard, &place.device)?;
+            messages.retain(|stored| subject.has(stored.generation));
+        }
         let entries = self.days(view, &place.device, &messages, &wanted.times)?;
         let next = if after.is_some() {
             Some(Place { after, ..place })
@@ -330,7 +327,8 @@ impl ReadSummary {
         )?;
         let entry = |alarm: Alarm| Entry::Alarm(Box::new(Alarm { comments: Vec::new(), ..alarm }));
         let mut entries = Vec::new();
-        for stored in &events {
+        let subject = Subject::new(view.store, view.shard, &place.device)?;
+        for stored in events.iter().filter(|stored| subject.has(stored.generation)) {
             let event: Event = decoded("an event", record::decode(stored.message.0.clone()))?;
             if let Event::AlarmChanged { alarm, .. } = event {
                 entries.push(entry(Alarm::clone(&alarm)));

@@ -7,7 +7,7 @@ use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
 use drover_core::shard_operations::Erase;
 use minicbor::{Decode, Encode};
 
-use super::scan::for_each;
+use super::scan::{first_id, for_each};
 use super::segments::sealed_until;
 use super::state::decoded;
 use super::{Batch, Error, Order, ScanLimit, Storage, Table, Write, keys, shares, state, stream};
@@ -45,18 +45,14 @@ pub fn modules(
     device: &DeviceId,
     after: Option<&DeviceId>,
 ) -> Result<Vec<DeviceId>, Error> {
-    // In both tables a byte below that of any id follows the id. `0` is the character after the slash.
+    // `0` is the character after the slash.
     let key = |id: &DeviceId, end: &[u8]| keys::with(shard, &[id.as_str().as_bytes(), end]);
     let start = after.map_or_else(Vec::new, |after| key(after, b" ")).max(key(device, b"/"));
     let mut found = BTreeSet::new();
     for table in [Table::History, Table::Rollup] {
         let mut range = start.clone()..key(device, b"0");
         for _ in 0..MODULES_AT_ONCE {
-            let first =
-                storage.scan(table, range.clone(), Order::Ascending, ScanLimit::records(1))?;
-            let Some((first, _)) = first.first() else { break };
-            let id = first[4..].split(|byte| *byte < b' ').next().unwrap_or_default();
-            let module = decoded("a key", record::device_id(&String::from_utf8_lossy(id)))?;
+            let Some(module) = first_id(storage, table, range.clone())? else { break };
             range.start = key(&module, b" ");
             found.insert(module);
         }

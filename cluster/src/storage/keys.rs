@@ -36,6 +36,7 @@
 //! | `Segment` | `0xffffffffffffffff`, `0x00` | `SealState`, three numbers of 8 bytes |
 //! | `Segment` | `0xffffffffffffffff`, `0x01` | the history is sealed up to this offset, 8 bytes |
 //! | `Segment` | `0xffffffffffffffff`, `0x02`, offset | offsets of a chunk that may be late, and a bound for their times |
+//! | `Segment` | `0xffffffffffffffff`, `0x03`, device id | a reused id, and the first offset of its present device |
 //! | `Rollup` | device id, `0x00`, day since 1970, generation | `rollup::Day` |
 //!
 //! Numbers are big-endian, so that keys sort as the numbers do. No device id contains a zero byte, so a device's keys never mix

@@ -24,8 +24,9 @@ pub(crate) fn bounds(run: &record::Run, at: LogTime) -> Option<record::Measured>
     let latest_ms = at.plus_ms(AHEAD_MS_MAX).get();
     if run.source() == record::Source::Imports {
         let times = run.messages.iter().flat_map(|message| imported_times(message));
-        let (earliest_ms, latest_ms) =
-            times.clone().min().zip(times.max()).unwrap_or((0, latest_ms));
+        let bounds =
+            times.map(|ms| (ms, ms)).reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
+        let (earliest_ms, latest_ms) = bounds.unwrap_or((0, latest_ms));
         return Some(record::Measured { earliest_ms, latest_ms });
     }
     let messages = run.messages.iter().filter(|_| run.source() == record::Source::Telemetry);
@@ -34,7 +35,7 @@ pub(crate) fn bounds(run: &record::Run, at: LogTime) -> Option<record::Measured>
 }
 
 /// The hub writes the bodies of imports, so each time follows these very bytes.
-fn imported_times(message: &[u8]) -> impl Iterator<Item = u64> + Clone {
+fn imported_times(message: &[u8]) -> impl Iterator<Item = u64> {
     message.split(|byte| *byte == b'{').filter_map(|object| {
         let digits =
             object.strip_prefix(br#""ts":"#)?.iter().take_while(|byte| byte.is_ascii_digit());

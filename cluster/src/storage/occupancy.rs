@@ -2,13 +2,13 @@
 //!
 //! A segment counts with its [`Weight`]. All other items count as they were sent.
 
-use drover_core::ids::{LogTime, Offset, ShardId};
-use drover_core::readings::rollup::DAY_MS;
+use drover_core::ids::{CutCount, LogTime, Offset, ShardId};
+use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::stream::Stream;
 use drover_proto::record::{self, Weight};
 
 use super::scan::for_each;
-use super::segments::Segment;
+use super::segments::{SealState, Segment};
 use super::stream::{self, between_cuts};
 use super::{Error, Order, ScanLimit, Storage, Table, keys};
 use crate::wire::record::chunk_end;
@@ -30,32 +30,72 @@ pub struct Measured {
     pub bytes_per_day: Option<u64>,
 }
 
-pub fn measure(storage: &dyn Storage, shard: ShardId, now: LogTime) -> Result<Measured, Error> {
-    between_cuts(storage, shard, |view| {
-        let (stream, until) = (view.stream.clone(), view.sealed.until);
-        let (mut stored_bytes, mut unsealed_bytes) = (0, stream.bytes);
-        let mut recent = Growth::default();
+/// Measures one shard. It reads the segments again only when they have changed, or after an hour.
+#[derive(Debug, Default)]
+pub struct Meter(Option<Segments>);
+
+/// The totals of a stream's segments.
+#[derive(Debug, Clone, Copy, Default)]
+struct Segments {
+    /// The state of the stream, and the hour, for which they hold.
+    version: (SealState, CutCount, u64),
+    stored_bytes: u64,
+    item_bytes: u64,
+    recent: Growth,
+}
+
+impl Meter {
+    pub fn measure(
+        &mut self,
+        storage: &dyn Storage,
+        shard: ShardId,
+        now: LogTime,
+    ) -> Result<Measured, Error> {
+        let (segments, measured) = between_cuts(storage, shard, |view| {
+            let (stream, until) = (view.stream.clone(), view.sealed.until);
+            let version = (view.sealed, stream.cuts, now.get() / HOUR_MS);
+            let segments = match self.0.filter(|known| known.version == version) {
+                Some(known) => known,
+                None => Segments { version, ..Segments::of(storage, shard, until, now)? },
+            };
+            let sealed_until = sealed_until(storage, shard, until, now)?;
+            let bytes_per_day = match segments.recent.per_day(sealed_until) {
+                None => unsealed(storage, shard, until)?.per_day(now),
+                known => known,
+            };
+            let unsealed_bytes = stream.bytes.saturating_sub(segments.item_bytes);
+            let stored_bytes = segments.stored_bytes + unsealed_bytes;
+            Ok((segments, Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day }))
+        })?;
+        self.0 = Some(segments);
+        Ok(measured)
+    }
+}
+
+impl Segments {
+    fn of(
+        storage: &dyn Storage,
+        shard: ShardId,
+        until: Offset,
+        now: LogTime,
+    ) -> Result<Self, Error> {
+        let mut all = Self::default();
         let sealed = keys::shard(shard).start..keys::chunk(shard, until);
         for_each(storage, Table::Stream, sealed, |found| {
             let chunk = stream::chunk(found)?;
             if let Some(segment) = Segment::of(storage, shard, &chunk) {
                 let weight = segment.weight()?;
-                stored_bytes += weight.stored_bytes;
-                unsealed_bytes = unsealed_bytes.saturating_sub(weight.item_bytes);
+                all.stored_bytes += weight.stored_bytes;
+                all.item_bytes += weight.item_bytes;
                 if now.since_ms(segment.last_at()) < RATE_OVER_MS {
                     let sent = weight.item_bytes.saturating_sub(weight.import_bytes);
-                    recent.add(chunk.at_ms, stored_part(weight, sent));
+                    all.recent.add(chunk.at_ms, stored_part(weight, sent));
                 }
             }
             Ok(())
         })?;
-        let bytes_per_day = match recent.per_day(sealed_until(storage, shard, until, now)?) {
-            None => unsealed(storage, shard, until)?.per_day(now),
-            known => known,
-        };
-        stored_bytes += unsealed_bytes;
-        Ok(Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day })
-    })
+        Ok(all)
+    }
 }
 
 /// The disk that this many bytes of a segment's items take, on average.
@@ -65,7 +105,7 @@ pub(super) fn stored_part(weight: Weight, item_bytes: u64) -> u64 {
 }
 
 /// The bytes that were appended since a time.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Copy, Default)]
 struct Growth {
     since: Option<LogTime>,
     bytes: u64,
@@ -78,7 +118,7 @@ impl Growth {
         self.bytes += bytes;
     }
 
-    fn per_day(&self, until: LogTime) -> Option<u64> {
+    fn per_day(self, until: LogTime) -> Option<u64> {
         let span_ms = until.since_ms(self.since?);
         (span_ms >= RATE_OVER_MS_MIN).then(|| self.bytes.saturating_mul(DAY_MS) / span_ms)
     }

@@ -51,7 +51,7 @@ impl<'a> Subject<'a> {
         Ok(Self { storage, shard, device, generation })
     }
 
-    pub(super) fn has(&self, generation: GenerationId) -> bool {
+    pub(crate) fn has(&self, generation: GenerationId) -> bool {
         self.generation.is_none_or(|own| own == generation)
     }
 

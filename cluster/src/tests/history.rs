@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::clock::Clock;
+use crate::hub::streams::ReadLimits;
 use crate::storage::segments::sealed_until;
 use crate::storage::{Order, ScanLimit, Table, erasure, keys, state};
 use crate::wire::message::{Content, samples};
@@ -99,6 +100,12 @@ async fn an_erasure_takes_a_deleted_device_and_its_module_from_every_replica() {
     let kept = items(cluster, &other, Sources::ALL).await;
 
     assert!(cluster.erase(&pump).await.expect("erased") > 0);
+    for Node { cluster, .. } in &nodes {
+        let first = cluster.stream_state(shard).await.expect("a leader").first;
+        let limits =
+            ReadLimits { messages_max: 99, bytes_max: 9_999, wait_ms: 0, sources: Sources::ALL };
+        assert_eq!(cluster.read_stream(shard, first, limits).await.expect("a page").messages, kept);
+    }
     for device in [&pump, &module] {
         assert_eq!(items(cluster, device, Sources::ALL).await, []);
         assert_eq!(cluster.newest_readings(device).await, Ok(Vec::new()));

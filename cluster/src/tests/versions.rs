@@ -114,16 +114,19 @@ async fn changes_that_arrive_together_keep_the_limit_of_their_kind() {
 #[tokio::test]
 async fn the_logs_of_earlier_builds_give_the_same_records_when_this_one_applies_them() {
     for level in FeatureLevel::FIRST.get()..=FeatureLevel::LATEST.get() {
-        let fixture = format!("../tests/data/fixtures/level-{level}/store");
         let folder = tempfile::tempdir().expect("a folder");
-        copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join(fixture), folder.path());
-        let stored = RocksStorage::open(Settings::new(folder.path().to_owned())).expect("it opens");
-        let stored: Arc<dyn Storage> = Arc::new(stored);
+        let stored = open_fixture(&format!("level-{level}"), folder.path());
         let meta = state::meta(&*stored).expect("readable").expect("a cluster");
         for group in meta.shard_count.shards().map(GroupId::Shard).chain([GroupId::Meta]) {
             replay_and_compare(&stored, group).await;
         }
     }
+}
+
+pub(super) fn open_fixture(name: &str, folder: &Path) -> Arc<dyn Storage> {
+    let fixture = format!("../tests/data/fixtures/{name}/store");
+    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join(fixture), folder);
+    Arc::new(RocksStorage::open(Settings::new(folder.to_owned())).expect("it opens"))
 }
 
 fn copy(from: &Path, to: &Path) {

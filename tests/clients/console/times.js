@@ -25,6 +25,7 @@ module.exports = {
     await chart('Oil: 22.50 °C, between 5.00 and 22.50');
     await page.answer('^Oil is 22.50 °C');
     await page.picture('backlog');
+    say('backlog');
 
     // Imported readings are older than the device.
     const file = path.join(given.shots, 'readings.csv'), then = Date.now() - 200 * DAY;
@@ -35,6 +36,7 @@ module.exports = {
     await page.at(`/devices/pump-1?reading=temperature&span=7d&to=${new Date(then + DAY).toISOString()}`);
     await page.answer('^Oil was -3.00 °C');
     await chart('Oil: -3.00 °C');
+    say('import');
 
     await page.at('/alarms/pump-1/too-warm');
     await page.getByText('Late: the samples arrived').waitFor();
@@ -43,6 +45,7 @@ module.exports = {
     await chart('Tank level: 42 l, increased by 0');
     await page.at('/cluster');
     await page.getByText(/Messages take .* They are kept for at most \d+ days/).waitFor();
+    say('pages');
 
     await page.at('/rules?new=1&span=24h');
     const when = page.getByRole('textbox', { name: 'Alarm condition' });
@@ -53,6 +56,7 @@ module.exports = {
     await page.answer('^With data only since .* this would have raised 1 alarm');
     await chart(/^Tank level: 42/);
     await page.getByText('Unknown name.').waitFor({ state: 'detached' });
+    say('back-test');
     await page.getByLabel('Name').fill('full');
     await page.getByRole('button', { name: /^More/ }).click();
     await page.button('Tue').click();

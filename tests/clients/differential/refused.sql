@@ -2,6 +2,9 @@
 SELECT round(value, 1) FROM readings -- 42883 -- round(numeric, integer)
 SELECT median(value) FROM readings -- 42883 -- percentile_cont(0.5)
 SELECT time_bucket('1 month 1 day', time) FROM readings -- 22023 -- cannot mix
+SELECT time_bucket('1 week', time::date, date '2026-01-04') FROM readings -- 0A000 -- cast the date
+SELECT time_bucket('1 week', time::date, origin => '2026-01-04') FROM readings -- 0A000 -- cast the date
+SELECT time_bucket('1 week', time::date, interval '1 day') FROM readings -- 0A000 -- cast the date
 SELECT time_bucket_gapfill('1 hour', time) FROM readings WHERE time > now() GROUP BY 1 -- 22023 -- a start and a finish
 SELECT time_bucket_gapfill('1 second', time, '2020-01-01', '2021-01-01') FROM readings GROUP BY 1 -- 54000 -- wider buckets
 SELECT time_bucket_gapfill('1 hour', time, time, now()) FROM readings GROUP BY 1 -- 0A000 -- use constants

@@ -194,6 +194,9 @@ async fn the_console_shows_samples_at_their_own_times_with_the_labels_of_their_t
     pump.send(&sample(590, 22.5).to_string()).await?;
     person.says("followed").await?;
     pump.send(&json!([sample(3_000, 5.0), sample(2_400, 6.0)]).to_string()).await?;
+    for step in ["backlog", "import", "pages", "back-test"] {
+        person.says(step).await?;
+    }
     person.says("done").await.map(drop)
 }
 

@@ -147,7 +147,6 @@ async fn write(fixture: &Path) -> Result<()> {
     let keys = SymmetricKeys { primary_key: KEY.to_owned(), secondary_key: KEY.to_owned() };
     admin.create_device_with("pump", authentication::Kind::Sas(keys)).await?;
     admin.create_module("pump/filter").await?;
-    admin.create_device("fan").await?;
     write_segment(&mut nodes).await?;
     firmware::write(&nodes).await?;
     write_definitions(&nodes.admin(0)?).await?;
@@ -157,6 +156,8 @@ async fn write(fixture: &Path) -> Result<()> {
         .drover(0, &["cluster", "backup", "create", &fixture.join("backup").to_string_lossy()])
         .await?;
     nodes.kill(0)?;
+    let has_segment = crate::history::has(&fixture.join("backup"), b"PAR1");
+    ensure!(has_segment, "the restarted node has no segment");
 
     copy(&nodes.data(0).join("store"), &fixture.join("store")).await?;
     for file in fs::read_dir(fixture.join("store/db"))? {
@@ -183,6 +184,8 @@ async fn write_segment(nodes: &mut Nodes) -> Result<()> {
     };
     until("the messages to be sealed", sealed, |sealed| *sealed >= Some(SEALED_MESSAGES.into()))
         .await;
+    // Sealing becomes durable with the next change.
+    nodes.admin(0)?.create_device("fan").await?;
     restart(nodes, "10m").await
 }
 

@@ -97,10 +97,11 @@ async fn an_import_survives_broken_lines_a_failover_and_being_repeated() -> Resu
 }
 
 /// Whether a file in the folder has a part of these bytes. No compression changes random ones.
-fn has(folder: &Path, random: &[u8]) -> bool {
-    let parts: Vec<_> = random.chunks(1_000).map(|chunk| &chunk[..16]).collect();
+pub(crate) fn has(folder: &Path, wanted: &[u8]) -> bool {
+    let length = wanted.len().min(16);
+    let parts: Vec<_> = wanted.chunks(1_000).map(|chunk| &chunk[..length]).collect();
     let mut contents = files_in(folder).into_iter().filter_map(|file| fs::read(file).ok());
-    contents.any(|bytes| bytes.windows(16).any(|window| parts.contains(&window)))
+    contents.any(|bytes| bytes.windows(length).any(|window| parts.contains(&window)))
 }
 
 #[tokio::test]
@@ -160,10 +161,10 @@ async fn an_erased_device_leaves_no_byte_on_the_disk_even_if_the_node_restarts()
     until("the node has scrubbed its disk", scrubbed, |is_done| *is_done).await;
     let found = [sealed, fresh, kept].map(|bytes| has(&nodes.data(0), &bytes));
     assert_eq!(found, [false, false, true]);
-    let status = run(&nodes, "cluster status").await?;
-    assert!(
-        status.contains("kept for 400 days; ") && status.contains("fit at the present rate"),
-        "{status}"
-    );
+    let status = async || run(&nodes, "cluster status").await.unwrap_or_default();
+    until("retention has measured the rate", status, |status| {
+        status.contains("kept for 400 days; ") && status.contains("fit at the present rate")
+    })
+    .await;
     Ok(())
 }

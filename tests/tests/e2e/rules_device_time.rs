@@ -76,7 +76,7 @@ async fn a_day_has_the_same_chart_and_alarms_however_it_arrives_and_sends_no_lat
     let test = same_chart_and_test(&nodes).await?;
     let sent = async || run(&nodes, 0, "alarms list still-high").await.unwrap_or_default();
     let open = until("the command has waited", sent, |open| {
-        open.iter().any(|it| it["response"] == "done")
+        open.iter().any(|it| it["rule"] == "air" && it["response"] == "done")
     })
     .await;
     assert!(open.iter().any(|alarm| alarm["rule"] == "air" && alarm["late"] == true), "{open:?}");

@@ -7,6 +7,8 @@ use drover_tests::nodes::Nodes;
 use drover_tests::{until, until_ok};
 use serde_json::{Value, json};
 
+use crate::archive::SEALED_SOON;
+
 const HOUR_S: u64 = 3_600;
 const HOURS: &str =
     "SELECT time, device, name, count, sum, min, max, first, last FROM readings_hourly";
@@ -174,5 +176,41 @@ async fn late_and_imported_readings_are_found_by_their_time_and_their_hours_outl
         ask(&nodes, "SELECT sum(count) FROM readings_hourly WHERE name = 'on'").await?,
         ["160"]
     );
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_new_device_has_no_rows_and_no_back_test_of_the_former_one_with_its_id() -> Result<()> {
+    let nodes = Nodes::start_with(1, &SEALED_SOON).await?;
+    let (neighbour, _) = crate::isolation::neighbour(&nodes, "pump").await?;
+    connect(&nodes, &neighbour).await?.send(r#"{"t":100}"#).await?;
+    connect(&nodes, "pump").await?.send(r#"{"t":1}"#).await?;
+    nodes.drover(0, &["devices", "delete", "pump"]).await?;
+    // The back-test reads a device again if its samples are out of order.
+    let now_s = drover_base::clock::unix_s();
+    let mut pump = connect(&nodes, "pump").await?;
+    for (age_s, t) in [(100, 10), (200, 20)] {
+        pump.send(&json!({ "ts": now_s - age_s, "t": t }).to_string()).await?;
+    }
+    let check = async || {
+        let sums = "SELECT (SELECT sum(value) FROM readings), (SELECT count(*) FROM messages), \
+            (SELECT sum(value) FROM readings WHERE device = 'pump'), \
+            (SELECT count(*) FROM messages WHERE device = 'pump'), (SELECT sum(sum) FROM readings_hourly)";
+        assert_eq!(ask(&nodes, sums).await?, ["130,3,30,2,130"]);
+        let test = ["rules", "test", "draft", "--document", r#"{"when":"t < 5"}"#, "--json"];
+        let test: Value = serde_json::from_str(&nodes.drover(0, &test).await?)?;
+        assert_eq!([&test["messages"], &test["alarmCount"]], [3, 0], "{test}");
+        anyhow::Ok(())
+    };
+    check().await?;
+    let items: f64 =
+        ask(&nodes, "SELECT max(stream_offset) + 1 FROM messages").await?.concat().parse()?;
+    let sealed = async || {
+        metric(&nodes.get(0, "/metrics").await.ok()?, "drover_storage_sealed_messages_total")
+    };
+    until("all messages are in segments", sealed, |sealed| *sealed >= Some(items)).await;
+    check().await?;
+    nodes.drover(0, &["devices", "delete", "pump"]).await?;
+    assert_eq!(ask(&nodes, "SELECT sum(value) FROM readings").await?, ["131"]);
     Ok(())
 }

@@ -78,7 +78,8 @@ impl Binder<'_> {
         let parameters = ["bucket_width", "ts", "timezone", "origin", "offset"];
         let [width, time, zone, origin, offset] = arguments.assign(NAME, parameters, 2)?;
         let mut values: Vec<_> = width.into_iter().chain(time).collect();
-        let of = if values[1].of == Type::Timestamp { Type::Timestamp } else { Type::Timestamptz };
+        let is_local = matches!(values[1].of, Type::Timestamp | Type::Date);
+        let of = if is_local { values[1].of } else { Type::Timestamptz };
         match (zone, origin, offset) {
             (None, None, None) => {}
             (None, Some(origin), None) => values.push(self.coerce(origin, of, NAME)?),

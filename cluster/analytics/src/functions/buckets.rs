@@ -53,7 +53,10 @@ pub(super) fn register(all: &mut Registry) {
         let parameters = [INTERVAL, Timestamptz, Text, Timestamptz, INTERVAL];
         add("time_bucket", &parameters[..count], time_bucket);
     }
-    all.missing("time_bucket", &[INTERVAL, Date], "cast the date to timestamp");
+    for rest in [&[][..], &[Date], &[INTERVAL], &[Text]] {
+        let parameters = [&[INTERVAL, Date][..], rest].concat();
+        all.missing("time_bucket", &parameters, "cast the date to timestamp");
+    }
 }
 
 /// Whether the width or the third argument is NULL.
@@ -118,6 +121,17 @@ impl Grid {
         let start = self.start_in_zone(datetime::add(at, offset.negated()?, &self.zone)?)?;
         let start = datetime::add(start, offset, &self.zone)?;
         datetime::check(start).map(|()| start)
+    }
+
+    /// The end of the bucket that begins at `start`, or `start` if buckets may differ in length.
+    pub(super) fn known_end(&self, start: i64) -> i64 {
+        match (self.width, self.offset) {
+            // A zone counts as fixed if it has not changed since 1970.
+            (Width::Micros(width), None) if self.is_zone_fixed && start >= 0 => {
+                start.saturating_add(width)
+            }
+            _ => start,
+        }
     }
 
     /// Walks back through the changes of the clock, until it finds the period in which the bucket began.

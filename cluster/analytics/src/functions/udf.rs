@@ -1,5 +1,6 @@
 //! Lets DataFusion call a function for each row of a batch.
 
+use std::cell::Cell;
 use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::array::{ArrayRef, AsArray as _, ListArray};
@@ -84,7 +85,13 @@ impl Instance {
         let values = call.args.iter().enumerate().map(constant).collect::<Option<Vec<_>>>()?;
         let grid = self.grid(&values).ok()??;
         let times = times.as_primitive_opt::<TimestampMicrosecondType>()?;
-        Some(match times.try_unary::<_, TimestampMicrosecondType, _>(|at| grid.start(at)) {
+        // Most rows are in the bucket of the row before.
+        let former = Cell::new((0, 0));
+        let start = |at: i64| match former.get() {
+            (start, end) if start <= at && at < end => Ok(start),
+            _ => grid.start(at).inspect(|start| former.set((*start, grid.known_end(*start)))),
+        };
+        Some(match times.try_unary::<_, TimestampMicrosecondType, _>(start) {
             Ok(starts) => Ok(Arc::new(starts.with_data_type(self.result.arrow()))),
             Err(error) => Err(error.into()),
         })

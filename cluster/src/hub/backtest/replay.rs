@@ -25,6 +25,7 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::streams::ReadLimits;
 use crate::reads::devices::ListDevices;
+use crate::storage::former::Former;
 use crate::storage::{Storage, at_length, state, stream};
 use crate::wire::conditions::{Body, with_item};
 
@@ -44,6 +45,7 @@ pub(super) struct Replay<'a> {
     until: LogTime,
     /// This node's replica, if it has applied everything up to the end.
     current: Option<&'a dyn Storage>,
+    former: Former,
     rule: &'a Rule,
     tester: &'a mut Backtester,
     /// With their records, if the rule reads twins. `None`: the rule does not concern it, or it is deleted.
@@ -82,10 +84,12 @@ impl<'a> Replay<'a> {
         let current = cluster
             .local_store(shard)
             .filter(|store| state::stream(*store, shard).is_ok_and(|stream| stream.next >= end));
-        Self { cluster, shard, end, until, current, rule, tester, devices: BTreeMap::new() }
+        let (former, devices) = Default::default();
+        Self { cluster, shard, end, until, current, former, rule, tester, devices }
     }
 
     pub(super) async fn run(mut self) -> Result<(), Error> {
+        self.former = self.cluster.former(self.shard).await?;
         let (looks_back_to, until) = (self.tester.looks_back_to(), self.until);
         if self.rule.conditions().any(Condition::notices_silence) {
             let kept_from = self.kept_from(until).await?;
@@ -141,7 +145,8 @@ impl<'a> Replay<'a> {
 
     /// All samples of a device from a time on.
     async fn sorted(&self, id: &DeviceId, from: LogTime) -> Result<Sorted, Error> {
-        let (mut sorted, mut after) = (Sorted::new(self.rule), None);
+        let mut sorted = Sorted::new(self.rule);
+        let mut after = self.former.end(id.as_str()).get().checked_sub(1).map(Offset::new);
         loop {
             let times = from.minus_ms(AHEAD_MS_MAX)..NEVER;
             let page = self.cluster.history(id, times, after, HISTORY_AT_ONCE, self.sources());
@@ -183,7 +188,9 @@ impl<'a> Replay<'a> {
     fn segment(&self, wanted: &Wanted, offsets: Range<Offset>) -> Option<(Offset, Option<Table>)> {
         let store = self.cluster.local_store(self.shard)?;
         let segment = stream::segment_at(store, self.shard, offsets.start).ok()??;
-        Some((segment.end(), wanted.read(&segment, &offsets)))
+        let table =
+            if self.former.is_in(&segment) { None } else { wanted.read(&segment, &offsets) };
+        Some((segment.end(), table))
     }
 
     async fn take_table(&mut self, table: &Table) -> Result<(), Error> {
@@ -215,7 +222,7 @@ impl<'a> Replay<'a> {
             sources: self.sources(),
         };
         let mut page = self.cluster.read_stream(self.shard, start, limits).await?;
-        page.messages.retain(|stored| stored.offset < end);
+        page.messages.retain(|stored| stored.offset < end && !self.former.has(stored));
         for stored in &page.messages {
             self.meet(&stored.device, self.until).await?;
         }

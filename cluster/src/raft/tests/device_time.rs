@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use drover_core::change::{Change, DeviceChange, Message, Sender, StreamChange};
+use drover_core::change::{Change, Condition, DeviceChange, Message, Sender, StreamChange};
 use drover_core::documents::iso_time;
 use drover_core::ids::{DeviceId, Etag, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources};
-use drover_core::operations::Telemetry;
+use drover_core::operations::{Delete, Telemetry};
 use drover_core::query::Path;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::readings::{Bucket, Buckets, Grid, shortest};
@@ -16,6 +16,7 @@ use proptest::prelude::*;
 
 use super::changes::create;
 use super::sealed::Replica;
+use crate::storage::former::Former;
 use crate::storage::readings::Subject;
 use crate::storage::segments::seal::{self, Sealing};
 use crate::storage::segments::{file, sealed_until};
@@ -311,5 +312,25 @@ fn a_number_is_stored_once_in_any_style() {
         let messages = hub.replica.page(Offset::default(), usize::MAX, Sources::TELEMETRY).messages;
         let bytes = file::write(&messages).expect("any message can be sealed").index_at;
         assert!(bytes < 2_000 * 4, "style {style}: {bytes} bytes for 2,000 random bytes");
+    }
+}
+
+#[test]
+fn a_reused_id_is_listed_however_its_changes_share_entries() {
+    for together in 1..=4 {
+        let mut replica = Replica::new();
+        let (delete, other) = (|| DeviceChange::from(Delete::new(Condition::Any)), id(1));
+        let mut apply = |changes: Vec<Change>| {
+            for changes in changes.chunks(together) {
+                block_on(replica.apply_all(changes.to_vec()));
+            }
+            let former = Former::of(&replica.storage, ShardId::FIRST).expect("readable");
+            DEVICES.map(|device| former.end(device).get())
+        };
+        let of_room = |change| Change::Device(id(0), change);
+        let mut changes = [create(), delete(), create()].map(of_room).to_vec();
+        changes.push(Change::Device(other, create()));
+        assert_eq!(apply(changes), [2, 0]);
+        assert_eq!(apply([delete(), create(), delete()].map(of_room).into()), [0, 0]);
     }
 }

@@ -119,8 +119,12 @@ impl Replica {
     }
 
     pub(super) async fn apply(&mut self, change: Change) {
+        self.apply_all(vec![change]).await;
+    }
+
+    pub(super) async fn apply_all(&mut self, changes: Vec<Change>) {
         self.index += 1;
-        let batch = Batch { at: LogTime::new(self.at), changes: vec![change] };
+        let batch = Batch { at: LogTime::new(self.at), changes };
         let payload = EntryPayload::Normal(Proposal(record::encode(&batch)));
         let entry = Entry { log_id: log_id(1, self.index), payload };
         let entries = futures::stream::iter([Ok((entry, None))]);

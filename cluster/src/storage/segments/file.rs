@@ -178,22 +178,32 @@ impl<'a> Table<'a> {
     /// The shape of each row. Those of a body that is not text are null.
     fn shapes(&self) -> impl Iterator<Item = Option<ByteArray>> {
         let (series, mut shaper) = (&self.readings.series, Shaper::default());
-        let mut next = vec![0; series.len()];
-        self.items.iter().flat_map(move |item| {
-            let known = |row| {
-                let numbers =
-                    series.iter().zip(&mut next).zip(0..).filter_map(|((series, next), column)| {
-                        let is_there = series.rows.get(*next) == Some(&row);
-                        *next += usize::from(is_there);
-                        is_there.then(|| (column, series.numbers[*next - 1]))
-                    });
-                Known { time: self.times[row], numbers: numbers.collect() }
-            };
-            let rows: Vec<_> = item.rows.clone().map(known).collect();
-            let shapes = str::from_utf8(&item.content.body).map(|body| shaper.shapes(body, &rows));
-            let shapes = shapes.unwrap_or_default().into_iter().map(|shape| Some(shape.into()));
-            shapes.chain(std::iter::repeat(None)).take(rows.len())
-        })
+        let (mut next, mut rows) = (vec![0; series.len()], Vec::new());
+        let mut shapes = Vec::<Option<ByteArray>>::with_capacity(self.times.len());
+        for item in &self.items {
+            rows.resize_with(item.rows.len(), Known::default);
+            for (known, row) in rows.iter_mut().zip(item.rows.clone()) {
+                known.time = self.times[row];
+                known.numbers.clear();
+                for ((series, next), column) in series.iter().zip(&mut next).zip(0..) {
+                    if series.rows.get(*next) == Some(&row) {
+                        known.numbers.push((column, series.numbers[*next]));
+                        *next += 1;
+                    }
+                }
+            }
+            let body = &item.content.body;
+            if let ([known], Some(Some(former))) = (&rows[..], shapes.last())
+                && shaper.gives(former.data(), known, body)
+            {
+                shapes.extend_from_within(shapes.len() - 1..);
+            } else if let Ok(body) = str::from_utf8(body) {
+                let new = shaper.shapes(body, &rows).into_iter();
+                shapes.extend(new.map(|shape| Some(shape.into())));
+            }
+            shapes.resize(item.rows.end, None);
+        }
+        shapes.into_iter()
     }
 
     fn integers(

@@ -10,6 +10,7 @@ pub mod file;
 mod footers;
 pub mod history;
 pub mod numbers;
+mod pages;
 pub mod parts;
 mod pieces;
 mod read_ahead;

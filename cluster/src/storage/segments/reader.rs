@@ -15,9 +15,9 @@ use parquet::file::metadata::{
     ParquetStatisticsPolicy,
 };
 use parquet::file::page_index::offset_index::PageLocation;
-use parquet::file::serialized_reader::SerializedPageReader;
 
 use super::file::general;
+use super::pages::Pages;
 use super::pieces::Pieces;
 use super::schema::Leaf;
 use super::shapes::{self, Known};
@@ -276,8 +276,7 @@ impl Reader {
         let group = self.columns.row_group(0);
         let total = usize::try_from(group.num_rows()).map_err(general)?;
         let pages = self.pages(leaf).cloned();
-        let reader =
-            SerializedPageReader::new(Arc::clone(&self.pieces), group.column(leaf), total, pages)?;
+        let reader = Pages::new(Arc::clone(&self.pieces), group.column(leaf), total, pages)?;
         let description = self.columns.file_metadata().schema_descr().column(leaf);
         let mut reader = ColumnReaderImpl::<T>::new(description, Box::new(reader));
         reader.skip_records(rows.start)?;

@@ -363,13 +363,15 @@ pub struct Encoded {
     pub last_at: LogTime,
 }
 
-/// Sorts messages by device, source and offset.
+/// Sorts messages by device and source. Those of one device and source must be in the order of their offsets, and stay so.
+///
+/// With few distinct keys, the sort needs only a few passes.
 pub fn sort(messages: &mut [StoredMessage]) {
-    messages.sort_unstable_by(|one, other| place(one).cmp(&place(other)));
+    messages.sort_by(|one, other| place(one).cmp(&place(other)));
 }
 
-fn place(message: &StoredMessage) -> (&str, Source, Offset) {
-    (message.device.as_str(), message.source, message.offset)
+fn place(message: &StoredMessage) -> (&str, Source) {
+    (message.device.as_str(), message.source)
 }
 
 /// Deletes the runs of chunks that have become segments from the history.

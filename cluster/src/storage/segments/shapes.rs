@@ -170,6 +170,12 @@ struct Used {
 }
 
 impl Shaper {
+    /// Whether filling a shape gives this body. That is much cheaper than making the shape again.
+    pub(super) fn gives(&mut self, shape: &[u8], known: &Known, body: &[u8]) -> bool {
+        self.filled.clear();
+        fill(shape, known, &mut self.filled).is_some() && self.filled == body
+    }
+
     /// One shape for each row of a body. The body is what they stand for, one after the other.
     pub(super) fn shapes(&mut self, body: &str, rows: &[Known]) -> Vec<Vec<u8>> {
         let (body, mut shapes) = (body.as_bytes(), vec![Vec::new(); rows.len()]);

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use drover_base::config;
+use drover_cluster::hub::erasure::Former;
 use drover_cluster::hub::streams::ReadLimits;
 use drover_cluster::hub::summaries::ReadSummary;
 use drover_cluster::wire::{items, record};
@@ -88,16 +89,20 @@ impl store_server::Store for Store {
 
     async fn read_items(&self, request: Request<ItemsRead>) -> Reply<Page> {
         let read = request.into_inner();
-        let (times, offsets) =
+        let (times, mut offsets) =
             (self.times(read.period.unwrap_or_default())?, range(read.offsets, Offset::new));
         let (device, sources) =
             (read.device.as_deref().map(device_id).transpose()?, Sources::from_bits(read.sources));
         if device.is_some() && offsets.start == Offset::default() {
             retrying(|| self.cluster.check_erased(times.shard)).await?;
         }
+        let former = retrying(|| self.cluster.former(times.shard)).await?;
+        if let Some(device) = &device {
+            offsets.start = offsets.start.max(former.end(device.as_str()));
+        }
         let parts = match (&read.projection, &device) {
             (Some(projection), None) => {
-                self.sealed(&times, offsets.clone(), projection, read.parts_max as usize)
+                self.sealed(&times, offsets.clone(), projection, read.parts_max as usize, &former)
             }
             // The index of sealed runs has the times of samples, so it cannot narrow the times of receipt.
             (Some(projection), Some(device))
@@ -114,13 +119,14 @@ impl store_server::Store for Store {
             }
             _ => Vec::new(),
         };
-        let (messages, next) = match (parts.last(), &device) {
+        let (mut messages, next) = match (parts.last(), &device) {
             (Some(last), _) => (Vec::new(), Some(range(last.offsets, Offset::new).end)),
             (None, None) => self.stream(times.shard, &offsets, sources).await?,
             (None, Some(device)) => {
                 self.history(device, &times, before(offsets.start), sources).await?
             }
         };
+        messages.retain(|item| !former.has(item));
         Ok(Response::new(Page {
             parts,
             items: items::pack(
@@ -222,6 +228,7 @@ impl Store {
         mut offsets: Range<Offset>,
         projection: &Projection,
         parts_max: usize,
+        former: &Former,
     ) -> Vec<SealedPart> {
         let (mut parts, mut bytes) = (Vec::new(), 0);
         while !offsets.is_empty()
@@ -229,6 +236,7 @@ impl Store {
             && bytes < u64::from(BYTES_MAX)
             && let Some(part) =
                 self.cluster.sealed_part(*shard, &offsets, measured.as_ref(), projection)
+            && !self.cluster.has_former(*shard, offsets.start, former)
         {
             offsets.start = range(part.offsets, Offset::new).end;
             bytes += part.pieces.len() as u64 * part.piece_bytes;

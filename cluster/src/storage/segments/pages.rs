@@ -1,0 +1,77 @@
+//! Decompresses the pages of a column with one context for each thread.
+//!
+//! Parquet's reader creates a compressor and a decompressor for each column. Both ask the CPU for its features, which is slow in
+//! a virtual machine. A chart reads only a page or two of each file, so that would take about as long as decompressing them.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use parquet::basic::Compression;
+use parquet::column::page::{Page, PageMetadata, PageReader};
+use parquet::errors::Result;
+use parquet::file::metadata::ColumnChunkMetaData;
+use parquet::file::page_index::offset_index::PageLocation;
+use parquet::file::serialized_reader::SerializedPageReader;
+use zstd::bulk::Decompressor;
+use zstd::zstd_safe::get_frame_content_size;
+
+use super::file::general;
+use super::pieces::Pieces;
+
+thread_local! {
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+}
+
+pub(super) struct Pages {
+    compressed: SerializedPageReader<Pieces>,
+    /// The size of the whole column, decompressed.
+    bytes_max: u64,
+}
+
+impl Pages {
+    pub(super) fn new(
+        file: Arc<Pieces>,
+        column: &ColumnChunkMetaData,
+        rows: usize,
+        locations: Option<Vec<PageLocation>>,
+    ) -> Result<Self> {
+        let as_stored = column.clone().into_builder().set_compression(Compression::UNCOMPRESSED);
+        Ok(Self {
+            compressed: SerializedPageReader::new(file, &as_stored.build()?, rows, locations)?,
+            bytes_max: column.uncompressed_size().unsigned_abs(),
+        })
+    }
+}
+
+impl PageReader for Pages {
+    fn get_next_page(&mut self) -> Result<Option<Page>> {
+        let Some(mut page) = self.compressed.get_next_page()? else { return Ok(None) };
+        let (Page::DataPage { buf, .. } | Page::DictionaryPage { buf, .. }) = &mut page else {
+            return Err(general("a page is not of version 1"));
+        };
+        let bytes = get_frame_content_size(buf).ok().flatten().unwrap_or(u64::MAX);
+        let bytes = bytes.min(self.bytes_max) as usize;
+        *buf = DECOMPRESSOR.with_borrow_mut(|context| context.decompress(buf, bytes))?.into();
+        Ok(Some(page))
+    }
+
+    fn peek_next_page(&mut self) -> Result<Option<PageMetadata>> {
+        self.compressed.peek_next_page()
+    }
+
+    fn skip_next_page(&mut self) -> Result<()> {
+        self.compressed.skip_next_page()
+    }
+
+    fn at_record_boundary(&mut self) -> Result<bool> {
+        self.compressed.at_record_boundary()
+    }
+}
+
+impl Iterator for Pages {
+    type Item = Result<Page>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.get_next_page().transpose()
+    }
+}
