@@ -34,6 +34,7 @@ use crate::sessions::live::LiveHub;
 use crate::sessions::liveness::Liveness;
 use crate::sessions::problems::DeviceProblems;
 use crate::sessions::rate_limit::RateLimits;
+use crate::sessions::shares::Shares;
 use crate::sessions::table::Sessions;
 use crate::shard::consumer_states::ConsumerStates;
 use crate::shard::router::Router;
@@ -88,6 +89,7 @@ impl Cluster {
             artifacts: Artifacts::new(&config, &storage, &peers, &groups),
             sessions: Sessions::default(),
             deferrals: Deferrals::default(),
+            errands: Arc::default(),
             liveness: Arc::new(Liveness::new(started)),
             moments: Arc::default(),
             timer_delay: TimerDelay::default(),
@@ -107,6 +109,7 @@ impl Cluster {
             live,
             consumer_states: ConsumerStates::default(),
             leases: Leases::default(),
+            shares: Shares::default(),
             layouts: Layouts::default(),
             occupancy: Mutex::default(),
             reported: Mutex::default(),

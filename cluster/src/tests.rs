@@ -2,6 +2,7 @@
 //! memory.
 
 mod artifacts;
+mod broker;
 mod clock;
 mod commands;
 mod damage;
@@ -231,7 +232,8 @@ async fn open_with(
     let identity = cluster.credentials(device).await.expect("an answer").expect("a device");
     let proven = ProvenDevice { device: device.clone(), credentials: identity.etag };
     let (deliveries, queue) = mpsc::channel(DELIVERIES_MAX);
-    let request = OpenSession { proven, clean_session: false, deliveries, model_id: None, will };
+    let request =
+        OpenSession { proven, clean_session: false, deliveries, model_id: None, will, terms: None };
     Ok((cluster.open_session(request).await?, queue))
 }
 

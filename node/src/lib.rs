@@ -19,3 +19,4 @@ mod store;
 mod version;
 
 pub use drover_edge::sql_engine::ENGINE_COMMAND;
+pub use drover_types::{DECODER_COMMAND, run_decoder};

@@ -23,4 +23,5 @@ pub fn describe_all() {
     drover_grpc::metrics::describe();
     drover_http::metrics::describe();
     drover_mqtt::metrics::describe();
+    drover_types::metrics::describe();
 }

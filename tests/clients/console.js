@@ -9,6 +9,7 @@ const assert = require('node:assert/strict');
 const { drover, launch, person, say, signIn } = require('./console/person');
 
 const scenarios = {
+  ...require('./console/any-device'),
   ...require('./console/bench'),
   ...require('./console/jobs'),
   ...require('./console/enrollments'),

@@ -28,10 +28,11 @@ const CLUSTER_LAYERS: [&str; 13] = [
 ];
 /// The packages of the product, from lowest to highest. A package may depend only on those of earlier rows, so no protocol
 /// depends on another one.
-const PACKAGES: [&[&str]; 7] = [
+const PACKAGES: [&[&str]; 8] = [
     &["drover-core", "drover-proto"],
     &["drover-base"],
     &["drover-cli", "drover-cluster"],
+    &["drover-types"],
     &["drover-analytics", "drover-edge"],
     &[
         "drover-amqp",

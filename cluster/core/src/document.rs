@@ -174,7 +174,7 @@ impl Violation {
     }
 
     /// The same violation with `parent` in front of its path.
-    pub(crate) fn under(self, parent: &str) -> Self {
+    pub fn under(self, parent: &str) -> Self {
         let separator = if self.path.is_empty() || self.path.starts_with('[') { "" } else { "." };
         Self { path: format!("{parent}{separator}{}", self.path), ..self }
     }
@@ -188,6 +188,25 @@ pub fn check_content(object: &Object) -> Result<(), Violation> {
 /// The same with another limit for texts, in bytes of UTF-8.
 pub fn check_content_of(object: &Object, text_bytes_max: usize) -> Result<(), Violation> {
     check_members(object, Place { level: 0, in_array: false, text_bytes_max })
+}
+
+/// Checks only the nesting, for documents with any keys. Deeper content cannot be stored.
+pub(crate) fn check_nesting(object: &Object) -> Result<(), Violation> {
+    fn check(value: &Value, place: Place) -> Result<(), Violation> {
+        if let Value::Array(items) = value {
+            let place = place.below()?;
+            items.iter().try_for_each(|item| check(item, place))?;
+        }
+        if let Value::Object(members) = value {
+            let place = place.below()?;
+            members.values().try_for_each(|member| check(member, place))?;
+        }
+        Ok(())
+    }
+    let place = Place { level: 0, in_array: false, text_bytes_max: 0 };
+    object
+        .iter()
+        .try_for_each(|(key, value)| check(value, place).map_err(|it| it.under(&shown(key))))
 }
 
 /// Checks the size of a section or of a patch for one. Its nesting must have been checked.

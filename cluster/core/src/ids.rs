@@ -2,6 +2,8 @@
 //!
 //! Fields are private: a value exists only if it is valid.
 
+mod composed;
+
 use std::borrow::Borrow;
 use std::fmt;
 use std::num::NonZeroU32;
@@ -38,6 +40,8 @@ const SMALLEST_CHARACTER: char = '!';
 /// A device's id has 1 to 128 characters of ASCII letters, digits and `- : . + % _ # * ? ! ( ) , = @ ; $ '`, case-sensitive. A
 /// module is named by its device's id, a slash and its own id. Parsing accepts devices only, so that outside input cannot name a
 /// module by accident. A module's id is made by [`DeviceId::module`] and read back by [`DeviceId::from_key`].
+///
+/// A [child](DeviceId::child) of a gateway is a device. The [session of a back end](DeviceId::client) cannot be parsed, either.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceId(Arc<str>);
 
@@ -53,7 +57,7 @@ impl DeviceId {
     /// Reads what [`DeviceId::as_str`] has written: for records and messages between nodes.
     pub fn from_key(key: &str) -> Result<Self, InvalidId> {
         match key.split_once(SEPARATOR) {
-            None => key.parse(),
+            None => Self::from_client_key(key).map_or_else(|| key.parse(), Ok),
             Some((device, module)) => Ok(device.parse::<Self>()?.module(&module.parse()?)),
         }
     }
@@ -112,7 +116,7 @@ pub struct CommandId(Arc<str>);
 encoded_as!(CommandId, &str, Self::as_str, |text| text.parse().ok());
 
 macro_rules! text_id {
-    ($name:ident, $characters_max:expr) => {
+    ($name:ident, $check:path, $characters_max:expr) => {
         impl $name {
             pub fn as_str(&self) -> &str {
                 &self.0
@@ -123,7 +127,7 @@ macro_rules! text_id {
             type Err = InvalidId;
 
             fn from_str(text: &str) -> Result<Self, InvalidId> {
-                check_id(text, $characters_max).map(Self)
+                $check(text, $characters_max).map(Self)
             }
         }
 
@@ -135,9 +139,9 @@ macro_rules! text_id {
     };
 }
 
-text_id!(DeviceId, DEVICE_ID_CHARACTERS_MAX);
-text_id!(ModuleId, DEVICE_ID_CHARACTERS_MAX);
-text_id!(CommandId, COMMAND_ID_CHARACTERS_MAX);
+text_id!(DeviceId, composed::check_device_id, DEVICE_ID_CHARACTERS_MAX);
+text_id!(ModuleId, check_id, DEVICE_ID_CHARACTERS_MAX);
+text_id!(CommandId, check_id, COMMAND_ID_CHARACTERS_MAX);
 
 fn check_id(text: &str, characters_max: usize) -> Result<Arc<str>, InvalidId> {
     if text.is_empty() {
@@ -195,10 +199,10 @@ impl ShardId {
         (number < count.get()).then_some(Self(number))
     }
 
-    /// The shard of a device. It may never change: it says where stored data is. A module is in the shard of its device, so that
-    /// one entry can change both.
+    /// The shard of a device. It may never change: it says where stored data is. A module is in the shard of its device, and a
+    /// child in that of its gateway, so that one entry can change both.
     pub fn of(device: &DeviceId, count: ShardCount) -> Self {
-        let hash = stable_hash(device.names().0.bytes());
+        let hash = stable_hash(device.placed_by().bytes());
         Self((hash % u64::from(count.get())) as u32)
     }
 

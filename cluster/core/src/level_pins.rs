@@ -18,7 +18,9 @@ use crate::testing::object;
 use crate::twin;
 
 /// The code of apply, and of the parsers and decoders that it calls.
-const WITH_LIMITS: [&str; 10] = [
+const WITH_LIMITS: [&str; 12] = [
+    "broker/relay.rs",
+    "broker/retained.rs",
     "definitions",
     "document.rs",
     "firmware/report.rs",
@@ -71,6 +73,7 @@ fn words() -> Vec<String> {
         let place = match place {
             "gate" => Kind::Campaign.name(),
             "device_type" => Kind::DeviceType.name(),
+            "mqtt_user" => Kind::MqttUser.name(),
             "signing_key" => Kind::SigningKey.name(),
             other => other,
         };
@@ -99,8 +102,8 @@ fn is_word(text: &str) -> bool {
 }
 
 fn level_of(is_meant: impl Fn(Addition) -> bool) -> FeatureLevel {
-    let found = additions::ALL.iter().find(|(addition, _)| is_meant(*addition));
-    found.map_or(FeatureLevel::FIRST, |(_, level)| *level)
+    let found = additions::ALL.iter().filter(|(addition, _)| is_meant(*addition));
+    found.map(|(_, level)| *level).max().unwrap_or(FeatureLevel::FIRST)
 }
 
 /// Numeric constants, and the defaults and ranges of numbers in definitions.

@@ -3,6 +3,7 @@
 //! They take a change and the records that it touches, and return an outcome and effects, the same on every replica. [`shard`]
 //! has the rules for devices, [`meta`] those for the cluster.
 
+pub mod broker;
 pub mod cluster_time;
 pub mod decimal;
 pub mod definitions;
@@ -22,6 +23,7 @@ pub mod query;
 pub mod readings;
 pub mod refusal;
 pub mod rules;
+pub mod secret;
 pub mod shard;
 
 pub use meta::{access, leaders, level, membership, moves, placement};

@@ -440,6 +440,7 @@ fn any_stream() -> impl Strategy<Value = Stream> {
             at: LogTime::new(at),
             actions: None,
             erased: None,
+            broker: None,
             device_count,
             disabled_count,
             retired,
@@ -468,6 +469,8 @@ fn any_records() -> impl Strategy<Value = Records> {
                 node: None,
                 subscriptions: subs,
                 has_will: false,
+                session: None,
+                gateway: None,
             };
             let mut twin = Twin::new(Etag::new(twin_etag), &tags, &own, LogTime::new(1))
                 .expect("legal content");

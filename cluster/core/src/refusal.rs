@@ -216,6 +216,11 @@ refusals! {
         UploadNotFound
             => NotFound, "UPLOAD_NOT_FOUND",
             "the device has no such upload: it has ended, or took too long. Begin a new one";
+        RetainedQuota { limit: u64, limit_bytes: u64 }
+            => Exhausted, "RETAINED_QUOTA",
+            "the sender may retain {limit} messages with {limit_bytes} bytes in a shard: delete some by publishing empty ones";
+        OutboxFull { home: ShardId }
+            => Unavailable, "OUTBOX_FULL", "too many messages wait for shard {home}: try again later";
     }
 }
 

@@ -486,6 +486,7 @@ fn show_done(done: &Done) -> String {
             )
         }
         Done::Offset(offset) => format!("at {offset}"),
+        Done::Published(published) => format!("published from offset {}", published.first),
         Done::Queued(Queued { command, repeated: true, .. }) => {
             format!("there already, {}", show_mail(command))
         }
@@ -524,6 +525,8 @@ fn show_effect(effect: &Effect) -> String {
         Effect::TimeSetBack { from, to } => format!("time set back from {from} to {to}"),
         Effect::Reachable { device, epoch } => format!("{device} can be called, epoch {epoch}"),
         Effect::FeedbackAppended { next } => format!("feedback ends at {next}"),
+        Effect::Published { next } => format!("publications end at {next}"),
+        Effect::Errand(errand) => format!("errand {errand:?}"),
         Effect::Appended { first, count } => format!("appended {count} from {first}"),
         Effect::Notify(Happened { at, event, .. }) => format!("{} at {at}", show_event(event)),
     }

@@ -12,7 +12,7 @@ use crate::ids::{DeviceId, Etag, LogTime, NodeId, ShardCount};
 use crate::level::Levels;
 use crate::membership::Membership;
 use crate::meta::{Member, Meta, MetaRefusal};
-use crate::module::needs_owner;
+use crate::module::owner_needed;
 use crate::operations::DeviceChange;
 use crate::operations::Done;
 use crate::placement;
@@ -27,7 +27,7 @@ pub(crate) fn apply_all(
     change: &DeviceChange,
     at: LogTime,
 ) -> Vec<(DeviceId, Applied)> {
-    let wanted = Some(id.owner()).filter(|_| needs_owner(id, change));
+    let wanted = owner_needed(id, change);
     let owner = wanted.and_then(|owner| records.get(&owner)?.device.as_ref().cloned());
     let of_it = records.entry(id.clone()).or_default();
     of_it.commands.get_or_insert_default();

@@ -58,6 +58,7 @@ impl ChunkBuilder {
             let (source, encoded) = match item {
                 Item::Telemetry(message) => (record::Source::Telemetry, message.0),
                 Item::Import(message) => (record::Source::Imports, message.0),
+                Item::Publication(message) => (record::Source::Publications, message.0),
                 Item::Event(event) => {
                     let encoded = encode(&event);
                     event_bytes += encoded.len() as u64;
@@ -66,7 +67,8 @@ impl ChunkBuilder {
             };
             let replaced = origin.replaced.filter(|_| source == record::Source::Telemetry);
             let last = self.chunk.runs[first_run..].last_mut();
-            match last.filter(|run| run.source() == source && source == record::Source::Telemetry) {
+            let joins = matches!(source, record::Source::Telemetry | record::Source::Publications);
+            match last.filter(|run| run.source() == source && joins) {
                 Some(run) => run.messages.push(encoded),
                 None => self.chunk.runs.push(record::Run {
                     device: device.as_str().to_owned(),

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use drover_core::definitions::{
     self, All, Change, Definition, DeviceType, Guard, Kind, Ranking, Trust,
@@ -32,13 +32,14 @@ struct Shared {
     newest: watch::Sender<Etag>,
     trust: watch::Sender<Arc<Trust>>,
     has_layouts: AtomicBool,
+    version: AtomicU64,
 }
 
 impl Default for Definitions {
     fn default() -> Self {
         let (newest, trust) = (watch::Sender::new(Etag::new(0)), watch::Sender::default());
-        let (by_name, reserved, has_layouts) = Default::default();
-        Self { shared: Arc::new(Shared { by_name, reserved, newest, trust, has_layouts }) }
+        let (by_name, reserved, has_layouts, version) = Default::default();
+        Self { shared: Arc::new(Shared { by_name, reserved, newest, trust, has_layouts, version }) }
     }
 }
 
@@ -65,6 +66,11 @@ impl Definitions {
     pub fn is_reserved(&self, device: &DeviceId) -> bool {
         let reserved = self.shared.reserved.read();
         reserved.range((device.clone(), String::new())..).next().is_some_and(|(id, _)| id == device)
+    }
+
+    /// Counts the changes at this node. Unlike the newest `ETag`, it also grows when a snapshot only deletes.
+    pub fn version(&self) -> u64 {
+        self.shared.version.load(Ordering::Acquire)
     }
 
     /// Whether a device type has a layout.
@@ -117,6 +123,7 @@ impl Definitions {
             all.values().filter_map(|definition| reservation(definition)).collect();
         *self.shared.by_name.write() = all;
         self.note_layouts();
+        self.shared.version.fetch_add(1, Ordering::Release);
         self.shared.newest.send_replace(newest.unwrap_or(Etag::new(0)));
         Ok(())
     }
@@ -162,6 +169,7 @@ impl Definitions {
         if change.kind == Kind::DeviceType {
             self.note_layouts();
         }
+        self.shared.version.fetch_add(1, Ordering::Release);
         self.shared.newest.send_replace(etag);
         Ok(Ok(etag))
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use drover_core::broker::Parcel;
 use drover_core::change::{Batch, Change, DeviceChange, Effect, Outcome, StreamChange, Thinning};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::mutants::{Mutation, is_planted};
@@ -15,7 +16,8 @@ use super::response::Response;
 use super::stream_tail::Publisher;
 use super::view::View;
 use super::working_set::WorkingSet;
-use super::{mailbox, mutant, thinning};
+use super::{broker, mailbox, mutant, thinning};
+use crate::storage::broker::{Ledger, Name};
 use crate::storage::former::Reuse;
 use crate::storage::segments::cut::{self, Cause};
 use crate::storage::segments::seal;
@@ -30,6 +32,7 @@ pub(crate) struct ShardState {
     shard: ShardId,
     storage: Arc<dyn Storage>,
     records: WorkingSet,
+    ledger: Ledger,
     stream: Stream,
     /// Collected, and not stored yet.
     writes: Vec<Write>,
@@ -44,8 +47,9 @@ impl ShardState {
         let (stream_end, end) = watch::channel(Offset::default());
         let (tail, readers) = Publisher::new();
         let (records, stream) = (WorkingSet::new(Arc::clone(&storage), shard), Stream::default());
-        let (writes, reuse) = (Vec::new(), Reuse::default());
-        let state = Self { shard, storage, records, stream, writes, reuse, stream_end, tail };
+        let (ledger, writes, reuse) = (Ledger::new(&storage, shard), Vec::new(), Reuse::default());
+        let state =
+            Self { shard, storage, records, ledger, stream, writes, reuse, stream_end, tail };
         (state, View { stream_end: end, tail: readers, ..View::default() })
     }
 
@@ -57,13 +61,14 @@ impl ShardState {
     }
 
     pub(crate) fn unstored_writes(&self) -> usize {
-        self.writes.len()
+        self.writes.len() + self.ledger.unstored_writes()
     }
 
     /// Stores the collected writes in one batch with the applied `position`, then publishes the state.
     pub(crate) fn commit(&mut self, position: Write) -> Result<(), Error> {
         let mut writes = std::mem::take(&mut self.writes);
         self.records.write(&mut writes);
+        writes.extend(self.ledger.take_writes());
         let (key, value) = (keys::stream(self.shard), record::encode(&self.stream));
         writes.push(Write::Put { table: Table::Group, key, value });
         if is_planted(Mutation::AppliedIndexOutsideBatch) {
@@ -149,7 +154,10 @@ impl ShardState {
             ShardWrite::DropMessages(before) => self.drop_before(before)?,
             ShardWrite::Thin(thinning) => self.thin(thinning, Cause::Retention)?,
             ShardWrite::Erase(thinning) => self.thin(thinning, Cause::Erasure)?,
-            ShardWrite::EraseRollups(device) => writes.push(rollups::erase(shard, device)),
+            ShardWrite::EraseDerived(device) => {
+                writes.push(rollups::erase(shard, device));
+                broker::drop_retained(&mut self.ledger, device)?;
+            }
             ShardWrite::DropFeedback(before) => writes.push(mailbox::drop_feedback(shard, before)),
             ShardWrite::Position(name, next) => writes.push(consumers::write(shard, name, next)),
             ShardWrite::DeadLetter(name, letter) => {
@@ -163,6 +171,14 @@ impl ShardState {
                 writes.extend(jobs::writes(shard, job, &progress, &tasks));
             }
             ShardWrite::DropJobs(before) => writes.push(jobs::forget(shard, before)),
+            ShardWrite::DropParcels { home, after, through } => {
+                let parcels = self.ledger.take_parcels(home, after, through)?;
+                self.stream.relays().release(home, parcels.iter().map(Parcel::bytes).sum());
+            }
+            ShardWrite::ExpireRetained(topic, now) => broker::expire(&mut self.ledger, topic, now)?,
+            ShardWrite::Hint(hash, device) => {
+                self.ledger.set(Name::Hint(hash), device.map(record::encode));
+            }
         }
         Ok(())
     }
@@ -176,16 +192,25 @@ impl ShardState {
         at: LogTime,
     ) -> Result<(Outcome, Vec<Effect>), Error> {
         let records = self.records.load(id, change, at)?;
+        if let Some(device) = records.device.as_ref() {
+            records.broker = broker::load(&self.ledger, self.shard, device, change)?;
+        }
         let (next, feedback_from) = (self.stream.next, self.stream.feedback.next);
         let origin =
             |records: &Records| records.device.as_ref().map(|device| Origin::new(device, change));
         let before = origin(records);
         let mut applied = apply_device(records, &mut self.stream, id, change, at);
+        records.broker = None;
+        for write in applied.broker {
+            broker::write(&mut self.ledger, id, write)?;
+        }
         if is_planted(Mutation::HashOrder) {
             mutant::order_by_hash(&mut applied.feedback);
         }
         // This cannot wait for the next flush: by then the device may exist again.
-        if before.is_some() && records.device.is_none() {
+        if id.is_client() {
+            // A hidden identity has no items, and rules do not know it.
+        } else if before.is_some() && records.device.is_none() {
             self.writes.push(rules::forget(self.shard, id));
             self.writes.extend(self.reuse.deleted(&*self.storage, self.shard, id)?);
         } else if before.is_none() && records.device.is_some() && self.stream.retired > 0 {

@@ -11,7 +11,7 @@ use drover_core::change::{DeviceChange, Message};
 use drover_core::device::Device;
 use drover_core::ids::{CommandId, DeviceId, LogTime, ShardId};
 use drover_core::mailbox::{Commands, Needs};
-use drover_core::module::needs_owner;
+use drover_core::module::owner_needed;
 use drover_core::shard::{Lazy, Records, needs_commands};
 
 use crate::storage::{Error, Storage, Table, Write, keys, mailbox, registrations, rules, state};
@@ -55,8 +55,8 @@ impl WorkingSet {
         at: LogTime,
     ) -> Result<&mut Records, Error> {
         let mut owner = None;
-        if needs_owner(id, change) {
-            owner = self.loaded(&id.owner())?.records.device.as_ref().cloned().map(Box::new);
+        if let Some(needed) = owner_needed(id, change) {
+            owner = self.loaded(&needed)?.records.device.as_ref().cloned().map(Box::new);
         }
         self.fetch(id)?;
         let (storage, shard, facts) = (&*self.storage, self.shard, change.facts());

@@ -22,6 +22,7 @@ use crate::storage::stream::{self, PageLimit};
 use crate::storage::{self, at_length, consumers};
 use crate::wire::consumer::ConsumerState;
 use crate::wire::message::count_properties;
+use crate::wire::publication;
 
 /// How often an idle consumer reads a stream that grows with items it does not want.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -175,12 +176,15 @@ impl Consumer {
     /// `records`: those of the message's device, if the condition has read them.
     fn enrich(
         &self,
-        stored: StoredMessage,
+        mut stored: StoredMessage,
         mut records: Option<Records>,
     ) -> Result<Routed, storage::Error> {
         let enrichments = &self.route.enrichments;
         if records.is_none() && enrichments.iter().any(Enrichment::needs_twin) {
             records = self.records(&stored)?;
+        }
+        if self.route.is_raw && stored.source.has_samples() {
+            stored.message = publication::undecoded(stored.message);
         }
         Ok(Routed::enriched(stored, &self.hub, enrichments, records.as_ref().map(Records::row)))
     }

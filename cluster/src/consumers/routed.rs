@@ -56,7 +56,7 @@ impl Routed {
 
     /// The message as if the device had sent the added properties. Events stay as they are.
     pub(super) fn into_stored(self) -> Result<StoredMessage, Invalid> {
-        if self.added.is_empty() || !self.stored.source.has_samples() {
+        if self.added.is_empty() || !self.stored.source.has_content() {
             return Ok(self.stored);
         }
         let message = self.content()?.encode();

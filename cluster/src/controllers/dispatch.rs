@@ -15,6 +15,8 @@ use crate::controllers::announce;
 use crate::metrics;
 use crate::peers::{Incoming, IncomingQueue};
 use crate::reads;
+use crate::reads::Listed as _;
+use crate::reads::broker::AwaitParcel;
 use crate::shard::methods;
 use crate::shard::reply::Caller;
 use crate::shard::serve::change_of_peer;
@@ -23,14 +25,23 @@ use crate::shard::summary::summary;
 use crate::wire::delivery::HeartbeatAnswer;
 use crate::wire::record::{self, Record};
 use crate::wire::request::{Failure, Reported, Request, decode_request};
+use crate::wire::selection::Deal;
 
 /// Handles messages of peers until their connections are closed.
 pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
-    let tasks = Arc::new(Semaphore::new(shared.config.limits.waiting_reads_max));
+    // MQTT clients decide how many deals and parcels wait. Each kind has its own limit, so that other reads go on (P6).
+    let [tasks, deals, parcels] =
+        [(); 3].map(|()| Arc::new(Semaphore::new(shared.config.limits.waiting_reads_max)));
     while let Some(incoming) = incoming.recv().await {
         shared.liveness.note_contact(incoming.from());
         match incoming {
             Incoming::Request { from, group, request, reply } => match decode_request(request) {
+                Ok(request @ Request::Read { number: Deal::NUMBER, .. }) => {
+                    take(&shared, &deals, from, group, request, reply);
+                }
+                Ok(request @ Request::Read { number: AwaitParcel::NUMBER, .. }) => {
+                    take(&shared, &parcels, from, group, request, reply);
+                }
                 Ok(request) => take(&shared, &tasks, from, group, request, reply),
                 Err(failure) => drop(reply.send(failed(failure))),
             },
@@ -119,6 +130,7 @@ async fn serve(shared: &Shared, group: GroupId, request: Request) -> Bytes {
     match (group, request) {
         (_, Request::NodeSummary) => answered(summary(shared)),
         (_, Request::DeviceProblems(device)) => answered(shared.device_problems.of(&device)),
+        (_, Request::LatestProblems) => answered(shared.device_problems.latest()),
         (GroupId::Meta, Request::Change(entry)) => {
             record::encode(&shared.change_meta_here(entry).await)
         }

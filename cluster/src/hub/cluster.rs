@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use drover_core::change::{Change, Done};
+use drover_core::change::{Change, DeviceChange, Done, StreamChange};
 use drover_core::ids::{DeviceId, GroupId, ShardCount, ShardId};
 use drover_core::meta::{Meta, MetaChange, MetaEntry, MetaRefusal};
 use drover_core::operations::{Answer as _, Operation};
@@ -269,7 +269,7 @@ impl Cluster {
             let (group, deadline) = (self.shared.groups.group_of(shard), self.deadline());
             self.shared.check_level(change.level()).map_err(|failure| error_of(group, failure))?;
             let encoded = record::encode(&change);
-            self.check_entry_size(encoded.len())?;
+            self.check_size(encoded.len(), entries_allowed(&change))?;
             let entry = Entry::new(encoded.clone(), &change);
             drop(change);
             let _permit = self.enter(encoded.len())?;
@@ -281,7 +281,11 @@ impl Cluster {
 
     /// Refuses a change that does not fit into a log entry. Copying a larger entry would delay heartbeats.
     pub(crate) fn check_entry_size(&self, bytes: usize) -> Result<(), Error> {
-        let limit = self.shared.config.limits.entry_bytes_max;
+        self.check_size(bytes, 1)
+    }
+
+    fn check_size(&self, bytes: usize, entries: usize) -> Result<(), Error> {
+        let limit = self.shared.config.limits.entry_bytes_max * entries;
         if bytes <= limit {
             return Ok(());
         }
@@ -360,5 +364,15 @@ impl Cluster {
 
     fn is_stopping(&self) -> bool {
         self.node.is_stopping.load(Ordering::Relaxed)
+    }
+}
+
+/// The size limit of a change, in usual entries. The largest MQTT packet fills one, and is stored twice and with its decoded body.
+fn entries_allowed(change: &Change) -> usize {
+    match change {
+        Change::Device(_, DeviceChange::Publish(_) | DeviceChange::Join(_)) => 4,
+        // It may end with the largest parcel.
+        Change::Stream(StreamChange::Relay(_)) => 5,
+        Change::Device(..) | Change::Stream(_) => 1,
     }
 }

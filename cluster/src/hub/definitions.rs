@@ -129,6 +129,16 @@ impl Cluster {
         Ok(self.applied()?.list(kind, after, check_limit(limit)? as usize))
     }
 
+    /// All definitions of a kind that this node knows, in the order of their names.
+    pub fn all_definitions(&self, kind: Kind) -> Vec<Arc<Definition>> {
+        self.shared.groups.definitions().all_of(kind)
+    }
+
+    /// Grows with each change of a definition at this node. A cache reads it before it reads the definitions.
+    pub fn definitions_version(&self) -> u64 {
+        self.shared.groups.definitions().version()
+    }
+
     /// How far the consumer of a definition is in each shard.
     pub async fn progress(
         &self,

@@ -1,5 +1,6 @@
 //! Why devices were refused: methods of the [`Cluster`] handle to note it, and to ask all nodes.
 
+use std::cmp::Reverse;
 use std::net::IpAddr;
 
 use drover_core::ids::{DeviceId, NodeId};
@@ -8,14 +9,16 @@ use futures::future::join_all;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::status::ask_peer;
+use crate::sessions::problems::LATEST_MAX;
 use crate::wire::device_problem::DeviceProblem;
+use crate::wire::record::Record;
 use crate::wire::request::Request;
 
-/// What the nodes remember about a device.
-#[derive(Debug, Default)]
-pub struct ProblemsOfDevice {
+/// What the nodes remember.
+#[derive(Debug)]
+pub struct Problems<T = DeviceProblem> {
     /// The newest first, each with the node that has noted it.
-    pub problems: Vec<(NodeId, DeviceProblem)>,
+    pub problems: Vec<(NodeId, T)>,
     /// Nodes that did not answer.
     pub silent: Vec<NodeId>,
 }
@@ -28,25 +31,40 @@ impl Cluster {
     }
 
     /// Why the nodes have refused or cut off a device since they were started, as far as they remember.
-    pub async fn problems_of(&self, device: &DeviceId) -> Result<ProblemsOfDevice, Error> {
+    pub async fn problems_of(&self, device: &DeviceId) -> Result<Problems, Error> {
+        let request = Request::DeviceProblems(device.clone());
+        let mut found = self.ask_nodes(&request, self.shared.device_problems.of(device)).await?;
+        found.problems.sort_by_key(|(_, problem)| Reverse(problem.last));
+        Ok(found)
+    }
+
+    /// The latest problems of all devices, and of the broker's users.
+    pub async fn latest_problems(&self) -> Result<Problems<(DeviceId, DeviceProblem)>, Error> {
+        let own = self.shared.device_problems.latest();
+        let mut found = self.ask_nodes(&Request::LatestProblems, own).await?;
+        found.problems.sort_by_key(|(_, (_, problem))| Reverse(problem.last));
+        found.problems.truncate(LATEST_MAX);
+        Ok(found)
+    }
+
+    async fn ask_nodes<T>(&self, request: &Request, own: Vec<T>) -> Result<Problems<T>, Error>
+    where
+        Vec<T>: Record,
+    {
         let shared = &*self.shared;
         let meta = self.meta().ok_or(Error::NotInitialized)?;
-        let request = Request::DeviceProblems(device.clone());
-        let ask = async |node: NodeId| {
-            if node == shared.config.node {
-                return (node, Some(shared.device_problems.of(device)));
-            }
-            (node, ask_peer(shared, node, &request).await)
-        };
-        let mut found = ProblemsOfDevice::default();
-        for (node, answer) in join_all(meta.members.keys().copied().map(ask)).await {
+        let here = shared.config.node;
+        let peers = meta.members.keys().copied().filter(|node| *node != here);
+        let ask = |node| async move { (node, ask_peer::<Vec<T>>(shared, node, request).await) };
+        let asking: Vec<_> = peers.map(ask).collect();
+        let mut found = Problems { problems: Vec::new(), silent: Vec::new() };
+        for (node, answer) in join_all(asking).await.into_iter().chain([(here, Some(own))]) {
             if let Some(problems) = answer {
                 found.problems.extend(problems.into_iter().map(|problem| (node, problem)));
             } else {
                 found.silent.push(node);
             }
         }
-        found.problems.sort_by_key(|(_, problem)| std::cmp::Reverse(problem.last));
         Ok(found)
     }
 }

@@ -19,6 +19,12 @@ use crate::wire::message::Content;
 use crate::wire::zones;
 
 impl Cluster {
+    /// The name in the device's tag `deviceType`, as the shard's leader has applied it.
+    pub async fn type_name(&self, device: &DeviceId) -> Result<Option<String>, Error> {
+        let shard = self.shard_of(device)?;
+        self.with_permit(shard, || self.read(shard, GetDeviceType(device.clone()))).await
+    }
+
     /// Adds the layout of the device's type to its messages, if that has one.
     pub(super) async fn with_layout(
         &self,

@@ -43,6 +43,7 @@ impl Cluster {
     /// Success of this and of every other write: durable on a majority of the shard's replicas.
     pub async fn create_device(&self, device: DeviceId, spec: DeviceSpec) -> Result<Device, Error> {
         self.check_authority(&spec.authentication)?;
+        self.prepare_secrets(&device, &spec.authentication).await?;
         let generation = GenerationId::new(self.shared.draw());
         Ok(*self.ask(&device, Create { generation, spec }).await?)
     }
@@ -68,6 +69,7 @@ impl Cluster {
     pub async fn update_device(&self, device: &DeviceId, update: Update) -> Result<Device, Error> {
         if let Some(authentication) = &update.authentication {
             self.check_authority(authentication)?;
+            self.prepare_secrets(device, authentication).await?;
         }
         Ok(*self.ask(device, update).await?)
     }
@@ -88,6 +90,41 @@ impl Cluster {
             return Ok(());
         };
         self.definition(Kind::Authority, name).map(drop)
+    }
+
+    /// Stores the hints of tokens before the device gets them, so that a valid token is always found.
+    async fn prepare_secrets(
+        &self,
+        device: &DeviceId,
+        authentication: &Authentication,
+    ) -> Result<(), Error> {
+        let invalid = |problem: &str| Error::Invalid {
+            field: "authentication".to_owned(),
+            problem: problem.to_owned(),
+        };
+        let is_for_broker = matches!(
+            authentication,
+            Authentication::Password(_) | Authentication::Token(_) | Authentication::Shared { .. }
+        );
+        if is_for_broker && device.is_module() {
+            return Err(invalid("a module cannot have a password or a token"));
+        }
+        for token in authentication.tokens() {
+            match self.device_with_token(token).await? {
+                None => self.put_hint(token, Some(device.clone())).await?,
+                Some(owner) if owner.id == *device => {}
+                Some(_) => return Err(invalid("another device has this token")),
+            }
+        }
+        Ok(())
+    }
+
+    /// The device that has the token with this digest, as [`Self::credentials`] returns it.
+    pub async fn device_with_token(&self, token: [u8; 32]) -> Result<Option<Device>, Error> {
+        self.check_broker()?;
+        let Some(hinted) = self.hint(token).await? else { return Ok(None) };
+        let found = self.credentials(&hinted).await?;
+        Ok(found.filter(|device| device.authentication.tokens().contains(&token)))
     }
 
     // ------------------------------------------------------------ twins

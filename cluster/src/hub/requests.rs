@@ -21,8 +21,7 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::hub::session::check_rate;
-use crate::sessions::rate_limit::RateLimit;
+use crate::sessions::rate_limit::{RateLimit, check_rate};
 
 /// The requests of one device, as long as its identity does not change. After that they are refused with
 /// [`Refusal::CredentialsChanged`]: check the credential again.

@@ -4,10 +4,13 @@
 //! background. If that fails, the shard's leader learns of the end from this node's next announcement (`sessions`).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use drover_core::access::ProvenDevice;
-use drover_core::change::{Message, Sender};
+use drover_core::broker::{Post, Terms};
+use drover_core::change::{Change, DeviceChange, Message, Refusal, Sender};
 use drover_core::delivery::Delivery;
 use drover_core::device::{Channel, Subscriptions};
 use drover_core::document::{Object, json_size};
@@ -15,8 +18,8 @@ use drover_core::ids::{CallId, CommandSequence, DeviceId, Offset, SessionEpoch, 
 use drover_core::mailbox::Settlement;
 use drover_core::method::CallReport;
 use drover_core::operations::{
-    Connect, Connected, Disconnect, Operation, PatchReported, SettleCommand, Subscribe, Telemetry,
-    Unsubscribe,
+    Answer as _, Connect, Connected, Disconnect, Join, JoinChild, Leave, Operation, PatchReported,
+    SettleCommand, Subscribe, Telemetry, Unsubscribe,
 };
 use drover_core::twin::{Twin, check_reported};
 use futures::StreamExt;
@@ -24,10 +27,10 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-use crate::error::Error;
+use crate::error::{Error, unexpected};
+use crate::hub::broker::Publisher;
 use crate::hub::cluster::Cluster;
-use crate::metrics;
-use crate::sessions::rate_limit::RateLimit;
+use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::sessions::table::Closed;
 
 /// How many ends of dropped sessions may wait to be committed. Further ones are only announced.
@@ -49,6 +52,8 @@ pub struct OpenSession {
     pub model_id: Option<Box<str>>,
     /// Appended to the stream if the session is replaced, or ends without [`Session::close`].
     pub will: Option<Message>,
+    /// For a connection of the broker. A back end's `proven` is its [hidden identity](DeviceId::client), with any etag.
+    pub terms: Option<Terms>,
     /// A bounded queue of [`DELIVERIES_MAX`]. Boxed, so that an idle connection needs little memory. If the queue closes without
     /// a [`Delivery::End`], the connection was too slow: close it as well.
     pub deliveries: mpsc::Sender<Box<Delivery>>,
@@ -66,29 +71,68 @@ pub struct Session {
     epoch: SessionEpoch,
     is_resumed: bool,
     has_will: bool,
+    is_gateway: bool,
     subscriptions: Subscriptions,
     /// `None`: no rate limit is configured.
     rate_limit: Option<Arc<RateLimit>>,
     /// The end needs no further report.
-    is_closed: bool,
+    is_closed: AtomicBool,
 }
 
 impl Session {
     pub(crate) async fn open(cluster: &Cluster, request: OpenSession) -> Result<Self, Error> {
-        let OpenSession { proven, clean_session, model_id, will, deliveries } = request;
-        let has_will = will.is_some();
+        let OpenSession { proven, clean_session, model_id, will, terms, deliveries } = request;
         let model_id = model_id.filter(|id| id.len() <= MODEL_ID_BYTES_MAX);
         let ProvenDevice { device, credentials } = proven;
-        let shard = cluster.shard_of(&device)?;
-        let rate_limit = cluster.shared.rate_limits.of(&device, Instant::now());
+        let posted = terms.as_ref().and_then(|terms| terms.will.first()).map(|post| &post.message);
+        let will_bytes = will.as_ref().or(posted).map(Message::bytes);
         // A will is stored like a message, so it counts as one.
-        if let Some(will) = &will {
-            check_rate(rate_limit.as_deref(), |it, now| it.spend(1, will.bytes(), now))?;
+        if let Some(bytes) = will_bytes {
+            let rate_limit = cluster.shared.rate_limits.of(&device, Instant::now());
+            check_rate(rate_limit.as_deref(), |it, now| it.spend(1, bytes, now))?;
         }
-        let mut opened = cluster.shared.sessions.opening(shard, &device);
         let node = Some(cluster.shared.config.node);
         let connect = Connect { credentials, clean_session, node, model_id, will };
-        let answer = cluster.with_permit(shard, || cluster.ask(&device, connect)).await;
+        let is_gateway = terms.as_ref().is_some_and(|terms| terms.is_gateway);
+        let change = match terms {
+            None => DeviceChange::from(connect),
+            Some(mut terms) => {
+                terms.expiry_s = terms.expiry_s.min(cluster.session_expiry_s_max());
+                Box::new(Join { connect, terms, shards: cluster.shard_count()? }).into()
+            }
+        };
+        let mut session = Self::connect(cluster, device, change, deliveries).await?;
+        (session.has_will, session.is_gateway) = (will_bytes.is_some(), is_gateway);
+        Ok(session)
+    }
+
+    /// Opens a session for a child of this gateway, without subscriptions. The child must exist and be enabled.
+    ///
+    /// Its requests are refused once the gateway's session has ended. Close it with the gateway's.
+    pub async fn open_child(
+        &self,
+        child: &DeviceId,
+        deliveries: mpsc::Sender<Box<Delivery>>,
+    ) -> Result<Self, Error> {
+        if child.is_module() || child.gateway().as_ref() != Some(&self.device) {
+            return Err(Refusal::not_found(child).into());
+        }
+        let join = JoinChild { gateway: self.epoch, node: self.cluster.shared.config.node };
+        Self::connect(&self.cluster, child.clone(), join.into(), deliveries).await
+    }
+
+    async fn connect(
+        cluster: &Cluster,
+        device: DeviceId,
+        change: DeviceChange,
+        deliveries: mpsc::Sender<Box<Delivery>>,
+    ) -> Result<Self, Error> {
+        let shard = cluster.shard_of(&device)?;
+        let rate_limit = cluster.shared.rate_limits.of(&device, Instant::now());
+        let mut opened = cluster.shared.sessions.opening(shard, &device);
+        let change = Change::Device(device.clone(), change);
+        let answer = cluster.with_permit(shard, || cluster.change(shard, change)).await;
+        let answer = answer.and_then(|done| Connected::from_done(done).ok_or(unexpected(shard)));
         if answer.as_ref().is_err_and(|error| !error.is_unknown()) {
             opened.settle();
         }
@@ -99,16 +143,17 @@ impl Session {
             device,
             epoch,
             is_resumed: session_present,
-            has_will,
+            has_will: false,
+            is_gateway: false,
             subscriptions,
             rate_limit,
-            is_closed: false,
+            is_closed: AtomicBool::new(false),
         };
         if opened.open(epoch, deliveries) {
             Ok(session)
         } else {
             let current = epoch.next();
-            Err(drover_core::change::Refusal::StaleSession { given: epoch, current }.into())
+            Err(Refusal::StaleSession { given: epoch, current }.into())
         }
     }
 
@@ -120,7 +165,7 @@ impl Session {
         self.epoch
     }
 
-    /// Whether stored subscriptions were found.
+    /// Whether stored subscriptions were found, or a session of the broker was resumed.
     pub fn session_present(&self) -> bool {
         self.is_resumed
     }
@@ -147,6 +192,34 @@ impl Session {
     pub async fn append(&self, messages: Vec<Message>) -> Result<Offset, Error> {
         let (sender, rate_limit) = (Sender::Session(self.epoch), self.rate_limit.as_deref());
         self.cluster.append(self.shard, &self.device, sender, rate_limit, messages).await
+    }
+
+    /// Commits posts, patches of the reported properties and entries of the session together. Returns the offset of the first
+    /// post without a key. Success: every post is durable at its home.
+    ///
+    /// A patch that the twin refuses, or that changes nothing, is skipped. Any error means that nothing was changed, unless it
+    /// [is unknown](Error::is_unknown). Everything together may have 4 MiB.
+    pub async fn publish(
+        &self,
+        posts: Vec<Post>,
+        reported: Vec<Object>,
+        entries: Vec<(Box<str>, Option<Bytes>)>,
+    ) -> Result<Offset, Error> {
+        let publisher = Publisher {
+            device: &self.device,
+            sender: Sender::Session(self.epoch),
+            is_gateway: self.is_gateway,
+            rate_limit: self.rate_limit.as_deref(),
+        };
+        Box::pin(self.cluster.publish_as(publisher, posts, reported, entries)).await
+    }
+
+    /// The entries of a session that was resumed, sorted by name. A new session has none, and asks no other node.
+    pub async fn entries(&self) -> Result<Vec<(Box<str>, Bytes)>, Error> {
+        if !self.is_resumed {
+            return Ok(Vec::new());
+        }
+        self.cluster.with_permit(self.shard, || self.cluster.session_entries(&self.device)).await
     }
 
     /// The device's twin, linearizable.
@@ -206,20 +279,32 @@ impl Session {
     }
 
     /// Ends the session and drops its stored will. `will` is appended to the stream if the session is still the live one.
-    pub async fn close(mut self, will: Option<Message>) -> Result<(), Error> {
+    pub async fn close(self, will: Option<Message>) -> Result<(), Error> {
+        let drops_will = will.is_none();
+        let change = Disconnect { epoch: self.epoch, will, is_lost: false };
+        self.finish(change.into(), drops_will).await
+    }
+
+    /// Ends a connection of the broker. `expiry_s` replaces that of its terms. A drop is like `end(true, None)`.
+    pub async fn end(&self, publish_will: bool, expiry_s: Option<u32>) -> Result<(), Error> {
+        let expiry_s = expiry_s.map(|asked| asked.min(self.cluster.session_expiry_s_max()));
+        let change = Leave { epoch: self.epoch, publish_will, expiry_s };
+        self.finish(change.into(), !publish_will).await
+    }
+
+    async fn finish(&self, change: DeviceChange, drops_will: bool) -> Result<(), Error> {
         let closed = self.cluster.shared.sessions.close(self.shard, &self.device, self.epoch);
         // From here on the change is in flight. If the caller gives up, the drop ends the session once more.
-        let retries = if self.has_will && will.is_none() { CLOSE_RETRIES } else { 0 };
-        let change = Disconnect { epoch: self.epoch, will, is_lost: false };
+        let retries = if self.has_will && drops_will { CLOSE_RETRIES } else { 0 };
         let done = record_end(&self.cluster, closed, change, retries).await;
-        self.is_closed = true;
+        self.is_closed.store(true, Ordering::Relaxed);
         done
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        if self.is_closed {
+        if *self.is_closed.get_mut() {
             return;
         }
         let shared = &self.cluster.shared;
@@ -230,28 +315,16 @@ impl Drop for Session {
     }
 }
 
-/// Refuses a request that the device's rate limit cannot `pay` for.
-pub(super) fn check_rate(
-    rate_limit: Option<&RateLimit>,
-    pay: impl FnOnce(&RateLimit, Instant) -> bool,
-) -> Result<(), Error> {
-    if rate_limit.is_none_or(|rate_limit| pay(rate_limit, Instant::now())) {
-        return Ok(());
-    }
-    metrics::refused("rate_limited");
-    Err(Error::RateLimited)
-}
-
 async fn record_end(
     cluster: &Cluster,
     closed: Closed,
-    change: Disconnect,
+    change: DeviceChange,
     mut retries: usize,
 ) -> Result<(), Error> {
     let shard = cluster.shard_of(closed.device())?;
     loop {
-        let done =
-            cluster.with_permit(shard, || cluster.ask(closed.device(), change.clone())).await;
+        let change = Change::Device(closed.device().clone(), change.clone());
+        let done = cluster.with_permit(shard, || cluster.change(shard, change)).await.map(drop);
         if matches!(done, Ok(()) | Err(Error::Refused(_))) {
             closed.settle();
             return done;
@@ -274,7 +347,7 @@ pub(crate) async fn close_dropped(cluster: Cluster, closing: mpsc::Receiver<Clos
             async move {
                 let (device, epoch) = (closed.device().clone(), closed.epoch());
                 let change = Disconnect { epoch, will: None, is_lost: true };
-                if let Err(error) = record_end(&cluster, closed, change, 0).await {
+                if let Err(error) = record_end(&cluster, closed, change.into(), 0).await {
                     debug!(%device, %epoch, %error, "the end of a session could not be committed");
                 }
             }

@@ -153,7 +153,7 @@ impl Cluster {
     }
 
     async fn rules_of(&self, message: &StoredMessage) -> Result<Vec<Reader>, Error> {
-        let rules = self.all_definitions(Kind::Rule)?;
+        let rules = self.all_definitions(Kind::Rule);
         let Some(any) = rules.first() else { return Ok(Vec::new()) };
         // All rules of a shard are at the same place.
         let progress = self.consumer(message.shard, any).await?;
@@ -178,7 +178,7 @@ impl Cluster {
 
     async fn routes_of(&self, message: &StoredMessage) -> Result<Vec<Reader>, Error> {
         let mut readers = Vec::new();
-        for definition in self.all_definitions(Kind::Route)? {
+        for definition in self.all_definitions(Kind::Route) {
             let Some(route) = definition.route().filter(|route| route.source == message.source)
             else {
                 continue;
@@ -200,18 +200,6 @@ impl Cluster {
             readers.push(reader);
         }
         Ok(readers)
-    }
-
-    fn all_definitions(&self, kind: Kind) -> Result<Vec<Arc<Definition>>, Error> {
-        let mut all = Vec::new();
-        loop {
-            let after = all.last().map(|last: &Arc<Definition>| last.name.clone());
-            let page = self.definitions(kind, after.as_deref(), 1_000)?;
-            if page.is_empty() {
-                return Ok(all);
-            }
-            all.extend(page);
-        }
     }
 
     /// What rules decided because of the message. People who handle an alarm later do not change its cause.

@@ -2,6 +2,7 @@
 //!
 //! To add one, implement [`LeaderTask`](supervisor::LeaderTask) in a new file and list it in [`start`].
 
+mod broker;
 mod calls;
 mod campaigns;
 mod common_alarms;
@@ -27,6 +28,7 @@ pub(crate) fn start(cluster: &Cluster) {
     cluster.supervise(rules::RunRules::default());
     cluster.supervise(common_alarms::CommonAlarms::default());
     cluster.supervise(jobs::RunJobs { pace: Arc::clone(&pace) });
+    cluster.supervise(broker::RunErrands);
     cluster.supervise(job_ends::EndJobs);
     cluster.supervise(campaigns::RunCampaigns { pace: Arc::clone(&pace) });
     cluster.supervise(configurations::ApplyConfigurations::new(pace));

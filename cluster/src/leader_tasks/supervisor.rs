@@ -34,6 +34,11 @@ pub(super) trait LeaderTask: Send + 'static {
     /// Returns the instances that each leader should run now.
     fn plan(&mut self, cluster: &Cluster) -> Plan<Self::Key>;
 
+    /// Completes when the task must plan again before its interval is over.
+    fn woken(_cluster: &Cluster) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
     /// Runs an instance of the last plan. If it returns, it is not started again in the same term. If it panics, it is.
     fn run(&self, cluster: Cluster, leader: Self::Leader, key: Self::Key)
     -> BoxFuture<'static, ()>;
@@ -116,6 +121,7 @@ async fn supervise<T: LeaderTask>(cluster: Cluster, mut task: T) {
         tokio::select! {
             biased;
             () = sleep(interval) => {}
+            () = T::woken(&cluster) => {}
             Ok(()) = newest.changed(), if T::USES_DEFINITIONS => {
                 if !T::DEBOUNCE.is_zero() {
                     sleep(T::DEBOUNCE).await;

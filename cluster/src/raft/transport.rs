@@ -41,9 +41,9 @@ use crate::{metrics, storage};
 
 /// Time-out of an append. It detects a follower whose disk hangs; a lost connection is noticed at once.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an append without entries is held back: a fraction of the shortest election time-out. This costs nothing, because
-/// followers serve no reads. They only apply entries a little later, and more at a time. Under load the next entry brings the
-/// commit index earlier.
+/// How long an append without entries is held back: a fraction of the shortest election time-out. Followers apply entries that much
+/// later, and more at a time. No acknowledgement waits for them, but subscribers at their nodes do. Under load the next entry brings
+/// the commit index earlier.
 const COMMIT_NEWS_DELAY: Duration = Duration::from_millis(50);
 /// Limit of appends of one group in flight to one peer.
 const PIPELINE: usize = 64;

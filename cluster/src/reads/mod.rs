@@ -3,6 +3,7 @@
 //! A read runs at the shard's leader. Another node forwards it by its number, and the leader never forwards it again.
 
 pub(crate) mod alarms;
+pub(crate) mod broker;
 pub(crate) mod campaigns;
 pub(crate) mod consumers;
 pub(crate) mod devices;
@@ -13,6 +14,7 @@ pub(crate) mod mailboxes;
 pub(crate) mod readings;
 pub(crate) mod registrations;
 pub(crate) mod streams;
+pub(crate) mod subscriptions;
 pub(crate) mod summaries;
 mod view;
 
@@ -83,6 +85,15 @@ reads! {
     37 => history::PlanErasure,
     38 => history::GetDeviceType,
     39 => history::GetFormer,
+    50 => subscriptions::ReadSelection,
+    51 => crate::wire::selection::Deal,
+    70 => broker::ReadRetained,
+    71 => broker::CheckQuota,
+    72 => broker::AwaitParcel,
+    73 => broker::ReadEntries,
+    74 => broker::ListClients,
+    75 => broker::ListChildren,
+    76 => broker::GetHint,
 }
 
 /// Sends a read to the shard's leader, which may be this node, and retries until `deadline`.

@@ -88,7 +88,8 @@ impl<'a> ShardView<'a> {
 
     /// Returns a device or a module, or refuses the read if there is none.
     pub(super) fn device(&self, id: &DeviceId) -> Result<Device, ReadError> {
-        Ok(state::device(self.store, self.shard, id)?.ok_or_else(|| Refusal::not_found(id))?)
+        let found = state::device(self.store, self.shard, id)?.filter(|_| !id.is_client());
+        Ok(found.ok_or_else(|| Refusal::not_found(id))?)
     }
 
     pub(super) fn run<R: Read>(&self, read: &R) -> Response<R::Answer> {

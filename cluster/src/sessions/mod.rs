@@ -3,7 +3,11 @@
 //! Requests of devices are processed in `shard`.
 
 pub(crate) mod addresses;
+pub mod back_off;
+pub mod commands;
+pub(crate) mod dealer;
 pub(crate) mod deferrals;
+pub(crate) mod errands;
 pub(crate) mod flow_control;
 pub(crate) mod layouts;
 pub(crate) mod leases;
@@ -13,6 +17,8 @@ pub(crate) mod outbox;
 pub(crate) mod problems;
 pub(crate) mod rate_limit;
 pub(crate) mod session_queue;
+pub(crate) mod share_records;
+pub(crate) mod shares;
 pub(crate) mod table;
 
 pub use live::LiveReader;

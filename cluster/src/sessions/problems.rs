@@ -15,6 +15,8 @@ const DEVICES_MAX: usize = 1_000;
 /// Different problems of one device.
 const PROBLEMS_MAX: usize = 4;
 const REASON_CHARACTERS_MAX: usize = 300;
+/// Length of the list of the latest problems.
+pub(crate) const LATEST_MAX: usize = 200;
 
 #[derive(Debug, Default)]
 pub(crate) struct DeviceProblems {
@@ -40,6 +42,16 @@ impl DeviceProblems {
         let mut problems = self.noted().by_device.get(device).cloned().unwrap_or_default();
         problems.sort_by_key(|problem| std::cmp::Reverse(problem.last));
         problems
+    }
+
+    /// The newest problems of all devices.
+    pub(crate) fn latest(&self) -> Vec<(DeviceId, DeviceProblem)> {
+        let noted = self.noted();
+        let all = noted.by_device.iter();
+        let mut all: Vec<_> =
+            all.flat_map(|(device, own)| own.iter().map(move |one| (device, one))).collect();
+        all.sort_by_key(|(_, problem)| std::cmp::Reverse(problem.last));
+        all.into_iter().take(LATEST_MAX).map(|(id, one)| (id.clone(), one.clone())).collect()
     }
 
     fn noted(&self) -> MutexGuard<'_, Noted> {

@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::config::Rate;
+use crate::error::Error;
+use crate::metrics;
 
 /// Minimum time between two searches for rate limits that can be dropped.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
@@ -38,9 +40,9 @@ impl RateLimits {
         Self { messages, bytes, devices: Mutex::new(devices) }
     }
 
-    /// The rate limit for a connection of the device; `None` if no limit is configured.
+    /// The rate limit for a connection of the device; `None` if no limit is configured, and for a back end.
     pub(crate) fn of(&self, device: &DeviceId, now: Instant) -> Option<Arc<RateLimit>> {
-        if self.messages.is_none() && self.bytes.is_none() {
+        if self.messages.is_none() && self.bytes.is_none() || device.is_client() {
             return None;
         }
         let mut devices = self.devices.lock();
@@ -61,6 +63,18 @@ impl Devices {
             is_connected || !rate_limit.is_full(now)
         });
     }
+}
+
+/// Refuses a request that the device's rate limit cannot `pay` for.
+pub(crate) fn check_rate(
+    rate_limit: Option<&RateLimit>,
+    pay: impl FnOnce(&RateLimit, Instant) -> bool,
+) -> Result<(), Error> {
+    if rate_limit.is_none_or(|rate_limit| pay(rate_limit, Instant::now())) {
+        return Ok(());
+    }
+    metrics::refused("rate_limited");
+    Err(Error::RateLimited)
 }
 
 /// The token buckets of one device.

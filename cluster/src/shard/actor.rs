@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use drover_core::broker::Errand;
 use drover_core::change::Effect;
 use drover_core::delivery::{Delivery, EndReason};
-use drover_core::event::Event;
+use drover_core::event::{Event, Happened};
 use drover_core::ids::{DeviceId, LogTime, NodeId, SessionEpoch, ShardId};
 use ractor::{Actor, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
 use tokio::sync::{mpsc, watch};
@@ -27,6 +28,7 @@ use crate::metrics;
 use crate::raft::Leadership;
 use crate::raft::group::Group;
 use crate::sessions::addresses::{Address, Addresses, Announced, Moments};
+use crate::sessions::errands::Errands;
 use crate::sessions::live::LiveHub;
 use crate::sessions::liveness::{Liveness, Present};
 use crate::sessions::outbox::Outbox;
@@ -56,6 +58,7 @@ pub(crate) struct ShardState {
     shard: ShardId,
     limits: Limits,
     live: LiveHub,
+    errands: Arc<Errands>,
     context: Arc<DeviceContext>,
     leadership: Leadership,
     active: BTreeMap<DeviceId, Active>,
@@ -188,6 +191,7 @@ impl ShardState {
             shard,
             limits,
             live: shared.live.clone(),
+            errands: Arc::clone(&shared.errands),
             context: Arc::new(context),
             leadership: Leadership::default(),
             active: BTreeMap::new(),
@@ -296,7 +300,10 @@ impl ShardState {
                     self.mailbox_timer.count_anew(&self.context);
                 }
                 // The proposer has handled these already.
-                Effect::FeedbackAppended { .. } | Effect::MailboxMoved { .. } => {}
+                Effect::FeedbackAppended { .. }
+                | Effect::MailboxMoved { .. }
+                | Effect::Published { .. } => {}
+                Effect::Errand(errand) => self.errands.wake(errand, self.shard),
                 Effect::EndSessions { device, live } => {
                     self.end_older(&device, live, &connected);
                 }
@@ -304,20 +311,7 @@ impl ShardState {
                     self.send_desired(myself, &device, epoch, Delivery::Desired { version, patch });
                 }
                 Effect::Appended { first, count } => self.live.appended(self.shard, first, count),
-                Effect::Notify(happened) => {
-                    if let Event::Disconnected { epoch } = happened.event {
-                        // The replaced connection has been told already.
-                        self.addresses.forget(&happened.device, epoch);
-                        self.tell_active(&happened.device, DeviceMsg::ConnectionEnded(epoch));
-                    }
-                    if let Event::AlarmChanged { step, alarm } = &happened.event {
-                        metrics::alarm_changed(*step, alarm, happened.at);
-                    }
-                    if let Event::FirmwareChanged(change) = &happened.event {
-                        metrics::action_changed(change.state);
-                    }
-                    self.live.happened(happened);
-                }
+                Effect::Notify(happened) => self.happened(happened),
             }
         }
         for Connected { device, node, epoch } in connected {
@@ -332,6 +326,23 @@ impl ShardState {
                 let message = DeviceMsg::SendCommands { to, epoch, commands };
                 self.tell(myself, &device, message);
             }
+        }
+    }
+
+    fn happened(&mut self, happened: Happened) {
+        if let Event::Disconnected { epoch } = happened.event {
+            // The replaced connection has been told already.
+            self.addresses.forget(&happened.device, epoch);
+            self.tell_active(&happened.device, DeviceMsg::ConnectionEnded(epoch));
+        }
+        if let Event::AlarmChanged { step, alarm } = &happened.event {
+            metrics::alarm_changed(*step, alarm, happened.at);
+        }
+        if let Event::FirmwareChanged(change) = &happened.event {
+            metrics::action_changed(change.state);
+        }
+        if !happened.device.is_client() {
+            self.live.happened(happened);
         }
     }
 
@@ -433,6 +444,7 @@ impl ShardState {
             if !was.serving || was.term != leadership.term {
                 self.disconnects.look(&self.context);
                 self.follow_time_regression();
+                self.resume_errands();
             }
             self.mailbox_timer.set(myself, &self.context, LogTime::default());
         } else {
@@ -452,6 +464,15 @@ impl ShardState {
                 }
             }
             Err(error) => drop(unreadable(&self.context.group, error)),
+        }
+    }
+
+    /// Continues the broker's work of former leaders.
+    fn resume_errands(&self) {
+        let stream = state::stream(&*self.context.storage, self.shard);
+        if stream.is_ok_and(|stream| stream.broker.is_some()) {
+            self.errands.wake(Errand::Relay, self.shard);
+            self.errands.wake(Errand::Timers, self.shard);
         }
     }
 

@@ -19,7 +19,7 @@ use crate::error::unreadable;
 use crate::shard::context::DeviceContext;
 use crate::shard::inbox::{Connected, ShardMsg};
 use crate::storage;
-use crate::storage::{Storage, state};
+use crate::storage::{Storage, keys, state};
 use crate::wire::request::Failure;
 
 /// Limit of ends in flight: as many as fit into one entry.
@@ -95,13 +95,14 @@ async fn look(context: &DeviceContext) {
     }
 }
 
-/// The connections of some devices and modules, after `after`. `None`: there are no more.
+/// The connections of some devices, modules and back ends, after `after`. `None`: there are no more.
 fn page(
     storage: &dyn Storage,
     shard: ShardId,
     after: &mut Option<DeviceId>,
 ) -> Result<Option<Vec<Connected>>, storage::Error> {
-    let identities = state::identities_after(storage, shard, after.as_ref(), PAGE)?;
+    let identities =
+        state::identities(storage, keys::connectable_after(shard, after.as_ref()), PAGE)?;
     let Some(last) = identities.last() else { return Ok(None) };
     *after = Some(last.id.clone());
     Ok(Some(identities.into_iter().filter_map(connected).collect()))

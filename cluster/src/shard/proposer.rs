@@ -210,6 +210,9 @@ impl Proposer {
                     let end = first.plus(*count);
                     self.growth.send_modify(|growth| growth.messages = end);
                 }
+                Effect::Published { next } => {
+                    self.growth.send_modify(|growth| growth.messages = *next);
+                }
                 Effect::FeedbackAppended { next } => {
                     self.growth.send_modify(|growth| growth.feedback = *next);
                 }
@@ -224,6 +227,7 @@ impl Proposer {
                 | Effect::CommandsDue { .. }
                 | Effect::TimeSetBack { .. }
                 | Effect::Reachable { .. }
+                | Effect::Errand(_)
                 | Effect::Notify(_) => {}
             }
         }

@@ -20,6 +20,7 @@ use crate::peers::Peers;
 use crate::raft::groups::Groups;
 use crate::sessions::addresses::Moments;
 use crate::sessions::deferrals::Deferrals;
+use crate::sessions::errands::Errands;
 use crate::sessions::flow_control::FlowControl;
 use crate::sessions::layouts::Layouts;
 use crate::sessions::leases::Leases;
@@ -27,6 +28,7 @@ use crate::sessions::live::LiveHub;
 use crate::sessions::liveness::Liveness;
 use crate::sessions::problems::DeviceProblems;
 use crate::sessions::rate_limit::RateLimits;
+use crate::sessions::shares::Shares;
 use crate::sessions::table::{Closed, Sessions};
 use crate::shard::consumer_states::ConsumerStates;
 use crate::shard::router::Router;
@@ -49,6 +51,7 @@ pub(crate) struct Shared {
     pub(crate) router: Router,
     pub(crate) sessions: Sessions,
     pub(crate) deferrals: Deferrals,
+    pub(crate) errands: Arc<Errands>,
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) moments: Arc<Moments>,
     pub(crate) timer_delay: TimerDelay,
@@ -57,6 +60,8 @@ pub(crate) struct Shared {
     pub(crate) consumer_states: ConsumerStates,
     /// The readers of consumer groups in the shards that this node leads.
     pub(crate) leases: Leases,
+    /// The shared MQTT subscriptions in the shards that this node leads.
+    pub(crate) shares: Shares,
     pub(crate) layouts: Layouts,
     /// The size of each shard, as retention has last measured it while this node led the shard.
     pub(crate) occupancy: parking_lot::Mutex<BTreeMap<ShardId, Occupancy>>,

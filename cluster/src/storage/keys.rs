@@ -14,7 +14,7 @@
 //! | `Group` | `0xffffffff` in place of the prefix | the store's own id |
 //! | `Group` | the same, then `0x00` | `cluster_time::Checkpoint` |
 //! | `Group` | the same, then `0x01`, number of a shard | the shard, and `erasure::Scrubbed` |
-//! | `Device` | device id; `0x7f`, key of a module | `Device` |
+//! | `Device` | device id; `0x7f`, key of a module; `0x80`, hidden identity | `Device` |
 //! | `Twin` | as in `Device` | `Twin` |
 //! | `Registration` | device id | `Registration` of a device that another hub has |
 //! | `Stream` | first offset of the chunk | `record.v1.Chunk` |
@@ -25,6 +25,7 @@
 //! | `Mailbox` | `0x02`, device id, `0x00`, `0x01`, sequence | `record.v1.Message`: the body of a command that waits |
 //! | `Mailbox` | `0x02`, device id, `0x00`, `0x02`, command id | its sequence |
 //! | `Mailbox` | `0x03`, device id | `record.v1.Message`: the will of the live connection |
+//! | `Mailbox` | `0x04`, … | the records of the broker: see `broker.rs` |
 //! | `Alarm` | `0x00`, as in `Device` | `Alarms` |
 //! | `Alarm` | `0x01`, as in `Device` | `Vec<Remembered>`: what rules remember of the device |
 //! | `Alarm` | `0x02` | `Saved` |
@@ -42,7 +43,7 @@
 //! Numbers are big-endian, so that keys sort as the numbers do. No device id contains a zero byte, so a device's keys never mix
 //! with those of a device whose id begins with its own. "Device id" includes modules: the key of a module is device id, `/`,
 //! module id. In `Device` and `Twin` all modules sort after all devices, so that reading devices never meets a module: no id
-//! begins with `0x7f`.
+//! begins with `0x7f`. The hidden identities of back ends come last, so that no other read meets them.
 
 use std::ops::Range;
 
@@ -126,10 +127,15 @@ pub fn consumer_name(key: &[u8]) -> Option<&str> {
 
 /// Stands before the keys of modules in `Table::Device` and `Table::Twin`. It is greater than any character of an id.
 const MODULES: u8 = 0x7f;
+/// The same for hidden identities.
+const CLIENTS: u8 = 0x80;
 
 /// The key of a device or module in `Table::Device` and `Table::Twin`.
 pub fn device(shard: ShardId, device: &DeviceId) -> Vec<u8> {
     let key = device.as_str().as_bytes();
+    if device.is_client() {
+        return with(shard, &[&[CLIENTS], key]);
+    }
     if device.is_module() { with(shard, &[&[MODULES], key]) } else { with(shard, &[key]) }
 }
 
@@ -156,7 +162,7 @@ pub fn modules_after(shard: ShardId, after: Option<&DeviceId>) -> Range<Vec<u8>>
         Some(after) => [device(shard, after), vec![0]].concat(),
         None => with(shard, &[&[MODULES]]),
     };
-    start..self::shard(shard).end
+    start..with(shard, &[&[CLIENTS]])
 }
 
 /// The keys of all devices whose ids sort after `after`.
@@ -166,6 +172,32 @@ pub fn devices_after(shard: ShardId, after: Option<&DeviceId>) -> Range<Vec<u8>>
 
 /// The keys of all devices, and then of all modules, that come after `after`.
 pub fn identities_after(shard: ShardId, after: Option<&DeviceId>) -> Range<Vec<u8>> {
+    connectable_after(shard, after).start..with(shard, &[&[CLIENTS]])
+}
+
+/// The keys of a gateway's children that come after `after`.
+pub fn children_after(
+    shard: ShardId,
+    gateway: &DeviceId,
+    after: Option<&DeviceId>,
+) -> Range<Vec<u8>> {
+    let key = |end: &[u8]| with(shard, &[gateway.as_str().as_bytes(), end]);
+    key(b"~").max(connectable_after(shard, after).start)..key(&[MODULES])
+}
+
+/// The keys of the hidden identities of one user, or of all, that come after `after`.
+pub fn clients_after(
+    shard: ShardId,
+    user: Option<&str>,
+    after: Option<&DeviceId>,
+) -> Range<Vec<u8>> {
+    let stem = user.map(|user| format!("~{}~", DeviceId::encoded(user))).unwrap_or_default();
+    let key = |end: &[u8]| with(shard, &[&[CLIENTS], stem.as_bytes(), end]);
+    key(&[]).max(connectable_after(shard, after).start)..key(&[0xff])
+}
+
+/// The keys of all devices, modules and hidden identities that come after `after`.
+pub fn connectable_after(shard: ShardId, after: Option<&DeviceId>) -> Range<Vec<u8>> {
     let Some(after) = after else { return self::shard(shard) };
     let mut start = device(shard, after);
     start.push(0);

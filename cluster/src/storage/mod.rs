@@ -10,6 +10,7 @@
 //!
 //! RocksDB and a simulated disk implement it. Both pass one conformance suite.
 
+pub(crate) mod broker;
 pub mod buckets;
 pub(crate) mod clock;
 mod commit;
@@ -43,6 +44,7 @@ pub mod rules;
 pub(crate) mod scan;
 mod scrub;
 pub mod segments;
+pub(crate) mod selection;
 pub mod shares;
 pub mod simulated;
 pub mod state;
@@ -68,7 +70,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::block_in_place;
 
 /// Runs work that needs much disk or CPU time. Other tasks of this worker thread move to another thread meanwhile.
-pub(crate) fn at_length<T>(work: impl FnOnce() -> T) -> T {
+pub fn at_length<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(work),
         // There is no other worker thread, or no runtime at all.

@@ -66,11 +66,15 @@ pub fn modules(
     identities(storage, keys::modules(shard, device), MODULES_MAX)
 }
 
-fn identities(
+/// Up to `limit` identities of a range of keys.
+pub(crate) fn identities(
     storage: &dyn Storage,
     range: Range<Vec<u8>>,
     limit: usize,
 ) -> Result<Vec<Device>, Error> {
+    if range.is_empty() {
+        return Ok(Vec::new());
+    }
     let limit = ScanLimit { records: limit, bytes: PAGE_BYTES_MAX };
     let records = storage.scan(Table::Device, range, Order::Ascending, limit)?;
     let device = |(_, record)| decoded("a device", wire::record::decode(record));

@@ -28,7 +28,7 @@ impl Clock for Paused {
     }
 }
 
-async fn sealing_soon(count: u32, bytes_max: Option<u64>) -> Vec<Node> {
+pub(super) async fn sealing_soon(count: u32, bytes_max: Option<u64>) -> Vec<Node> {
     let clock: Arc<dyn Clock> = Arc::new(Paused(Instant::now()));
     start_in_memory_with(count, |config| {
         config.clock = Arc::clone(&clock);
@@ -39,7 +39,7 @@ async fn sealing_soon(count: u32, bytes_max: Option<u64>) -> Vec<Node> {
     .await
 }
 
-async fn until_sealed(nodes: &[Node], shard: ShardId) {
+pub(super) async fn until_sealed(nodes: &[Node], shard: ShardId) {
     let next = nodes[0].cluster.stream_state(shard).await.expect("a leader").next;
     let is_sealed = |node: &Node| sealed_until(&*node.cluster.shared.storage, shard) == Ok(next);
     until("everything is sealed", async || nodes.iter().all(is_sealed)).await;

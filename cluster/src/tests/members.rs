@@ -43,8 +43,14 @@ pub(super) async fn connect(cluster: &Cluster, device: &DeviceId) -> Option<(Ses
     let identity = cluster.credentials(device).await.ok()??;
     let proven = ProvenDevice { device: device.clone(), credentials: identity.etag };
     let (deliveries, queue) = mpsc::channel(DELIVERIES_MAX);
-    let request =
-        OpenSession { proven, clean_session: false, deliveries, model_id: None, will: None };
+    let request = OpenSession {
+        proven,
+        clean_session: false,
+        deliveries,
+        model_id: None,
+        will: None,
+        terms: None,
+    };
     Some((cluster.open_session(request).await.ok()?, queue))
 }
 

@@ -9,7 +9,7 @@ use drover_core::rules::Item;
 
 use super::json::parse_value;
 use super::message::{Content, Property};
-use super::notifications;
+use super::{notifications, publication};
 
 pub(crate) fn utf8_body(content: &Content) -> Option<Value> {
     parse_value(content.json()?).ok()
@@ -34,7 +34,7 @@ pub(crate) fn with_item<T>(
     look: impl FnOnce(Item<'_, '_>) -> T,
 ) -> Option<T> {
     let content = notifications::content(stored).ok()?;
-    let is_read = body != Body::Unread;
+    let is_read = body != Body::Unread && content.has_readings();
     let mut samples = if is_read { content.samples(stored.at, stored.source) } else { Vec::new() };
     samples.sort_by_key(|sample| sample.time);
     if body == Body::SamplesAsReceived {
@@ -95,5 +95,7 @@ fn system<'a>(system: System, stored: &'a StoredMessage, content: &'a Content) -
         System::UserId => given("user-id"),
         System::DataSchema => given("dt-dataschema"),
         System::Subject => given("dt-subject"),
+        System::Topic => publication::topic(content).map_or(Datum::Undefined, text),
+        System::DecodeError => publication::decode_error(content).map_or(Datum::Undefined, text),
     }
 }

@@ -14,6 +14,9 @@ use prost::Message as _;
 
 use super::Invalid;
 
+/// A system property of a message whose body is not to be read as readings.
+pub(super) const NO_READINGS: &str = "mqtt-no-readings";
+
 /// The body and the properties of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Content {
@@ -58,8 +61,13 @@ impl Content {
             layout: self.system_property(Layout::PROPERTY),
             is_import: source == Source::Imports,
         };
-        let body = self.json().filter(|_| source.has_samples());
+        let body = self.json().filter(|_| source.has_samples() && self.has_readings());
         body.map(|body| samples::of(body, &envelope)).unwrap_or_default()
+    }
+
+    /// False if the device's type gives the body no meaning, or if the message was denied.
+    pub fn has_readings(&self) -> bool {
+        self.system_property(NO_READINGS).is_none()
     }
 
     /// The value of a system property that the sender has given.

@@ -10,9 +10,12 @@ pub mod message;
 pub mod method;
 pub mod notifications;
 pub mod problem;
+pub mod publication;
 pub mod readings;
 pub mod record;
 pub mod request;
+pub mod selection;
+pub mod subscription;
 pub(crate) mod zones;
 
 #[cfg(test)]

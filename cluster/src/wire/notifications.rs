@@ -21,13 +21,13 @@ use super::record;
 
 /// The content of a stream item: telemetry as the device sent it, an event as a [`Notification`].
 pub fn content(stored: &StoredMessage) -> Result<Content, Invalid> {
-    if stored.source.has_samples() {
+    if stored.source.has_content() {
         return Content::decode(stored.message.clone());
     }
     Ok(Notification::read(stored)?.into_content(&stored.device, stored.at))
 }
 
-/// Azure IoT Hub's name for a source of messages. Azure has none for commands, alarms, uploads, firmware and imports.
+/// Azure IoT Hub's name for a source of messages. Azure has none for commands, alarms, uploads, firmware, imports and publications.
 pub fn source_name(source: Source) -> &'static str {
     match source {
         Source::Telemetry => "Telemetry",
@@ -39,6 +39,7 @@ pub fn source_name(source: Source) -> &'static str {
         Source::Uploads => "deviceUploadEvents",
         Source::Firmware => "deviceFirmwareEvents",
         Source::Imports => "deviceImports",
+        Source::Publications => "mqttPublications",
     }
 }
 

@@ -46,6 +46,9 @@ pub enum Request {
     /// Why the node has refused this device lately. Goes to any node.
     #[n(6)]
     DeviceProblems(#[n(0)] DeviceId),
+    /// The latest refusals of all devices and users. Goes to any node.
+    #[n(7)]
+    LatestProblems,
 }
 
 pub type Response<T = Done> = Result<T, Failure>;

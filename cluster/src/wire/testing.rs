@@ -1,6 +1,7 @@
 //! Generators of core values, for the round trips of this layer.
 
 mod alarm;
+mod broker;
 mod firmware;
 pub(crate) mod job;
 mod mailbox;
@@ -25,8 +26,9 @@ use drover_core::ids::{
 use drover_core::message::Sources;
 use drover_core::operations::{
     Configure, Connect, Create, Delete, Disconnect, EndConnection, Import, ImportVersion,
-    PatchReported, Subscribe, Supplement, Telemetry, Unsubscribe, Update, UpdateTwin,
+    PatchReported, PatchShadow, Subscribe, Supplement, Telemetry, Unsubscribe, Update, UpdateTwin,
 };
+use drover_core::secret::{SecretHash, Secrets, Stretching};
 use drover_core::shard_operations::{
     AddDeadLetter, CommitCursor, ConfigureTwins, DeleteCursor, Erase, ForgetJobs, Log, MoveActions,
     RemoveDeadLetters, Retain, RetainFeedback, SavePosition, SeekCursor, Thin,
@@ -55,6 +57,7 @@ pub(crate) fn object() -> impl Strategy<Value = Object> {
 }
 
 pub(crate) use alarm::{alarms, remembered, saved};
+pub(crate) use broker::retained;
 pub(crate) use mailbox::{command, feedback};
 pub(crate) use provisioning::registration;
 
@@ -92,7 +95,21 @@ fn authentication() -> impl Strategy<Value = Authentication> {
             .prop_map(|(primary, secondary)| Authentication::SelfSigned { primary, secondary }),
         text().prop_map(|name| Authentication::CertificateAuthority { name }),
         Just(Authentication::None),
+        secrets().prop_map(Authentication::Password),
+        secrets().prop_map(Authentication::Token),
+        ".{0,4}".prop_map(|user| Authentication::Shared { user }),
     ]
+}
+
+fn secrets() -> impl Strategy<Value = Box<Secrets>> {
+    let hash = || {
+        any::<([u8; 32], Option<([u8; 16], u32)>)>().prop_map(|(digest, stretching)| {
+            let stretching = stretching.map(|(salt, iterations)| Stretching { salt, iterations });
+            SecretHash { digest, stretching }
+        })
+    };
+    (hash(), prop::option::of(hash()))
+        .prop_map(|(current, former)| Box::new(Secrets { current, former }))
 }
 
 fn channel() -> impl Strategy<Value = Channel> {
@@ -227,6 +244,14 @@ fn twin_change() -> impl Strategy<Value = DeviceChange> {
         (sender(), version(), object()).prop_map(|(sender, expected, patch)| {
             DeviceChange::PatchReported(PatchReported { sender, expected, patch })
         }),
+        (any::<u64>().prop_map(SessionEpoch::new), version(), section(), section()).prop_map(
+            |(epoch, expected_desired, desired, reported)| DeviceChange::PatchShadow(PatchShadow {
+                epoch,
+                expected_desired,
+                desired,
+                reported
+            }),
+        ),
         (condition(), version(), mode, section(), section()).prop_map(
             |(if_match, expected_desired, mode, tags, desired)| DeviceChange::UpdateTwin(
                 UpdateTwin { if_match, expected_desired, mode, tags, desired }
@@ -286,6 +311,7 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
         any::<u64>().prop_map(|before| ForgetJobs { before: LogTime::new(before) }.into()),
         plans.prop_map(|plans| ConfigureTwins { plans }.into()),
         alarm::run(),
+        broker::stream_change(),
         (device_id(), firmware::step()).prop_map(|step| MoveActions { moves: vec![step] }.into()),
     ]
 }
@@ -317,6 +343,7 @@ pub(crate) fn change() -> impl Strategy<Value = Change> {
         mailbox::change(),
         alarm::change(),
         upload::change(),
+        broker::change(),
         configure().prop_map(DeviceChange::Configure),
         firmware::step().prop_map(DeviceChange::from),
         Just(DeviceChange::from(EndConnection)),
@@ -338,6 +365,8 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
     let presence = (any::<u64>(), time(), time(), time(), node(), subscriptions()).prop_map(
         |(epoch, connected_since, changed, active, node, subscriptions)| Presence {
             has_will: connected_since.is_some(),
+            session: broker::session(epoch),
+            gateway: epoch.is_multiple_of(3).then(|| SessionEpoch::new(epoch / 3)),
             epoch: SessionEpoch::new(epoch),
             connected_since,
             changed,
@@ -441,6 +470,7 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                 rules,
                 actions: u32::try_from(cuts >> 31).ok(),
                 erased: (cuts % 2 == 0).then(|| CutCount::new(cuts / 2)),
+                broker: broker::relays(bytes),
             }
         },
     )

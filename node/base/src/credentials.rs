@@ -10,7 +10,7 @@
 //!   the connection when it no longer holds.
 //!
 //! Shared access signatures are checked here, certificates in [`certificate`], devices that register by themselves in
-//! [`enrollment`], the tokens of hawkBit's clients in [`ddi`], those of Event Hubs consumers in [`event_hubs`].
+//! [`enrollment`], the tokens of hawkBit's clients in [`ddi`], those of Event Hubs consumers in [`event_hubs`], passwords in [`secret`].
 
 pub mod certificate;
 pub mod cluster_secret;
@@ -22,6 +22,7 @@ pub mod event_hubs;
 mod grant;
 pub mod join_token;
 pub mod keys;
+pub mod secret;
 pub mod token;
 
 use std::collections::BTreeSet;
@@ -82,6 +83,12 @@ pub enum Denied {
     OtherHub,
     #[error("the signature was not made with a key of this identity")]
     WrongSignature,
+    #[error("the password is wrong")]
+    WrongPassword,
+    #[error("no device has this token")]
+    UnknownToken,
+    #[error("{0}")]
+    Barred(&'static str),
     #[error("the device is unknown")]
     UnknownDevice,
     #[error("the device or its enrollment is disabled")]
@@ -135,10 +142,10 @@ pub fn verify_device(
 }
 
 fn is_by_certificate(authentication: &Authentication) -> bool {
-    match authentication {
-        Authentication::SelfSigned { .. } | Authentication::CertificateAuthority { .. } => true,
-        Authentication::Sas { .. } | Authentication::None => false,
-    }
+    matches!(
+        authentication,
+        Authentication::SelfSigned { .. } | Authentication::CertificateAuthority { .. }
+    )
 }
 
 /// Checks a token that is signed by the device's own key, or by a policy that may connect devices. The signature is
@@ -198,12 +205,7 @@ fn verify_own_key(
         Some(Authentication::Sas { primary, secondary }) => {
             (primary.as_bytes(), secondary.as_bytes())
         }
-        Some(
-            Authentication::SelfSigned { .. }
-            | Authentication::CertificateAuthority { .. }
-            | Authentication::None,
-        )
-        | None => (NO_KEY, NO_KEY),
+        _ => (NO_KEY, NO_KEY),
     };
     let signed = token.is_signed_by_either(primary, secondary);
     if identity.is_none() {
@@ -259,7 +261,8 @@ fn signing_key(policy: &Policy, token: &Token<'_>) -> Key {
     if is_by_primary { policy.primary.clone() } else { policy.secondary.clone() }
 }
 
-fn connectable(identity: Option<&Device>) -> Result<Etag, Denied> {
+/// The etag of an identity whose credential was right, if it may connect.
+pub fn connectable(identity: Option<&Device>) -> Result<Etag, Denied> {
     let identity = identity.ok_or(Denied::UnknownDevice)?;
     match identity.status {
         Status::Enabled => Ok(identity.etag),

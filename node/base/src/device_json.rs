@@ -82,10 +82,15 @@ impl Entry {
         })
     }
 
-    /// Whether a new identity would get generated keys.
+    /// Whether a new identity would get generated keys, or a secret that no client knows.
     pub fn lacks_credentials(&self) -> bool {
         let kind = self.authentication.as_ref().and_then(|given| given.kind.as_ref());
-        kind.is_none_or(|kind| matches!(kind, Kind::Sas(keys) if keys.primary_key.is_empty()))
+        match kind {
+            None => true,
+            Some(Kind::Sas(keys)) => keys.primary_key.is_empty(),
+            Some(Kind::Password(given) | Kind::Token(given)) => given.secret.is_empty(),
+            Some(_) => false,
+        }
     }
 }
 
@@ -145,7 +150,13 @@ pub fn credentials(authentication: &Authentication, keys: Keys) -> Value {
         Authentication::CertificateAuthority { name: Some(name) } => {
             shown.insert("authority".to_owned(), documents::text(name));
         }
-        Authentication::Sas { .. }
+        Authentication::Shared { user } => {
+            shown.insert("user".to_owned(), documents::text(user));
+        }
+        // Hashes of passwords and tokens never leave the hub.
+        Authentication::Password(_)
+        | Authentication::Token(_)
+        | Authentication::Sas { .. }
         | Authentication::CertificateAuthority { .. }
         | Authentication::None => {}
     }
@@ -208,9 +219,17 @@ fn authentication(line: &Object) -> Result<Option<admin::Authentication>, String
             name: text(&given, "authority")?,
         }),
         "none" => Kind::None(admin::NoAuthentication {}),
+        "password" => Kind::Password(secret(&given)?),
+        "token" => Kind::Token(secret(&given)?),
+        "shared" => Kind::Shared(admin::SharedPassword { user: text(&given, "user")? }),
         other => return Err(format!("authentication.type {other:?} is unknown")),
     };
     Ok(Some(admin::Authentication { kind: Some(kind) }))
+}
+
+fn secret(given: &Object) -> Result<admin::Secret, String> {
+    let keep_former = member(given, "keepFormer").and_then(flag);
+    Ok(admin::Secret { secret: text(given, "secret")?, generate: false, keep_former })
 }
 
 fn self_signed(thumbprints: &Object) -> Result<Kind, String> {

@@ -107,6 +107,13 @@ impl ServerTls {
         Ok(Self { config: Arc::new(config), current })
     }
 
+    /// Sends TLS records of at most this many bytes of data. rustls does not negotiate their size (RFC 6066).
+    pub fn with_record_bytes_max(mut self, bytes: usize) -> Self {
+        const HEADER_BYTES: usize = 5;
+        Arc::make_mut(&mut self.config).max_fragment_size = Some(HEADER_BYTES + bytes);
+        self
+    }
+
     pub fn config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.config)
     }

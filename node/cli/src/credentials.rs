@@ -92,6 +92,9 @@ pub(super) fn kind_text(authentication: Option<&Authentication>) -> &'static str
         Some(Kind::Sas(_)) => "sas",
         Some(Kind::SelfSigned(_)) => "selfSigned",
         Some(Kind::CertificateAuthority(_)) => "certificateAuthority",
+        Some(Kind::Password(_)) => "password",
+        Some(Kind::Token(_)) => "token",
+        Some(Kind::Shared(_)) => "shared",
         Some(Kind::None(_)) | None => "none",
     }
 }
@@ -111,6 +114,10 @@ pub(super) fn rows(authentication: Option<&Authentication>, table: &mut Table) {
         Some(Kind::CertificateAuthority(authority)) if !authority.name.is_empty() => {
             table.row(["AUTHORITY", &authority.name]);
         }
-        Some(Kind::CertificateAuthority(_) | Kind::None(_)) | None => {}
+        Some(Kind::Password(secret) | Kind::Token(secret)) if secret.keep_former() => {
+            table.row(["FORMER SECRET", "still valid"]);
+        }
+        Some(Kind::Shared(shared)) => table.row(["MQTT USER", &shared.user]),
+        _ => {}
     }
 }

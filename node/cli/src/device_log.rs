@@ -77,7 +77,7 @@ pub(super) async fn call(
 fn line(entry: &Message) -> String {
     let time = json::time_cell(entry.enqueued);
     let text = match entry.source.as_str() {
-        "telemetry" => said(entry),
+        "telemetry" | "publications" => said(entry),
         "imports" => format!("{} bytes of readings", entry.body.len()),
         _ => happened(entry),
     };

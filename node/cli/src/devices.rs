@@ -1,13 +1,19 @@
 //! `drover devices`: creates, shows, changes and deletes devices.
 
 use clap::{Args, Subcommand};
+use drover_core::definitions::DeviceType;
+use drover_core::document::Value;
+use drover_core::json::{parse_object, render_object};
+use drover_proto::admin::authentication::Kind;
 use drover_proto::admin::{
-    CreateDeviceRequest, DeleteDeviceRequest, Device, DeviceStatus, EndConnectionRequest,
-    GetDeviceRequest, ListDevicesRequest, RotateKeysRequest, UpdateDeviceRequest,
+    Authentication, CreateDeviceRequest, DeleteDeviceRequest, Device, DeviceStatus,
+    EndConnectionRequest, GetDeviceRequest, ListDevicesRequest, RotateKeysRequest,
+    UpdateDeviceRequest,
 };
 
 use super::client::{Client, HubArguments};
 use super::credentials::{self, Condition, Credentials, Identity, WhichKeys};
+use super::login_settings::{self, DeviceSecret, Example, Login};
 use super::output::{Form, Output, Table};
 use super::presence::Presence;
 use super::twins::NewTwin;
@@ -18,7 +24,7 @@ const PAGE_SIZE: u32 = 1_000;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Register a device. Keys that are not given are generated.
+    /// Register a device. Keys, passwords and tokens that are not given are generated.
     Create(Create),
     /// Show a device, keys included.
     Get { id: String },
@@ -81,6 +87,9 @@ pub(super) enum Command {
 #[derive(Debug, Args)]
 pub(super) struct Create {
     id: String,
+    /// Its device type, which says what its topics and payloads mean. It is stored in the tag deviceType.
+    #[arg(long = "type", value_name = "NAME")]
+    device_type: Option<String>,
     /// Register it as disabled: it cannot connect until it is enabled.
     #[arg(long)]
     disabled: bool,
@@ -89,6 +98,8 @@ pub(super) struct Create {
     reason: String,
     #[command(flatten)]
     credentials: Credentials,
+    #[command(flatten)]
+    secret: DeviceSecret,
     #[command(flatten)]
     twin: NewTwin,
 }
@@ -101,6 +112,14 @@ pub(super) struct Update {
     reason: Option<String>,
     #[command(flatten)]
     credentials: Credentials,
+    #[command(flatten)]
+    secret: DeviceSecret,
+    /// The present password or token stays valid beside the new one.
+    #[arg(long, requires = "DeviceSecret")]
+    keep_former: bool,
+    /// End a rotation: only the newest password or token stays valid.
+    #[arg(long, conflicts_with_all = ["DeviceSecret", "Credentials"])]
+    drop_former: bool,
     #[command(flatten)]
     condition: Condition,
 }
@@ -122,12 +141,12 @@ pub(super) async fn call(
     // A token can be made without a hub.
     let client = || connection.client();
     match command {
-        Command::Create(arguments) => create(arguments, &client()?, out).await,
+        Command::Create(arguments) => create(arguments, connection, out).await,
         Command::Get { id } => show(&get(&client()?, &id).await?, out),
         Command::Show(arguments) => super::past::show(arguments, &client()?, out).await,
         Command::Diff(arguments) => super::past::diff(arguments, &client()?, out).await,
         Command::List { limit } => list(limit, &client()?, out).await,
-        Command::Update(arguments) => update(arguments, &client()?, out).await,
+        Command::Update(arguments) => update(arguments, connection, out).await,
         Command::Enable { id, condition } => {
             let request = set_status(id, condition, DeviceStatus::Enabled, None);
             show(&client()?.call(request).await?, out)
@@ -161,18 +180,51 @@ pub(super) async fn call(
     }
 }
 
-async fn create(arguments: Create, client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
+async fn create(
+    arguments: Create,
+    connection: &HubArguments,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
     let status = if arguments.disabled { DeviceStatus::Disabled } else { DeviceStatus::Enabled };
-    let (tags, desired) = arguments.twin.sections()?;
+    let (mut tags, desired) = arguments.twin.sections()?;
+    if let Some(name) = &arguments.device_type {
+        // The tags are empty, or were checked to be an object.
+        let mut members = parse_object(tags.as_bytes()).unwrap_or_default();
+        members.insert(DeviceType::TAG.to_owned(), Value::Text(name.clone()));
+        tags = render_object(&members);
+    }
+    let is_generic = arguments.device_type.is_none_or(|name| name == "generic");
+    let example = is_generic.then(|| Example::Publish(format!("{}/temperature", arguments.id)));
     let request = CreateDeviceRequest {
         id: arguments.id,
         status: status.into(),
         status_reason: arguments.reason,
-        authentication: arguments.credentials.authentication()?,
+        authentication: arguments
+            .secret
+            .authentication(false)?
+            .or(arguments.credentials.authentication()?),
         tags,
         desired,
     };
-    show(&client.call(request).await?, out)
+    show_login(&connection.client()?.call(request).await?, example, connection, out).await
+}
+
+/// Shows the settings for a device with a password or a token, and any other device as usual.
+async fn show_login(
+    device: &Device,
+    example: Option<Example>,
+    connection: &HubArguments,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    let kind = device.authentication.as_ref().and_then(|given| given.kind.as_ref());
+    let login = match kind.filter(|_| out.form() == Form::People) {
+        Some(Kind::Password(given)) => {
+            Login::Password { user: &device.id, password: &given.secret }
+        }
+        Some(Kind::Token(given)) => Login::Token(&given.secret),
+        _ => return show(device, out),
+    };
+    login_settings::print(login, example, connection, out).await
 }
 
 pub(super) async fn get(client: &Client, id: &str) -> Result<Device, Failure> {
@@ -210,18 +262,45 @@ fn print_page(devices: &[Device], out: &mut Output<'_>) -> Result<(), Failure> {
     })
 }
 
-async fn update(arguments: Update, client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
+async fn update(
+    arguments: Update,
+    connection: &HubArguments,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    let client = connection.client()?;
+    let secret = arguments.secret.authentication(arguments.keep_former)?;
+    let has_new_secret = secret.is_some();
+    let authentication = if arguments.drop_former {
+        Some(without_former(get(&client, &arguments.id).await?)?)
+    } else {
+        secret.or(arguments.credentials.authentication()?)
+    };
     let request = UpdateDeviceRequest {
         id: arguments.id,
         if_match: arguments.condition.if_match,
         status: DeviceStatus::Unspecified.into(),
         status_reason: arguments.reason,
-        authentication: arguments.credentials.authentication()?,
+        authentication,
     };
     if request.status_reason.is_none() && request.authentication.is_none() {
         return Err(Failure::Usage("say what to change: --reason, or new credentials".to_owned()));
     }
-    show(&client.call(request).await?, out)
+    let device = client.call(request).await?;
+    if has_new_secret {
+        show_login(&device, None, connection, out).await
+    } else {
+        show(&device, out)
+    }
+}
+
+/// The credentials that end a rotation.
+fn without_former(device: Device) -> Result<Authentication, Failure> {
+    let mut authentication = device.authentication.unwrap_or_default();
+    let Some(Kind::Password(secret) | Kind::Token(secret)) = &mut authentication.kind else {
+        return Err(Failure::Failed(format!("{} has neither a password nor a token", device.id)));
+    };
+    secret.keep_former = Some(false);
+    Ok(authentication)
 }
 
 fn set_status(
@@ -273,8 +352,6 @@ fn show(device: &Device, out: &mut Output<'_>) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use drover_proto::admin;
-    use drover_proto::admin::authentication::Kind;
-
     use serde_json::Value;
 
     use super::*;
@@ -290,7 +367,7 @@ mod tests {
             generation_id: "77".to_owned(),
             status: DeviceStatus::Disabled.into(),
             status_reason: "stolen\u{1b}[2J".to_owned(),
-            authentication: Some(admin::Authentication { kind: Some(Kind::Sas(keys)) }),
+            authentication: Some(Authentication { kind: Some(Kind::Sas(keys)) }),
             ..Device::default()
         }
     }

@@ -7,9 +7,10 @@ use clap::{Args, Subcommand};
 use super::client::{Client, HubArguments};
 use super::output::Output;
 use super::{
-    Failure, alarms, authorities, campaigns, commands, configurations, console, cursors,
+    Failure, alarms, authorities, campaigns, codecs, commands, configurations, console, cursors,
     definitions, devices, enrollments, firmware, import, issuers, jobs, linked_hubs, messages,
-    methods, modules, policies, query, readings, registrations, routes, rules, sql, twins,
+    methods, modules, mqtt, policies, query, readings, registrations, routes, rules, sql, twins,
+    types,
 };
 
 #[derive(Debug, Subcommand)]
@@ -19,6 +20,10 @@ pub enum Command {
     Console(console::Arguments),
     /// Manage devices and their credentials.
     Devices(With<devices::Command>),
+    /// Manage device types: what the topics and bytes of devices mean.
+    Types(With<types::Command>),
+    /// Manage the JavaScript codecs and protobuf schemas of device types.
+    Codecs(With<codecs::Command>),
     /// Import devices from another hub, or readings from a file.
     Import(With<import::Command>),
     /// Find devices with Azure IoT Hub's query language.
@@ -33,6 +38,8 @@ pub enum Command {
     Twins(With<twins::Command>),
     /// Follow, read and trace telemetry.
     Messages(With<messages::Command>),
+    /// Manage the MQTT broker: users, sessions, retained messages, permissions.
+    Mqtt(With<mqtt::Command>),
     /// Send cloud-to-device commands and track their delivery.
     Commands(With<commands::Command>),
     /// Call a direct method on a connected device.
@@ -134,8 +141,11 @@ async fn carry_out(command: Command) -> Result<(), Failure> {
             sql::call(arguments, &mut Output::new(stdout, form)).await
         }
         Command::Modules(with) => with.call(modules::call).await,
+        Command::Types(with) => with.call(types::call).await,
+        Command::Codecs(with) => with.call(codecs::call).await,
         Command::Twins(with) => with.call(twins::call).await,
         Command::Messages(with) => with.call(messages::call).await,
+        Command::Mqtt(with) => with.run(mqtt::call).await,
         Command::Commands(with) => with.call(commands::call).await,
         Command::Methods(with) => with.call(methods::call).await,
         Command::Campaigns(with) => with.call(campaigns::call).await,

@@ -67,8 +67,8 @@ pub(super) struct Read {
     /// Keep printing new messages, and reconnect after an outage.
     #[arg(long)]
     follow: bool,
-    /// Events instead of telemetry: twin-changes, lifecycle, connections, commands, alarms, uploads, firmware. Can be
-    /// repeated.
+    /// Events instead of telemetry: twin-changes, lifecycle, connections, commands, alarms, uploads, firmware,
+    /// publications. Can be repeated.
     #[arg(long = "source", value_name = "SOURCE")]
     sources: Vec<String>,
     /// Stop after this many messages (of each shard).
@@ -274,11 +274,17 @@ fn line(message: &Message) -> String {
     format!("{time} {shard}/{offset} {sender} {}", said(message)).trim_end().to_owned()
 }
 
-/// The body and the properties of a message.
+/// The topic, the body and the properties of a message.
 pub(super) fn said(message: &Message) -> String {
     let body = json::body_text(&message.body);
     let properties: Vec<_> = message.application_properties.iter().map(pair).collect();
-    format!("{body} {}", properties.join(" ")).trim_end().to_owned()
+    let system = |key: &str| message.system_properties.iter().find(|it| it.key == key);
+    let value = |key: &str| system(key).and_then(|property| property.value.clone());
+    let topic = value("mqtt-topic").map(|topic| format!("{topic} "));
+    let error = value("mqtt-decode-error").map(|error| format!(" [not decoded: {error}]"));
+    let note = error.or_else(|| system("mqtt-denied").map(|_| " [denied]".to_owned()));
+    let (topic, note) = (topic.unwrap_or_default(), note.unwrap_or_default());
+    format!("{topic}{body}{note} {}", properties.join(" ")).trim_end().to_owned()
 }
 
 pub(super) fn pair(property: &Property) -> String {

@@ -25,14 +25,15 @@
   let Shown = $state.raw<Component>();
   let problem = $state('');
   let isMenuOpen = $state(false);
-  const here = $derived(pageOf(route.parts));
+  const isAdding = $derived(route.path === '/devices' && route.query.has('new'));
+  const here = $derived(pageOf(route.parts, isAdding));
   const isWall = $derived(route.query.has('wall'));
   /** How many alarms need somebody: of the three most urgent severities, because there is no room for more. */
   const waiting = $derived(
     ALL_SEVERITIES.map((severity) => ({ severity, length: alarms.waiting.filter((alarm) => alarm.severity === severity).length })).filter(({ length }) => length).slice(0, 3),
   );
   /** Addresses whose page has the same file share one component; it follows the address by itself. */
-  const file = $derived(here.page && `${here.page.path}${here.page.path === '/devices' && route.parts.length > 1 ? '/device' : ''}`);
+  const file = $derived(here.page && `${here.page.path}${here.page.path === '/devices' && route.parts.length > 1 ? '/device' : isAdding ? '/new' : ''}`);
 
   void session.begin().catch((error: unknown) => {
     problem = reason(error);

@@ -30,6 +30,8 @@ export const GROUPS: Page[][] = [
   [
     { name: 'Query', path: '/query', letter: 'Q', needs: 'service-read', load: () => import('./pages/Query.svelte') },
     { name: 'Messages', path: '/messages', letter: 'M', needs: 'service-read', load: () => import('./pages/Messages.svelte') },
+    { name: 'Broker', path: '/broker', letter: 'P', needs: 'service-read', load: () => import('./pages/Broker.svelte') },
+    { name: 'Device types', path: '/types', letter: 'T', needs: 'service-read', load: () => import('./pages/Types.svelte') },
     { name: 'Cluster', path: '/cluster', letter: 'K', needs: 'service-read', load: () => import('./pages/Cluster.svelte') },
     { name: 'Enrollments', path: '/enrollments', letter: 'E', needs: 'cluster-admin', load: () => import('./pages/Enrollments.svelte') },
     { name: 'Access', path: '/access', letter: 'S', needs: 'cluster-admin', load: () => import('./pages/Access.svelte') },
@@ -41,9 +43,10 @@ export const PAGES = GROUPS.flat();
 /** The pages that the ribbon moves into the past. The others show what is not in the streams, and say so. */
 export const WITH_PAST = ['/', '/alarms', '/devices', '/boards', '/commands', '/query', '/messages'];
 
-/** The page of an address. `/devices/pump` belongs to Devices, and has a file of its own. */
-export function pageOf(parts: string[]): { page: Page | undefined; load: Page['load'] | undefined } {
+const loadDevice = () => import('./pages/Device.svelte'), loadAddDevice = () => import('./setup/AddDevice.svelte');
+
+/** The page of an address. `/devices/pump` and `/devices?new` belong to Devices, and have files of their own. */
+export function pageOf(parts: string[], isAdding: boolean): { page: Page | undefined; load: Page['load'] | undefined } {
   const page = PAGES.find(({ path }) => path === `/${parts[0] ?? ''}`);
-  const isDevice = parts[0] === 'devices' && parts.length > 1;
-  return { page, load: isDevice ? () => import('./pages/Device.svelte') : page?.load };
+  return { page, load: parts[0] !== 'devices' ? page?.load : parts.length > 1 ? loadDevice : isAdding ? loadAddDevice : page?.load };
 }

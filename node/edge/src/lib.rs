@@ -8,6 +8,7 @@
 //! | [`provisioning`] | assigns devices that register to a hub |
 //! | [`sql_engine`] | supervises the SQL engine, and serves its reads |
 //! | [`websocket`] | carries MQTT and AMQP over the HTTPS port |
+//! | [`routed_properties`] | the properties that routes and the broker's own topics give a message |
 //! | [`peer`], [`origin`] | where a connection and a request come from |
 //! | [`properties`], [`api_version`], [`azure_error`] | the parts of Azure's dialect that all device protocols have |
 
@@ -20,6 +21,7 @@ pub mod origin;
 pub mod peer;
 pub mod properties;
 pub mod provisioning;
+pub mod routed_properties;
 pub mod service;
 pub mod sql_engine;
 pub mod websocket;

@@ -3,7 +3,8 @@
 use axum::http::HeaderMap;
 use axum::http::header::{HOST, ORIGIN};
 
-/// A header of each request of a route. A hub refuses such requests: it would store them, and send them again without end.
+/// A header of each request of a route, and a property of its CONNECT. A hub refuses them: it would store the messages, and
+/// send them again without end.
 pub const FROM_ROUTE: &str = "drover-route";
 
 /// Whether a request is not from a web page of another scheme, host or port. For such a page, the browser would use its user's

@@ -28,6 +28,14 @@ impl Peer {
     }
 }
 
+/// A protocol that clients of the HTTPS port select in the TLS handshake (RFC 7301).
+#[derive(Clone)]
+pub struct Alpn {
+    pub names: &'static [&'static [u8]],
+    /// Starts a task for the connection.
+    pub serve: Arc<dyn Fn(TlsStream<TcpStream>, Peer) + Send + Sync>,
+}
+
 /// Does the TLS handshake of a device connection.
 pub async fn tls_handshake(
     acceptor: &TlsAcceptor,

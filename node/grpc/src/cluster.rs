@@ -33,11 +33,17 @@ impl ClusterMethods for Service {
     }
 
     async fn get_hub(&self, _: Request<GetHubRequest>) -> Reply<Hub> {
-        let Ports { https, mqtts, amqps } = self.ports;
+        let Ports { https, mqtts, mqtt, amqps } = self.ports;
         let port = |port: Option<u16>| port.unwrap_or_default().into();
         let host_names = self.host_names.clone();
         let (https_port, mqtts_port, amqps_port) = (port(https), port(mqtts), port(amqps));
-        Ok(Response::new(Hub { host_names, https_port, mqtts_port, amqps_port }))
+        Ok(Response::new(Hub {
+            host_names,
+            https_port,
+            mqtts_port,
+            amqps_port,
+            mqtt_port: port(mqtt),
+        }))
     }
 
     async fn get_status(&self, _: Request<GetStatusRequest>) -> Reply<ClusterStatus> {

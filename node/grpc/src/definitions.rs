@@ -1,23 +1,28 @@
 //! The gRPC service `drover.admin.v1.Definitions`: routes and other definitions, and the progress of their consumers.
 
 use drover_core::access::Permission;
-use drover_core::definitions::{self, Health, Kind};
+use drover_core::definitions::{self, Change, Health, Kind};
 use drover_core::ids::Offset;
 use drover_core::json;
 use drover_edge::provisioning::definitions::define;
 use drover_edge::service::authorization::{Caller, denied};
+use drover_edge::service::mqtt_users;
 use drover_proto::admin::definitions_server::Definitions;
 use drover_proto::admin::{
     self, Definition, DeleteDefinitionRequest, DeleteDefinitionResponse, GetDefinitionRequest,
     GetProgressRequest, GetProgressResponse, ListDefinitionsRequest, ListDefinitionsResponse,
     PutDefinitionRequest, ShardProgress,
 };
+use drover_types::changes;
 use tonic::{Request, Response, Status};
 
 use super::auth::caller;
 use super::convert::{condition, documents, page_size, timestamp};
 use super::service::{Reply, Service};
 use super::status::{self, Invalid};
+
+/// A page ends at this size, so that a page of codecs stays below the 4 MiB that gRPC clients accept by default.
+const PAGE_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 #[tonic::async_trait]
 impl Definitions for Service {
@@ -35,6 +40,17 @@ impl Definitions for Service {
         if kind == Kind::Campaign {
             // Only the hub writes a campaign's state, so a put can only start one.
             return Ok(Response::new(definition(&*self.start(&name, document).await?)));
+        }
+        if kind == Kind::MqttUser {
+            let mut document = document;
+            let password = mqtt_users::take_password(&mut document).map_err(status::of)?;
+            let user = mqtt_users::define(&self.cluster, &name, if_match, document, &password);
+            return Ok(Response::new(definition(&*user.await.map_err(status::of)?)));
+        }
+        if changes::concerns(kind) {
+            let document = Some(document.clone());
+            let change = Change { kind, name: name.clone(), if_match, document };
+            self.check_type_or_codec(&change, false).await?;
         }
         let defined =
             define(&self.cluster, &self.host_names, kind, &name, if_match, document).await;
@@ -59,10 +75,19 @@ impl Definitions for Service {
         let after = Some(page_token.as_str()).filter(|token| !token.is_empty());
         let found = self.cluster.definitions(self::kind(&kind)?, after, limit);
         let found = found.map_err(status::of)?;
-        let is_full = found.len() == limit as usize;
-        let last = found.last().filter(|_| is_full).map(|last| last.name.clone());
+        let (mut shown, mut bytes) = (Vec::new(), 0);
+        for found in &found {
+            if bytes >= PAGE_BYTES_MAX {
+                break;
+            }
+            let one = definition(found);
+            bytes += one.document.len();
+            shown.push(one);
+        }
+        let is_full = found.len() == limit as usize || shown.len() < found.len();
+        let last = shown.last().filter(|_| is_full).map(|last| last.name.clone());
         Ok(Response::new(ListDefinitionsResponse {
-            definitions: found.iter().map(|found| definition(found)).collect(),
+            definitions: shown,
             next_page_token: last.unwrap_or_default(),
         }))
     }
@@ -74,7 +99,11 @@ impl Definitions for Service {
         check_right(caller(&request), &request.get_ref().kind)?;
         let DeleteDefinitionRequest { kind, name, if_match } = request.into_inner();
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
-        let deleted = self.cluster.delete_definition(self::kind(&kind)?, &name, if_match).await;
+        let change = Change { kind: self::kind(&kind)?, name, if_match, document: None };
+        if changes::concerns(change.kind) {
+            self.check_type_or_codec(&change, false).await?;
+        }
+        let deleted = self.cluster.delete_definition(change.kind, &change.name, if_match).await;
         deleted.map_err(status::of)?;
         Ok(Response::new(DeleteDefinitionResponse {}))
     }
@@ -169,12 +198,14 @@ fn health(health: Health) -> admin::Health {
 }
 
 pub(super) fn definition(definition: &definitions::Definition) -> Definition {
+    let stored = definition.content.document();
+    let user = definition.mqtt_user().map(|_| mqtt_users::without_hashes(stored));
     Definition {
         kind: definition.kind.name().to_owned(),
         name: definition.name.clone(),
         etag: definition.etag.to_string(),
         created: Some(timestamp(definition.created)),
         changed: Some(timestamp(definition.changed)),
-        document: json::render_object(definition.content.document()),
+        document: json::render_object(user.as_ref().unwrap_or(stored)),
     }
 }

@@ -7,7 +7,7 @@ use drover_core::device::Device;
 use drover_core::message::{Live, Source, Sources};
 use drover_core::operations::EndConnection;
 use drover_edge::service::stream_guard::Guard;
-use drover_edge::service::{identities, import};
+use drover_edge::service::{identities, import, secrets};
 use drover_proto::admin::devices_server::Devices;
 use drover_proto::admin::{
     self, BulkCreateDevicesRequest, BulkCreateDevicesResponse, CreateDeviceRequest,
@@ -123,9 +123,11 @@ impl Devices for Service {
     }
 
     async fn update_device(&self, request: Request<UpdateDeviceRequest>) -> Reply<admin::Device> {
-        let update = devices::UpdateDevice::try_from(request.into_inner()).map_err(status::of)?;
+        let mut request = request.into_inner();
+        let generated = devices::secret(&mut request.authentication).and_then(secrets::generate);
+        let update = devices::UpdateDevice::try_from(request).map_err(status::of)?;
         let device = update_identity(&self.cluster, &update).await?;
-        Ok(Response::new(devices::device(device)))
+        Ok(Response::new(devices::with_secret(device, generated)))
     }
 
     async fn rotate_keys(&self, request: Request<RotateKeysRequest>) -> Reply<admin::Device> {
@@ -157,10 +159,14 @@ impl Devices for Service {
 }
 
 impl Service {
-    async fn create_one(&self, request: CreateDeviceRequest) -> Result<admin::Device, Status> {
+    async fn create_one(&self, mut request: CreateDeviceRequest) -> Result<admin::Device, Status> {
+        let generated = devices::secret(&mut request.authentication).and_then(|given| {
+            given.generate = true;
+            secrets::generate(given)
+        });
         let create = devices::CreateDevice::try_from(request).map_err(status::of)?;
         let device = self.cluster.create_device(create.id, create.spec).await;
-        device.map(devices::device).map_err(status::of)
+        device.map(|device| devices::with_secret(device, generated)).map_err(status::of)
     }
 
     async fn create_one_of_many(&self, request: CreateDeviceRequest) -> admin::BulkResult {

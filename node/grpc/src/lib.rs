@@ -38,6 +38,7 @@ mod messages;
 mod methods;
 pub mod metrics;
 mod modules;
+mod mqtt;
 mod past;
 mod permissions;
 mod queries;
@@ -48,6 +49,8 @@ mod service;
 mod sql;
 mod status_cache;
 mod twins;
+mod type_trial;
+mod types;
 mod views;
 
 use std::sync::Arc;
@@ -73,13 +76,16 @@ use drover_proto::admin::members_server::MembersServer;
 use drover_proto::admin::messages_server::MessagesServer;
 use drover_proto::admin::methods_server::MethodsServer;
 use drover_proto::admin::modules_server::ModulesServer;
+use drover_proto::admin::mqtt_server::MqttServer;
 use drover_proto::admin::past_server::PastServer;
 use drover_proto::admin::queries_server::QueriesServer;
 use drover_proto::admin::readings_server::ReadingsServer;
 use drover_proto::admin::registrations_server::RegistrationsServer;
 use drover_proto::admin::sql_server::SqlServer;
 use drover_proto::admin::twins_server::TwinsServer;
+use drover_proto::admin::types_server::TypesServer;
 use drover_proto::admin::views_server::ViewsServer;
+use drover_types::{Catalogs, Decoders};
 use ipnet::IpNet;
 use rustls::pki_types::CertificateDer;
 use tokio::net::TcpListener;
@@ -234,6 +240,8 @@ fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
         fleet_cache: FleetCache::new(cluster.clone()),
         volume: Volume::new(cluster.clone()),
         latest: Latest::new(cluster.clone()),
+        catalogs: Catalogs::default(),
+        decoders: Decoders::default(),
         cluster,
         bus,
         sql_engine,
@@ -252,6 +260,7 @@ fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
         .add_service(CommandsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(AuthoritiesServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(DefinitionsServer::from_arc(it()).max_decoding_message_size(max))
+        .add_service(TypesServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(QueriesServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(ReadingsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(HistoryServer::from_arc(it()).max_decoding_message_size(max))
@@ -259,6 +268,7 @@ fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
         .add_service(JobsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(ConfigurationsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(FirmwareImagesServer::from_arc(it()).max_decoding_message_size(max))
+        .add_service(MqttServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(PastServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(AlarmsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(SqlServer::from_arc(it()).max_decoding_message_size(max))

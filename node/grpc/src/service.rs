@@ -10,6 +10,7 @@ use drover_edge::service::stream_guard::Readers;
 use drover_edge::service::uploads::Uploads;
 use drover_edge::service::volume::Volume;
 use drover_edge::sql_engine::SqlEngine;
+use drover_types::{Catalogs, Decoders};
 use futures::stream::BoxStream;
 use rustls::pki_types::CertificateDer;
 use tonic::{Response, Status};
@@ -31,6 +32,9 @@ pub(crate) struct Service {
     pub(crate) fleet_cache: FleetCache,
     pub(crate) volume: Volume,
     pub(crate) latest: Latest,
+    pub(crate) catalogs: Catalogs,
+    /// Not those of the devices, so that a draft cannot delay their messages.
+    pub(crate) decoders: Decoders,
     /// The names from the configuration come first, then those from the certificate.
     pub(crate) host_names: Vec<String>,
     /// The CAs that this node's configuration accepts for peers.
@@ -44,6 +48,7 @@ pub(crate) struct Service {
 pub struct Ports {
     pub https: Option<u16>,
     pub mqtts: Option<u16>,
+    pub mqtt: Option<u16>,
     pub amqps: Option<u16>,
 }
 

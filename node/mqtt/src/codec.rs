@@ -124,7 +124,7 @@ fn frame(bytes: &[u8], expects: Expects) -> Result<Option<Frame>, Error> {
 }
 
 /// The remaining length and its width. It must have at most four bytes, and no more than necessary.
-fn remaining_length(bytes: &[u8]) -> Result<Option<(usize, usize)>, Error> {
+pub(crate) fn remaining_length(bytes: &[u8]) -> Result<Option<(usize, usize)>, Error> {
     let mut length = 0;
     for width in 1..=4 {
         let Some(&byte) = bytes.get(width - 1) else { return Ok(None) };
@@ -292,7 +292,7 @@ fn check_text(text: &str) -> Result<(), Error> {
     require(!text.contains('\0'), "no string contains U+0000")
 }
 
-fn check_topic_name(topic: &str) -> Result<(), Error> {
+pub(crate) fn check_topic_name(topic: &str) -> Result<(), Error> {
     require(!topic.is_empty(), "a topic has at least one character")?;
     require(
         !topic.bytes().any(|byte| matches!(byte, 0 | b'+' | b'#')),
@@ -301,7 +301,7 @@ fn check_topic_name(topic: &str) -> Result<(), Error> {
 }
 
 /// A wildcard must be alone in its level, and `#` must be in the last level.
-fn check_filter(filter: &str) -> Result<(), Error> {
+pub(crate) fn check_filter(filter: &str) -> Result<(), Error> {
     check_text(filter)?;
     require(!filter.is_empty(), "a filter has at least one character")?;
     let mut levels = filter.split('/').peekable();

@@ -21,6 +21,8 @@ pub struct Config {
     pub connect_timeout: Duration,
     /// Failed logins of one device at one address in a minute; further refusals are delayed. 0 means no limit (S-15).
     pub login_failures_max: u32,
+    /// The MQTT user that a client without credentials becomes.
+    pub anonymous_user: Option<String>,
     /// Unanswered publishes of a connection. Beyond this its socket is not read, so that TCP slows the device down
     /// (P6).
     pub window_messages: usize,
@@ -51,6 +53,7 @@ impl Default for Config {
             handshake_timeout: Duration::from_secs(10),
             connect_timeout: Duration::from_secs(30),
             login_failures_max: 10,
+            anonymous_user: None,
             window_messages: 128,
             window_bytes: 1024 * 1024,
             batch_messages: 128,

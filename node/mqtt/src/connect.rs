@@ -4,7 +4,7 @@ use drover_base::client_log;
 use drover_edge::auth::{Authenticated, Claim, OpenError};
 use drover_edge::peer::Peer;
 
-use super::connection::ServerContext;
+use super::context::ServerContext;
 use super::login::Login;
 use super::session::Opened;
 use super::status;

@@ -1,67 +1,35 @@
 //! Runs one MQTT connection: reads the socket, passes packets to the session, writes the session's replies, and sends
 //! its requests to the cluster.
 //!
-//! All decisions are made by the session. An idle connection has no buffer: all connections of a thread read into a
-//! shared one. Only incomplete packets, and packets that the session cannot take yet, are copied.
+//! All decisions are made by the session. A connection whose CONNECT is not in Azure's form goes to [`broker`].
 
-use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::task::{Context, Poll};
 
 use drover_base::client_log::{self, Who};
-use drover_cluster::Cluster;
 use drover_cluster::hub::session::Session as ClusterSession;
 use drover_core::delivery::Delivery;
 use drover_core::ids::CallId;
 use drover_core::method::CallReport;
-use drover_edge::auth::{Authenticated, Authenticator, OpenError, Revocation};
+use drover_edge::auth::{Authenticated, OpenError, Revocation};
 use drover_edge::peer::Peer;
 use futures::future::join_all;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, Sleep, sleep_until, timeout};
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
-use tracing::{debug, trace};
+use tokio::time::{Instant, Sleep, sleep_until};
+use tokio_util::sync::WaitForCancellationFutureOwned;
+use tracing::debug;
 
+use super::broker;
 use super::close::CloseReason;
-use super::codec::{self, Reply};
-use super::config::Config;
+use super::codec::{self, Expects, Reply};
 use super::connect::open;
+use super::context::ServerContext;
 use super::login::Refused;
 use super::metrics::Meters;
 use super::session::{Claim, Fault, Now, Opened, Outcome, Outgoing, Request, Session};
-
-/// Bytes in one read: about 80 messages of 200 bytes.
-const READ_BYTES: usize = 16 * 1024;
-
-/// No more packets are encoded while this many bytes wait for the socket.
-const OUTPUT_BYTES_MAX: usize = 64 * 1024;
-
-/// Time for sending the last packets and closing TLS. A client that is gone does not answer.
-const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
-
-thread_local! {
-    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into());
-}
-
-/// State that all connections of a server share.
-pub(super) struct ServerContext {
-    pub(super) cluster: Cluster,
-    pub(super) config: Arc<Config>,
-    pub(super) authenticator: Arc<Authenticator>,
-    pub(super) meters: Meters,
-    pub(super) stop: CancellationToken,
-}
-
-impl ServerContext {
-    /// The node's clock.
-    pub(super) fn now(&self) -> Now {
-        Now { instant: Instant::now(), unix_ms: self.cluster.now().get() }
-    }
-}
+use super::socket::{Socket, Stream, poll_deadline};
 
 /// An answer from the cluster.
 enum Answer {
@@ -77,40 +45,29 @@ enum Event {
     Delivery(Option<Box<Delivery>>),
     Revoked,
     CrowdedOut,
-    Written(std::io::Result<()>),
-    Read(std::io::Result<usize>),
+    /// Bytes were read or written.
+    Moved,
+    HungUp,
     Time,
     Stop,
 }
 
-/// Runs a connection until it ends.
-pub(super) async fn run<S>(stream: S, peer: Peer, shared: Arc<ServerContext>)
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send,
-{
+/// Runs a connection until it ends, or until the broker has taken it over.
+pub(super) async fn run(stream: impl Stream, peer: Peer, shared: Arc<ServerContext>) {
     let mut connection = Connection::new(stream, peer, shared);
-    let reason = connection.serve().await;
-    connection.finish(reason).await;
+    match connection.serve().await {
+        Some(reason) => connection.finish(reason).await,
+        None => broker::start(connection.socket.boxed(), connection.peer, &connection.shared),
+    }
 }
 
 struct Connection<S> {
-    stream: S,
+    socket: Socket<S>,
     peer: Peer,
     shared: Arc<ServerContext>,
     /// Completes when another connection takes its slot. `None` once the device is authenticated.
     crowded_out: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     session: Session,
-    /// Received bytes that are not parsed yet: part of a packet, or packets that the session cannot take yet.
-    input: Vec<u8>,
-    /// Encoded bytes that are not written yet.
-    output: Vec<u8>,
-    written: usize,
-    /// TLS buffers bytes until it is flushed.
-    needs_flush: bool,
-    /// When the socket last accepted bytes.
-    taken: Instant,
-    /// The device no longer reads, so replies are dropped. Packets that it sent before are still processed.
-    is_mute: bool,
     is_stopping: bool,
     cluster_session: Option<Arc<ClusterSession>>,
     deliveries: Option<mpsc::Receiver<Box<Delivery>>>,
@@ -120,25 +77,16 @@ struct Connection<S> {
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
-impl<S> Connection<S>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send,
-{
+impl<S: Stream> Connection<S> {
     fn new(stream: S, peer: Peer, shared: Arc<ServerContext>) -> Self {
         let now = shared.now();
         let session = Session::new(Arc::clone(&shared.config), now);
         let deadline = session.deadline().unwrap_or(now.instant);
         Self {
-            stream,
+            socket: Socket::new(stream, now.instant),
             crowded_out: Some(Box::pin(peer.permit.replaced())),
             peer,
             session,
-            input: Vec::new(),
-            output: Vec::new(),
-            written: 0,
-            needs_flush: false,
-            taken: now.instant,
-            is_mute: false,
             is_stopping: false,
             cluster_session: None,
             deliveries: None,
@@ -150,12 +98,17 @@ where
         }
     }
 
-    /// Runs until the session has ended.
-    async fn serve(&mut self) -> CloseReason {
+    /// Runs until the session has ended. `None`: the CONNECT is one for the broker.
+    async fn serve(&mut self) -> Option<CloseReason> {
         loop {
+            if self.session.expects() == Expects::Connect
+                && broker::takes(self.socket.input(), &self.shared.config.host_names)
+            {
+                return None;
+            }
             self.advance(self.shared.now());
             if let Some(reason) = self.session.closed() {
-                return reason;
+                return Some(reason);
             }
             let event = poll_fn(|context| self.poll_event(context)).await;
             self.handle(event, self.shared.now());
@@ -164,7 +117,18 @@ where
 
     /// Does everything that is possible without waiting.
     fn advance(&mut self, now: Now) {
-        self.parse(now);
+        // Received packets come before the next read, or the input would grow without end.
+        loop {
+            self.parse(now);
+            let was_full = !self.session.wants_packets();
+            self.respond(now);
+            if !was_full || !self.session.wants_packets() || self.socket.input().is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn respond(&mut self, now: Now) {
         // Deadlines apply even to a device that keeps sending.
         if self.session.deadline().is_some_and(|deadline| deadline <= now.instant) {
             self.session.handle_time(now);
@@ -173,7 +137,7 @@ where
         self.encode(now);
         // Encoding a message can create a new request about it.
         self.ask(now);
-        if self.in_flight.is_none() && self.output.is_empty() {
+        if self.in_flight.is_none() && self.socket.blocked_since().is_none() {
             self.session.release_memory();
         }
     }
@@ -189,9 +153,9 @@ where
 
     /// Parses packets from the input while the session accepts any.
     fn parse(&mut self, now: Now) {
-        let mut parsed = 0;
-        while self.session.wants_packets() && parsed < self.input.len() {
-            match codec::decode(&self.input[parsed..], self.session.expects()) {
+        let (input, mut parsed) = (self.socket.input(), 0);
+        while self.session.wants_packets() && parsed < input.len() {
+            match codec::decode(&input[parsed..], self.session.expects()) {
                 Ok(Some((packet, length))) => {
                     self.session.handle_packet(packet, now);
                     parsed += length;
@@ -200,27 +164,19 @@ where
                 Err(error) => self.session.handle_malformed(error),
             }
         }
-        if parsed == self.input.len() {
-            self.input = Vec::new();
-        } else if parsed > 0 {
-            self.input.drain(..parsed);
-        }
+        self.socket.consume(parsed);
     }
 
-    /// Encodes the replies into one buffer, so that they are sent with one system call.
     fn encode(&mut self, now: Now) {
-        if self.output.is_empty() {
-            self.taken = now.instant;
-        }
-        while self.output.len() < OUTPUT_BYTES_MAX
+        while self.socket.has_room()
             && let Some(Outgoing { reply, received }) = self.session.poll_reply(now)
         {
             if let (Reply::Puback(_), Some(received)) = (&reply, received) {
                 let waited = now.instant.saturating_duration_since(received);
                 self.shared.meters.ack_seconds.record(waited.as_secs_f64());
             }
-            if !self.is_mute {
-                codec::encode(reply, &mut self.output);
+            if let Some(output) = self.socket.output(now.instant) {
+                codec::encode(reply, output);
             }
         }
     }
@@ -253,15 +209,13 @@ where
             self.revocation = None;
             return Poll::Ready(Event::Revoked);
         }
-        if (self.written < self.output.len() || self.needs_flush)
-            && let Poll::Ready(written) = self.poll_write(context)
-        {
-            return Poll::Ready(Event::Written(written));
+        if self.socket.poll_write(context).is_ready() {
+            return Poll::Ready(Event::Moved);
         }
         if self.session.wants_packets()
-            && let Poll::Ready(read) = self.poll_read(context)
+            && let Poll::Ready(is_open) = self.socket.poll_read(context)
         {
-            return Poll::Ready(Event::Read(read));
+            return Poll::Ready(if is_open { Event::Moved } else { Event::HungUp });
         }
         if !self.is_stopping
             && !self.session.is_opening()
@@ -297,14 +251,9 @@ where
             }
             Event::Revoked => self.session.handle_failure(CloseReason::Revoked),
             Event::CrowdedOut => self.session.handle_failure(CloseReason::CrowdedOut),
-            Event::Written(Ok(())) => {}
-            Event::Read(Ok(read)) if read > 0 => {}
-            Event::Written(Err(_)) => self.fall_silent(),
-            Event::Read(_) => {
-                self.fall_silent();
-                self.session.handle_hang_up(now);
-            }
-            Event::Time if self.is_unread(now.instant) => {
+            Event::Moved => {}
+            Event::HungUp => self.session.handle_hang_up(now),
+            Event::Time if self.unread_deadline().is_some_and(|it| it <= now.instant) => {
                 self.session.handle_failure(CloseReason::Unread);
             }
             Event::Time => self.session.handle_time(now),
@@ -315,63 +264,16 @@ where
         }
     }
 
-    /// The device no longer reads. Packets that it sent before, such as a DISCONNECT, may still arrive.
-    fn fall_silent(&mut self) {
-        self.is_mute = true;
-        self.output = Vec::new();
-        self.written = 0;
-        self.needs_flush = false;
-    }
-
-    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
-        SCRATCH.with_borrow_mut(|scratch| {
-            let mut buffer = ReadBuf::new(scratch);
-            ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer))?;
-            self.input.extend_from_slice(buffer.filled());
-            Poll::Ready(Ok(buffer.filled().len()))
-        })
-    }
-
-    /// Ready when the socket has taken all output.
-    fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        while self.written < self.output.len() {
-            let rest = &self.output[self.written..];
-            let count = ready!(Pin::new(&mut self.stream).poll_write(context, rest))?;
-            if count == 0 {
-                return Poll::Ready(Err(std::io::ErrorKind::WriteZero.into()));
-            }
-            self.written += count;
-            self.taken = Instant::now();
-            self.needs_flush = true;
-        }
-        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
-        self.output = Vec::new();
-        self.written = 0;
-        self.needs_flush = false;
-        Poll::Ready(Ok(()))
-    }
-
-    /// Ready when the next deadline has passed. The timer is reset only when it fires or the deadline becomes earlier,
-    /// so that a busy connection does not reset it for each packet.
     fn poll_time(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let unread = (!self.output.is_empty()).then(|| self.taken + self.shared.config.unread_max);
-        let deadline = self.session.deadline();
-        let Some(deadline) = deadline.into_iter().chain(unread).min() else {
-            return Poll::Pending;
-        };
-        if deadline < self.timer.deadline() {
-            self.timer.as_mut().reset(deadline);
+        match self.session.deadline().into_iter().chain(self.unread_deadline()).min() {
+            Some(deadline) => poll_deadline(self.timer.as_mut(), deadline, context),
+            None => Poll::Pending,
         }
-        ready!(self.timer.as_mut().poll(context));
-        if deadline <= Instant::now() {
-            return Poll::Ready(());
-        }
-        self.timer.as_mut().reset(deadline);
-        self.timer.as_mut().poll(context)
     }
 
-    fn is_unread(&self, now: Instant) -> bool {
-        !self.output.is_empty() && now >= self.taken + self.shared.config.unread_max
+    /// When a device that does not read is disconnected.
+    fn unread_deadline(&self) -> Option<Instant> {
+        Some(self.socket.blocked_since()? + self.shared.config.unread_max)
     }
 
     // ------------------------------------------------------------ requests
@@ -472,15 +374,7 @@ where
         self.in_flight = None;
         let unsent = self.deliveries.take().map(calls_left).unwrap_or_default();
         self.encode(self.shared.now());
-        if !self.is_mute {
-            let last = async {
-                poll_fn(|context| self.poll_write(context)).await?;
-                self.stream.shutdown().await
-            };
-            if let Ok(Err(error)) = timeout(SHUTDOWN_MAX, last).await {
-                trace!(%error, "the peer was gone already");
-            }
-        }
+        self.socket.close().await;
         let Some(session) = self.cluster_session.take().and_then(Arc::into_inner) else { return };
         debug!(device = %session.device(), epoch = %session.epoch(), reason = reason.label(), "closed");
         let live = &session;

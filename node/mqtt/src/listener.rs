@@ -12,7 +12,7 @@ use drover_base::tls::ServerTls;
 use drover_cluster::Cluster;
 use drover_cluster::admission::{Accepted, ConnectionLimiter, HandshakeError};
 use drover_edge::auth::Authenticator;
-use drover_edge::peer::{Peer, tls_handshake};
+use drover_edge::peer::{Alpn, Peer, tls_handshake};
 use drover_edge::websocket::Subprotocol;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
@@ -22,18 +22,21 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
+use super::broker::fanout::Feeds;
+use super::broker::packets::PACKET_BYTES_MAX;
 use super::close::CloseReason;
-use super::codec::{CONNECT_BYTES_MAX, PACKET_BYTES_MAX};
+use super::codec::CONNECT_BYTES_MAX;
 use super::config::Config;
-use super::connection::{self, ServerContext};
+use super::connection;
+use super::context::{ServerContext, counted};
 use super::metrics::Meters;
+use super::socket::Stream;
 
 /// All MQTT listeners of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Server {
     shared: Arc<ServerContext>,
     limiter: ConnectionLimiter,
-    tasks: TaskTracker,
 }
 
 /// The transport of a listener of its own. MQTT over WebSocket uses the HTTPS port: [`Server::websocket`].
@@ -52,15 +55,18 @@ impl Server {
             cluster.clone(),
             config.host_names.clone(),
             config.login_failures_max,
-        );
+        )
+        .with_anonymous_user(config.anonymous_user.clone());
         let shared = ServerContext {
+            feeds: Feeds::new(cluster.clone(), Arc::clone(authenticator.catalogs())),
             authenticator: Arc::new(authenticator),
             cluster,
             config: Arc::new(config),
             meters: Meters::new(),
             stop: CancellationToken::new(),
+            tasks: TaskTracker::new(),
         };
-        Self { shared: Arc::new(shared), limiter, tasks: TaskTracker::new() }
+        Self { shared: Arc::new(shared), limiter }
     }
 
     /// For other listeners that devices connect to.
@@ -83,17 +89,17 @@ impl Server {
     /// closed, and devices connect to other nodes. Returns when all connections have ended, or at the deadline.
     pub async fn stop(&self, deadline: Duration) {
         self.shared.stop.cancel();
-        self.tasks.close();
-        if timeout(deadline, self.tasks.wait()).await.is_err() {
-            warn!(left = self.tasks.len(), "some connections did not end in time");
+        self.shared.tasks.close();
+        if timeout(deadline, self.shared.tasks.wait()).await.is_err() {
+            warn!(left = self.shared.tasks.len(), "some connections did not end in time");
         }
     }
 
     /// Runs a connection over any stream of bytes, without TLS. Returns at once if no slot is free. For streams that
-    /// are not sockets of the system, as in simulation.
+    /// are not sockets of the system, as in simulation. A connection of the broker continues in a task of its own.
     pub async fn serve_one(
         &self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         address: IpAddr,
     ) {
         if let Some(permit) = self.limiter.admit(address) {
@@ -116,31 +122,38 @@ impl Server {
         }
     }
 
+    /// MQTT on the HTTPS port without a WebSocket. The SDKs of AWS ask for the first name.
+    pub fn alpn(&self) -> Alpn {
+        let server = self.clone();
+        Alpn {
+            names: &[b"x-amzn-mqtt-ca", b"mqtt"],
+            serve: Arc::new(move |stream, peer| {
+                let shared = &server.shared;
+                let work = connection::run(stream, peer, Arc::clone(shared));
+                shared.tasks.spawn(counted(Arc::clone(shared), work));
+            }),
+        }
+    }
+
     /// Runs a connection over a stream that is already open, such as a WebSocket.
-    async fn serve_stream(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send, peer: Peer) {
+    async fn serve_stream(&self, stream: impl Stream, peer: Peer) {
         let shared = Arc::clone(&self.shared);
         let work = connection::run(stream, peer, Arc::clone(&shared));
-        self.tasks.track_future(counted(shared, work)).await;
+        self.shared.tasks.track_future(counted(shared, work)).await;
     }
 
     fn admit(&self, arrival: Accepted, transport: &Transport) {
         let shared = Arc::clone(&self.shared);
         match transport {
             Transport::Plain => {
-                self.tasks.spawn(counted(Arc::clone(&shared), over_tcp(arrival, shared)));
+                self.shared.tasks.spawn(counted(Arc::clone(&shared), over_tcp(arrival, shared)));
             }
             Transport::Tls(tls) => {
                 let work = over_tls(TlsAcceptor::from(tls.config()), arrival, Arc::clone(&shared));
-                self.tasks.spawn(counted(shared, work));
+                self.shared.tasks.spawn(counted(shared, work));
             }
         }
     }
-}
-
-async fn counted(shared: Arc<ServerContext>, work: impl Future<Output = ()>) {
-    shared.meters.connections.increment(1.0);
-    work.await;
-    shared.meters.connections.decrement(1.0);
 }
 
 async fn over_tcp(arrival: Accepted, shared: Arc<ServerContext>) {

@@ -32,6 +32,7 @@ use mqtt_protocol_core::mqtt::result_code::ConnectReturnCode;
 use tokio::time::Instant;
 
 use self::live::Live;
+pub(crate) use self::live::{KEEP_ALIVE_MAX_S, silence_max};
 
 pub use self::registering::Claim;
 use self::registering::Registering;

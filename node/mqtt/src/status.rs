@@ -51,6 +51,14 @@ pub fn remedy(error: &Error) -> Remedy {
     }
 }
 
+/// Why the connection ends after a request that is not tried again.
+pub fn close_reason(error: &Error) -> CloseReason {
+    match remedy(error) {
+        Remedy::Retry => CloseReason::Throttled,
+        Remedy::Close(reason) => reason,
+    }
+}
+
 /// Why the connection has to end after this refusal. `None` if it may continue.
 pub fn ended_by(refusal: &Refusal) -> Option<CloseReason> {
     if matches!(refusal, Refusal::StaleSession { .. }) {

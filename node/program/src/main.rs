@@ -1,4 +1,4 @@
-//! The program `drover`: the node with its command line, and the SQL engine that the node starts as a child process.
+//! The program `drover`: the node with its command line, and the SQL engine and the decoder that the node starts as child processes.
 
 use std::process::ExitCode;
 
@@ -14,8 +14,10 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     record_panics();
-    if std::env::args_os().nth(1).is_some_and(|command| command == drover_node::ENGINE_COMMAND) {
-        return drover_analytics::process::run();
+    match std::env::args_os().nth(1) {
+        Some(it) if it == drover_node::ENGINE_COMMAND => return drover_analytics::process::run(),
+        Some(it) if it == drover_node::DECODER_COMMAND => return drover_node::run_decoder(),
+        Some(_) | None => {}
     }
     let arguments = Arguments::parse();
     // Without this thread, an idle node keeps the memory of its last peak.

@@ -13,10 +13,9 @@ use drover_cluster::wire::notifications::Notification;
 use drover_core::documents::iso_time;
 use drover_core::json::{is_json, render_object};
 use drover_core::message::Source;
+use drover_edge::routed_properties;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
-
-use super::properties;
 
 #[derive(Serialize)]
 struct CloudEvent {
@@ -90,6 +89,7 @@ fn event(hub: &str, routed: &Routed) -> Result<CloudEvent, String> {
         Source::Uploads => ("Drover.Devices.FileUploaded", message(hub, routed)?),
         Source::Firmware => ("Drover.Devices.FirmwareChanged", message(hub, routed)?),
         Source::Imports => ("Drover.Devices.ReadingsImported", message(hub, routed)?),
+        Source::Publications => ("Drover.Mqtt.MessagePublished", message(hub, routed)?),
         Source::Lifecycle | Source::Connections => state(hub, routed)?,
     };
     Ok(CloudEvent {
@@ -135,7 +135,8 @@ fn state(hub: &str, routed: &Routed) -> Result<(&'static str, Data), String> {
         | Source::Alarms
         | Source::Uploads
         | Source::Firmware
-        | Source::Imports => {
+        | Source::Imports
+        | Source::Publications => {
             state.twin = raw()?;
         }
     }
@@ -149,7 +150,7 @@ fn message(hub: &str, message: &Routed) -> Result<Data, String> {
         content.application.push(("hubName".to_owned(), Some(hub.to_owned())));
     }
     Ok(Data::Message(Message {
-        system_properties: properties::system(stored, &content),
+        system_properties: routed_properties::system(stored, &content),
         body: body(&content)?,
         properties: content.application.into_iter().collect(),
     }))

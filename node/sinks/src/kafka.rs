@@ -10,6 +10,7 @@ use std::time::Duration;
 use drover_base::tls::trust;
 use drover_cluster::consumers::{Batch, Routed, Sink, SinkError};
 use drover_core::definitions::Route;
+use drover_edge::routed_properties;
 use futures::future::{BoxFuture, try_join_all};
 use percent_encoding::percent_decode_str;
 use rskafka::BackoffConfig;
@@ -21,7 +22,7 @@ use rskafka::record::Record;
 use rustls::ClientConfig;
 use tokio::sync::Mutex;
 
-use super::{in_time, properties};
+use super::in_time;
 
 /// The client repeats requests itself, for example when a partition has a new leader. Its last error is shown after this time.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
@@ -147,7 +148,7 @@ impl Kafka {
 
 fn record(message: &Routed) -> Result<Record, String> {
     let content = message.content().map_err(|error| error.to_string())?;
-    let headers = properties::all(message, &content).into_iter();
+    let headers = routed_properties::all(message, &content).into_iter();
     let at_ms = message.stored.at.get().cast_signed();
     Ok(Record {
         key: Some(message.stored.device.as_str().into()),

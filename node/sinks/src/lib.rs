@@ -4,7 +4,6 @@ mod cloud_event;
 mod kafka;
 mod mqtt;
 mod postgres;
-mod properties;
 mod storage;
 mod webhook;
 

@@ -10,13 +10,14 @@ use std::time::Duration;
 use drover_base::tls::trust;
 use drover_cluster::consumers::{Batch, Routed, Sink, SinkError};
 use drover_core::definitions::Route;
+use drover_edge::routed_properties;
 use futures::future::BoxFuture;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use tokio::sync::Mutex;
 use url::Url;
 
 use self::client::{Broker, Connection, Publish};
-use super::{in_time, properties};
+use super::in_time;
 
 /// As many as a broker takes without acknowledging any, by default of mosquitto and others.
 const MESSAGES_MAX: usize = 1000;
@@ -77,7 +78,7 @@ impl Mqtt {
         Ok(Publish {
             topic: topic(&self.topic, stored.device.as_str(), stored.source.name()),
             content_type: content.system_property("content-type").map(str::to_owned),
-            properties: properties::all(message, &content),
+            properties: routed_properties::all(message, &content),
             payload: content.body,
         })
     }

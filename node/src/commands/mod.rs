@@ -126,6 +126,13 @@ mod tests {
 
     const DOCUMENTED: &[&str] = &[
         "drover devices create pump",
+        "drover devices create boiler --type generic --password",
+        "drover devices create meter --token @token.txt",
+        "drover devices update boiler --password --keep-former",
+        "drover devices update boiler --drop-former",
+        "drover mqtt users add home --subscribe # --publish cmnd/# --deny tele/safe/#",
+        "drover mqtt users add plugs --password - --device-type tasmota --ids p* --create-at-most 9",
+        "drover mqtt why boiler kitchen/temperature",
         "drover devices list --json",
         "drover devices disable pump --reason stolen",
         "drover devices rotate-keys pump --primary",
@@ -260,6 +267,8 @@ mod tests {
     fn a_command_that_leaves_out_what_matters_is_refused() {
         for line in [
             "drover devices rotate-keys pump",
+            "drover devices create boiler --password --ca-signed",
+            "drover devices update boiler --keep-former",
             "drover devices sas-token",
             "drover modules create pump",
             "drover modules rotate-keys pump ai",

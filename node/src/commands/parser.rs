@@ -9,9 +9,10 @@ use clap::{ArgMatches, Args as _, Command, CommandFactory, FromArgMatches as _, 
 use super::Arguments;
 
 /// The headings of `drover --help`. A test fails if a command is missing here.
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     ("Run a hub", &["dev", "node", "config", "console"]),
     ("Manage devices", &["devices", "modules", "twins", "query", "authorities", "import"]),
+    ("Connect any device", &["types", "codecs", "mqtt"]),
     ("Read data", &["messages", "readings", "sql", "routes", "cursors"]),
     (
         "Control devices",

@@ -4,14 +4,17 @@
 //! |---|---|
 //! | [`parsers`] | call a parser directly |
 //! | [`amqp`] | drive the state machine of an AMQP connection |
+//! | [`broker`] | drive the packets and the session of the MQTT broker |
 //! | [`cluster`] | read what other nodes and the disk deliver |
 //! | [`ports`] | send the input to a port of a hub in this process |
 //! | [`receivers`] | play the receiver of a route |
 //! | [`servers`] | play the other servers that the hub calls |
+//! | [`types`] | read device types, and decode payloads with them |
 //!
 //! Unit tests run each target on a fixed series of mutations of its seeds. `make fuzz` runs it under libFuzzer.
 
 mod amqp;
+mod broker;
 mod cluster;
 mod parsers;
 mod ports;
@@ -19,6 +22,7 @@ mod receivers;
 mod servers;
 #[cfg(test)]
 mod tests;
+mod types;
 
 use std::cell::{Cell, OnceCell};
 use std::path::PathBuf;
@@ -42,6 +46,7 @@ pub fn targets() -> impl Iterator<Item = &'static Target> {
     [parsers::TARGETS, cluster::TARGETS, ports::TARGETS, receivers::TARGETS, servers::TARGETS]
         .into_iter()
         .flatten()
+        .chain(types::TARGETS)
 }
 
 /// What targets with sockets need.

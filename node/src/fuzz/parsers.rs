@@ -36,13 +36,14 @@ use drover_mqtt::session::{Now, Opened, Outcome, Request, Session};
 use rcgen::{CertificateParams, KeyPair};
 use rustls_pki_types::CertificateDer;
 
-use super::{Target, amqp, split, texts};
+use super::{Target, amqp, broker, split, texts};
 
 const NOW_S: u64 = 1_800_000_000;
 pub(super) const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
 
 pub(super) const TARGETS: &[Target] = &[
     Target { name: "mqtt-session", seeds: sessions, run: |_, input| session(input) },
+    Target { name: "mqtt-broker", seeds: broker::sessions, run: |_, input| broker::session(input) },
     Target {
         name: "amqp-transport",
         seeds: amqp::connections,

@@ -100,6 +100,11 @@ fn no_mutation_of_a_frame_or_a_record_causes_a_panic() {
 }
 
 #[test]
+fn no_mutation_of_a_type_or_a_payload_causes_a_panic() {
+    try_all(types::TARGETS, 600);
+}
+
+#[test]
 fn no_mutation_at_a_port_makes_the_hub_panic() {
     try_all(ports::TARGETS, 300);
 }

@@ -40,7 +40,7 @@ impl Certificates {
         limiter: ConnectionLimiter,
     ) -> Result<(Self, Arc<TlsNetwork>), Error> {
         let pair = KeyPair { certificate: files.certificate.clone(), key: files.key.clone() };
-        let server = ServerTls::load(pair)?;
+        let server = ServerTls::load(pair)?.with_record_bytes_max(files.record_bytes as usize);
         let has_clients = !files.client_ca.as_os_str().is_empty();
         let clients =
             has_clients.then(|| ClientAuthority::load(files.client_ca.clone())).transpose()?;

@@ -281,7 +281,8 @@ async fn trust_signer(cluster: Cluster, certificates: Arc<Certificates>) {
 fn other_ports(config: &Config) -> grpc::Ports {
     let port = |listen: Listen| listen.address().map(|address| address.port());
     let listen = &config.listen;
-    grpc::Ports { https: port(listen.https), mqtts: port(listen.mqtts), amqps: port(listen.amqps) }
+    let (mqtts, mqtt) = (port(listen.mqtts), port(listen.mqtt));
+    grpc::Ports { https: port(listen.https), mqtts, mqtt, amqps: port(listen.amqps) }
 }
 
 /// What devices ask for over HTTPS, and the store of their uploads if there is one.
@@ -326,13 +327,14 @@ fn serve_http(
     stop: &CancellationToken,
 ) -> impl Future<Output = ()> + Send + use<> {
     let (limiter, stop) = (mqtt.limiter().clone(), stop.clone());
+    let tls = tls.map(|tls| (tls, mqtt.alpn()));
     let limits = server::Limits {
         handshake_timeout: config.limits.handshake_timeout.as_duration(),
         head_timeout: config.limits.connect_timeout.as_duration(),
     };
     async move {
         if let Some(listener) = listener {
-            server::serve(listener, limiter, tls.as_ref(), routes, limits, stop).await;
+            server::serve(listener, limiter, tls, routes, limits, stop).await;
         }
     }
 }
@@ -503,6 +505,7 @@ fn mqtt_config(
         handshake_timeout: limits.handshake_timeout.as_duration(),
         connect_timeout: limits.connect_timeout.as_duration(),
         login_failures_max: limits.login_failures,
+        anonymous_user: Some(config.mqtt.anonymous_user.clone()).filter(|name| !name.is_empty()),
         window_messages: limits.window_messages as usize,
         window_bytes: limits.window.bytes() as usize,
         ..mqtt::Config::default()

@@ -1,6 +1,7 @@
 //! The clients of the tests: a device over MQTT and a back end over gRPC.
 
 mod admin;
+pub mod broker;
 mod device;
 mod json;
 

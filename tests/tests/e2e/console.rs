@@ -446,6 +446,17 @@ async fn a_group_is_enrolled_in_the_console_and_shows_its_devices() -> Result<()
 }
 
 #[tokio::test]
+async fn any_device_is_added_in_the_console_and_its_type_is_tried_and_changed() -> Result<()> {
+    needs!("chromium");
+    let nodes = Nodes::start(1).await?;
+    let mut person = person("anyDevice", &given(&nodes)?)?;
+    for step in ["signed in", "arrived", "heard", "broker", "tried", "saved", "done"] {
+        person.says(step).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_console_traces_a_message_and_says_why_none_comes() -> Result<()> {
     needs!("chromium");
     let nodes = Nodes::start(1).await?;

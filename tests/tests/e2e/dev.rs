@@ -91,7 +91,12 @@ async fn the_lines_that_dev_prints_work_as_they_are() -> Result<()> {
     needs!("mosquitto_pub");
     let folder = TempDir::new()?;
     let mut hub = dev(&folder.path().join("hub"), 32_100, &[]).await?;
-    paste(&hub.said, "mosquitto_pub", str::to_owned).await?;
+    let settings = paste(&hub.said, "devices create", str::to_owned).await?;
+    let said = format!("{}{settings}", hub.said);
+    paste(&said, "mosquitto_pub", |line| format!("{line} -q 1")).await?;
+    let readings = |line: &str| line.replace("twins get device-1", "readings boiler");
+    let readings = paste(&hub.said, "twins get", readings).await?;
+    assert!(readings.contains("temperature") && readings.contains("71.5"), "{readings}");
     let twin = paste(&hub.said, "twins get", str::to_owned).await?;
     assert!(twin.contains("device-1"), "{twin}");
     let again = hub.said.lines().find(|line| line.ends_with(" console")).context("no command")?;

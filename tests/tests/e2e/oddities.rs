@@ -108,12 +108,14 @@ async fn the_log_says_why_each_client_was_refused() -> Result<()> {
     let key = nodes.admin(0)?.create_device("pump").await?;
     let login = || Login::new("pump", &key);
 
-    let level_3 = b"\x10\x0f\0\x06MQIsdp\x03\x02\0\x3c\0\x01d";
+    let level_3 = b"\x10\x1c\0\x06MQIsdp\x03\x82\0\x3c\0\x01d\0\x0blocalhost/d";
     assert_eq!(exchange(&nodes, level_3).await?, [0x20, 2, 0, 1]);
     let other_client_id = Login { id: "pomp", ..login()? };
     assert_eq!(exchange(&nodes, &other_client_id.packet()).await?, [0x20, 2, 0, 2]);
     let other_host = Login { user: "old.azure-devices.net/pump".to_owned(), ..login()? };
     assert_eq!(exchange(&nodes, &other_host.packet()).await?, [0x20, 2, 0, 4]);
+    let no_host = Login { user: "pump".to_owned(), ..login()? };
+    assert_eq!(exchange(&nodes, &no_host.packet()).await?, [0x20, 2, 0, 4]);
     let other_key = Login { password: login()?.password.replace("sig=", "sig=AAAA"), ..login()? };
     assert_eq!(exchange(&nodes, &other_key.packet()).await?, [0x20, 2, 0, 5]);
     let address = format!("{HOST}:{}", nodes.mqtts(0).port());
@@ -134,6 +136,7 @@ async fn the_log_says_why_each_client_was_refused() -> Result<()> {
         r#"connack=1 reason="protocol level 3 is not supported: use MQTT 3.1.1 (level 4)""#,
         r#"claimed_device=pomp connack=2 reason="the client id differs"#,
         r#"claimed_device=pump connack=4 reason="the user name begins with old.azure-devices.net"#,
+        r#"claimed_device=pump connack=4 reason="the user name is not HOST/DEVICE/"#,
         r#"claimed_device=pump connack=5 reason="the signature was not made with a key of this identity""#,
         r#"address=127.0.0.1 reason="the TLS handshake failed: peer is incompatible: NoCipherSuitesInCommon"#,
         r#"device=pump reason="the device may not publish to \"tele/pump/SENSOR\"""#,

@@ -62,6 +62,7 @@ impl Workload {
                 deliveries: queue,
                 model_id: None,
                 will: None,
+                terms: None,
             };
             self.cluster.open_session(request).await.map(Some)
         };

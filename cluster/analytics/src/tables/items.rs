@@ -8,7 +8,7 @@ use drover_cluster::wire::Invalid;
 use drover_cluster::wire::json;
 use drover_cluster::wire::message::{Content, Property};
 use drover_cluster::wire::notifications::{Notification, status_code};
-use drover_cluster::wire::record;
+use drover_cluster::wire::{publication, record};
 use drover_core::document::Value;
 use drover_core::event::Event;
 use drover_core::ids::{CommandId, DeviceId, LogTime, Offset, ShardId};
@@ -42,6 +42,7 @@ pub(crate) enum Attribute {
     BinaryBody,
     Properties,
     SystemProperties,
+    Topic,
     /// Of a reading.
     Name,
     Value,
@@ -66,6 +67,7 @@ const MESSAGES: &[Column] = &[
     ("system_properties", Type::Jsonb, Attribute::SystemProperties),
     ("shard", Type::Int8, Attribute::Shard),
     ("stream_offset", Type::Int8, Attribute::Offset),
+    ("topic", Type::Text, Attribute::Topic),
 ];
 
 const READINGS: &[Column] = &[
@@ -103,8 +105,13 @@ const COMMANDS: &[Column] = &[
 ];
 
 /// The columns of `messages` that come from the content.
-const CONTENT: [Attribute; 4] =
-    [Attribute::Body, Attribute::BinaryBody, Attribute::Properties, Attribute::SystemProperties];
+const CONTENT: [Attribute; 5] = [
+    Attribute::Body,
+    Attribute::BinaryBody,
+    Attribute::Properties,
+    Attribute::SystemProperties,
+    Attribute::Topic,
+];
 
 impl Items {
     pub(crate) fn reads_content(self, columns: &[Column]) -> bool {
@@ -187,7 +194,8 @@ impl Rows {
         };
         self.batch.push(|attribute| match attribute {
             Attribute::Body => text(&content.body),
-            Attribute::BinaryBody => content.body.to_vec().into(),
+            Attribute::BinaryBody => publication::raw(&content).to_vec().into(),
+            Attribute::Topic => publication::topic(&content).map_or(Datum::Null, Datum::from),
             Attribute::Properties => jsonb(&properties(&content.application)),
             Attribute::SystemProperties => jsonb(&properties(&content.system)),
             other => place(stored, other),

@@ -128,6 +128,10 @@ fn check_condition(change: &Change, current: Option<Etag>) -> Result<(), MetaRef
 }
 
 pub(super) fn checked(kind: Kind, document: &Object) -> Result<Content, Violation> {
+    if kind == Kind::Codec {
+        // It has limits of its own, and its examples have any keys.
+        return Content::read(kind, document.clone());
+    }
     if kind == Kind::DeviceType {
         // Its keys are names of readings, which may have dots and spaces. Reading it checks every member.
         kind.read(document)?;

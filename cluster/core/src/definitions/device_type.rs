@@ -4,12 +4,14 @@
 //! {"samples": "log.rows", "time": "meta.at", "timeUnit": "s", "timeZone": "Europe/Berlin",
 //!  "readings": {"co2": {"label": "CO₂", "unit": "ppm", "decimals": 0}}}
 //! ```
+//!
+//! A type may also have topics and decoders. The node that takes a put checks those keys, with the package `drover-types`.
 
 use std::collections::BTreeMap;
 
 use super::guard::Existing;
 use super::{Define, Definition, Kind, Members, Spec, check_room, violation};
-use crate::document::{Object, Value, Violation};
+use crate::document::{self, Object, Value, Violation};
 use crate::meta::MetaRefusal;
 use crate::query::{Path, Segment};
 use crate::readings::clock::Unit;
@@ -20,6 +22,21 @@ const DEVICE_TYPES_MAX: usize = 1_000;
 /// Each message carries the paths of its type.
 const TYPE_PATH_BYTES_MAX: usize = 128;
 const LABEL_CHARACTERS_MAX: usize = 64;
+/// The keys that the core stores without reading them.
+const BROKER_KEYS: [&str; 12] = [
+    "children",
+    "common",
+    "description",
+    "dialect",
+    "down",
+    "examples",
+    "own",
+    "owner",
+    "private",
+    "settings",
+    "up",
+    "will",
+];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceType {
@@ -60,7 +77,11 @@ impl Definition {
 
 impl Define for DeviceType {
     fn read(document: &Object) -> Result<Self, Violation> {
+        document::check_nesting(document)?;
         let mut members = Members::given(document);
+        for key in BROKER_KEYS {
+            members.take(key);
+        }
         let array = members.text("samples")?.map(|text| path("samples", text)).transpose()?;
         if array.iter().flatten().any(|segment| matches!(segment, Segment::Item(_))) {
             return Err(violation("samples", "name the array itself, without an index"));

@@ -11,6 +11,7 @@ mod authority;
 mod board;
 mod campaign;
 mod change;
+mod codec;
 mod configuration;
 mod device_type;
 mod enrichment;
@@ -23,6 +24,7 @@ mod halt;
 mod health;
 mod issuer;
 mod job;
+mod mqtt_user;
 mod policy;
 mod receiver;
 mod revocations;
@@ -45,6 +47,7 @@ pub use authority::{AUTHORITIES_MAX, Authority, CERTIFICATE_BYTES_MAX, Possessio
 pub use board::Board;
 pub use campaign::{Campaign, OnHarm, PhaseSize, Plan};
 pub use change::{Change, Unreadable, admit, admit_and_apply, apply};
+pub use codec::Codec;
 pub use configuration::{CONFIGURATIONS_MAX, Configuration, Ranking};
 pub use device_type::{DeviceType, ReadingType};
 pub use enrichment::{ENRICHMENTS_MAX, Enrichment};
@@ -56,6 +59,7 @@ pub use halt::Halt;
 pub use health::{Delivery, Health};
 pub use issuer::Issuer;
 pub use job::{Action, Job, JobCall, JobEnd, JobStatus};
+pub use mqtt_user::{Access, Fleet, MQTT_USERS_MAX, MqttUser, Role, TopicGrants};
 pub use policy::{OWNER, POLICIES_MAX, Policy};
 pub use receiver::{BUILT_IN_URL, Receiver};
 pub use revocations::Revocations;
@@ -78,7 +82,7 @@ use crate::meta::{MetaRefusal, is_legal_name};
 
 /// How many definitions a cluster may have, of all kinds together. All of them are in the memory of each node.
 pub const DEFINITIONS_MAX: usize = 100_000;
-/// The largest definition, keys and values together.
+/// The largest definition other than a codec, keys and values together.
 pub const DEFINITION_BYTES_MAX: usize = 64 * 1024;
 /// Condition of a create that must not replace an existing definition.
 pub const ABSENT: Condition = Condition::Match(Etag::new(0));
@@ -184,6 +188,8 @@ kinds! {
     Campaign = "campaign",
     SigningKey = "signing-key",
     DeviceType = "device-type",
+    Codec = "codec",
+    MqttUser = "mqtt-user",
 }
 
 impl Kind {
@@ -296,11 +302,12 @@ impl Definition {
     }
 }
 
-/// The definitions that credentials are checked against: access policies and authorities.
+/// The definitions that credentials are checked against: access policies, authorities and users of the broker.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Trust {
     pub policies: BTreeMap<String, Policy>,
     pub authorities: BTreeMap<String, Authority>,
+    pub mqtt_users: BTreeMap<String, Arc<Definition>>,
 }
 
 impl Trust {
@@ -315,17 +322,21 @@ impl Trust {
                 trust.authorities.insert(name.clone(), authority.clone());
             }
         }
+        let users = all.range((Kind::MqttUser, String::new())..);
+        let users = users.take_while(|((kind, _), _)| *kind == Kind::MqttUser);
+        trust.mqtt_users =
+            users.map(|((_, name), user)| (name.clone(), Arc::clone(user))).collect();
         trust
     }
 
     /// Whether definitions of this kind are part of it.
     pub fn rests_on(kind: Kind) -> bool {
-        matches!(kind, Kind::Policy | Kind::Authority)
+        matches!(kind, Kind::Policy | Kind::Authority | Kind::MqttUser)
     }
 }
 
 /// Takes the members of a document one by one. A member that is left at the end is an error, so that typing mistakes are noticed.
-struct Members<'a> {
+pub struct Members<'a> {
     left: BTreeMap<&'a String, &'a Value>,
 }
 
@@ -335,15 +346,15 @@ impl<'a> Members<'a> {
     }
 
     /// Takes `null` for an absent member.
-    fn given(document: &'a Object) -> Self {
+    pub fn given(document: &'a Object) -> Self {
         Self { left: document.iter().filter(|(_, value)| **value != Value::Null).collect() }
     }
 
-    fn take(&mut self, key: &str) -> Option<&'a Value> {
+    pub fn take(&mut self, key: &str) -> Option<&'a Value> {
         self.left.remove(&key.to_owned())
     }
 
-    fn text(&mut self, key: &str) -> Result<Option<&'a str>, Violation> {
+    pub fn text(&mut self, key: &str) -> Result<Option<&'a str>, Violation> {
         match self.take(key) {
             None => Ok(None),
             Some(Value::Text(text)) => Ok(Some(text)),
@@ -351,7 +362,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    fn object(&mut self, key: &str) -> Result<Option<&'a Object>, Violation> {
+    pub fn object(&mut self, key: &str) -> Result<Option<&'a Object>, Violation> {
         match self.take(key) {
             None => Ok(None),
             Some(Value::Object(object)) => Ok(Some(object)),
@@ -360,7 +371,7 @@ impl<'a> Members<'a> {
     }
 
     /// An absent list is empty.
-    fn list(&mut self, key: &str) -> Result<&'a [Value], Violation> {
+    pub fn list(&mut self, key: &str) -> Result<&'a [Value], Violation> {
         match self.take(key) {
             None => Ok(&[]),
             Some(Value::Array(items)) => Ok(items),
@@ -368,12 +379,12 @@ impl<'a> Members<'a> {
         }
     }
 
-    fn texts(&mut self, key: &str) -> Result<Vec<String>, Violation> {
+    pub fn texts(&mut self, key: &str) -> Result<Vec<String>, Violation> {
         let texts = self.list(key)?.iter().map(|item| item.as_text().map(str::to_owned));
         texts.collect::<Option<_>>().ok_or_else(|| violation(key, "use a list of strings"))
     }
 
-    fn flag(&mut self, key: &str, otherwise: bool) -> Result<bool, Violation> {
+    pub fn flag(&mut self, key: &str, otherwise: bool) -> Result<bool, Violation> {
         match self.take(key) {
             None => Ok(otherwise),
             Some(Value::Bool(flag)) => Ok(*flag),
@@ -381,7 +392,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    fn number(
+    pub fn number(
         &mut self,
         key: &str,
         otherwise: u32,
@@ -397,7 +408,7 @@ impl<'a> Members<'a> {
         })
     }
 
-    fn end(self) -> Result<(), Violation> {
+    pub fn end(self) -> Result<(), Violation> {
         match self.left.keys().next() {
             None => Ok(()),
             Some(key) => Err(violation(key, "unknown key: remove it or check its spelling")),
@@ -405,6 +416,6 @@ impl<'a> Members<'a> {
     }
 }
 
-fn violation(path: &str, problem: impl Into<String>) -> Violation {
+pub fn violation(path: &str, problem: impl Into<String>) -> Violation {
     Violation { path: path.to_owned(), problem: problem.into() }
 }

@@ -47,6 +47,8 @@ pub struct Route {
     /// It takes the telemetry that matches no other route to the built-in endpoint. Without such a route that happens, too:
     /// define one to turn it off, or to enrich those messages.
     pub is_fallback: bool,
+    /// It sends the bytes that the device sent, even if its type has decoded them.
+    pub is_raw: bool,
     pub is_enabled: bool,
 }
 
@@ -130,6 +132,7 @@ impl Define for Route {
             enrichments: members.take("enrich").map_or(Ok(Vec::new()), Enrichment::all)?,
             ca: members.text("ca")?.map(str::to_owned),
             is_fallback: members.flag("fallback", false)?,
+            is_raw: members.flag("raw", false)?,
             is_enabled: members.flag("enabled", true)?,
         };
         members.end()?;
@@ -137,6 +140,9 @@ impl Define for Route {
             let problem =
                 "only web addresses get headers: use enrich to add properties to messages";
             return Err(violation("headers", problem));
+        }
+        if route.is_raw && receiver == Receiver::BuiltIn {
+            return Err(violation("raw", "the built-in endpoint has the decoded bodies"));
         }
         let takes_the_rest = source == Source::Telemetry && route.condition.is_none();
         if route.is_fallback && !(receiver == Receiver::BuiltIn && takes_the_rest) {

@@ -250,7 +250,8 @@ impl Rule {
             | Source::Alarms
             | Source::Uploads
             | Source::Firmware
-            | Source::Imports => false,
+            | Source::Imports
+            | Source::Publications => false,
         }
     }
 
@@ -321,7 +322,9 @@ fn devices(text: &str) -> Result<String, Violation> {
 }
 
 fn source(name: &str) -> Result<Source, Violation> {
-    let is_allowed = |source: &Source| !matches!(source, Source::Alarms | Source::Imports);
+    let is_allowed = |source: &Source| {
+        !matches!(source, Source::Alarms | Source::Imports | Source::Publications)
+    };
     let allowed = Source::ALL.into_iter().filter(is_allowed);
     let names: Vec<_> = allowed.clone().map(Source::name).collect();
     let problem = || violation("source", format!("use one of {}", names.join(", ")));

@@ -47,7 +47,7 @@ impl Story {
         for (_, applied) in all {
             self.events.extend(applied.appended.into_iter().filter_map(|item| match item {
                 Item::Event(event) => Some((at, event)),
-                Item::Telemetry(_) | Item::Import(_) => None,
+                Item::Telemetry(_) | Item::Import(_) | Item::Publication(_) => None,
             }));
         }
         self.states.push(self.now());

@@ -344,12 +344,12 @@ fn configurations(Configured { targeted, applied }: &Configured) -> Option<Value
 }
 
 fn thumbprints(authentication: &Authentication) -> Value {
-    let (primary, secondary) = match authentication {
-        Authentication::SelfSigned { primary, secondary } => (primary.as_ref(), secondary.as_ref()),
-        Authentication::Sas { .. }
-        | Authentication::CertificateAuthority { .. }
-        | Authentication::None => (None, None),
-    };
+    let (primary, secondary) =
+        if let Authentication::SelfSigned { primary, secondary } = authentication {
+            (primary.as_ref(), secondary.as_ref())
+        } else {
+            (None, None)
+        };
     let value = |thumbprint: Option<&String>| thumbprint.map_or(Value::Null, text);
     Value::Object(members([
         ("primaryThumbprint", value(primary)),

@@ -47,6 +47,8 @@ named! {
         EnqueuedTime = "$enqueuedTime",
         DataSchema = "$dt-dataschema",
         Subject = "$dt-subject",
+        Topic = "$topic",
+        DecodeError = "$decodeError",
     }
 }
 

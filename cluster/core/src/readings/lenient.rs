@@ -5,7 +5,7 @@ use crate::document::Value;
 use crate::json::parse_value;
 
 /// Parses a body. A value that is not JSON becomes null, and a byte that is not UTF-8 becomes U+FFFD.
-pub(super) fn parse(body: &[u8]) -> Option<Value> {
+pub fn parse(body: &[u8]) -> Option<Value> {
     parse_value(body).ok().or_else(|| {
         let has_members = matches!(body.trim_ascii_start().first(), Some(b'{' | b'['));
         has_members

@@ -3,7 +3,7 @@
 pub mod clock;
 pub mod import;
 pub mod layout;
-mod lenient;
+pub mod lenient;
 pub mod rollup;
 pub mod samples;
 

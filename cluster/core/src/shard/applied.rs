@@ -1,6 +1,7 @@
 //! The input and the output of apply: the records of one device, and the result of a change.
 
 use crate::alarm::Alarms;
+use crate::broker::{BrokerRecords, BrokerWrite};
 use crate::device::Device;
 use crate::feedback::Feedback;
 use crate::ids::DeviceId;
@@ -22,12 +23,13 @@ pub struct Records {
     pub twin: Lazy<Twin>,
     pub commands: Option<Commands>,
     pub alarms: Lazy<Alarms>,
-    /// The device that the module belongs to. This is a copy, which the shell writes back.
+    /// The device that the module belongs to, or the gateway of a child. This is a copy, which the shell writes back.
     pub owner: Lazy<Box<Device>>,
     /// The registration, if another hub has the device.
     pub remote: Lazy<Box<Registration>>,
     /// The will of the live connection, if its presence has one.
     pub will: Option<Message>,
+    pub broker: Option<Box<BrokerRecords>>,
 }
 
 /// The result of one change for its caller.
@@ -49,6 +51,7 @@ pub struct Applied {
     pub mailbox: Option<mailbox::Writes>,
     /// Records to append to the feedback, beginning at the offset that its `next` had before the call.
     pub feedback: Vec<Feedback>,
+    pub broker: Vec<BrokerWrite>,
 }
 
 impl Applied {
@@ -65,6 +68,7 @@ impl Applied {
             appended: Vec::new(),
             mailbox: None,
             feedback: Vec::new(),
+            broker: Vec::new(),
         }
     }
 }

@@ -7,11 +7,13 @@
 
 use std::sync::Arc;
 
+use crate::broker::{BrokerWrite, Errand};
 use crate::device::Device;
 use crate::ids::{DeviceId, LogTime};
 use crate::mailbox::Needs;
-use crate::operations::{Activity, DeviceChange, Mail};
+use crate::operations::{Activity, DeviceChange, Mail, needs_gateway};
 use crate::query::index::Retagged;
+use crate::refusal::Refusal;
 use crate::shard::applied::{Applied, Records};
 use crate::shard::effect::Effect;
 use crate::stream::Stream;
@@ -47,7 +49,8 @@ pub fn apply_device(
     let moves_mail = needs_commands(records.device.as_ref(), change, at) != Needs::None;
     let tags_before = records.twin.as_ref().map(|twin| Arc::clone(&twin.tags));
     let mut subject = Subject::new(device, records, stream, at);
-    let done = match change.apply(&mut subject) {
+    let before = subject.device().ok().map(|device| device.presence.session_due());
+    let done = match admit(&subject, change).and_then(|()| change.apply(&mut subject)) {
         Ok(done) => done,
         Err(refusal) => return Applied::new(Err(refusal)),
     };
@@ -58,12 +61,41 @@ pub fn apply_device(
     if is_activity(change.facts().activity, &subject.applied.effects) && subject.device().is_ok() {
         subject.device_mut().presence.active = Some(at);
     }
+    if subject.stream.broker.is_some() {
+        tidy_broker(&mut subject, before.is_some(), before.flatten());
+    }
     let applied = subject.applied;
     let tags = records.twin.as_ref().map(|twin| &twin.tags);
     Applied {
         outcome: Ok(done),
         retagged: Retagged::between(tags_before.as_ref(), tags),
         ..applied
+    }
+}
+
+/// Keeps other changes from hidden identities, and fences a child by the connection of its gateway.
+fn admit(subject: &Subject<'_>, change: &DeviceChange) -> Result<(), Refusal> {
+    if subject.id.is_client() && !change.is_for_clients() {
+        return Err(Refusal::not_found(subject.id));
+    }
+    match subject.device().ok().and_then(|device| device.presence.gateway) {
+        Some(epoch) if needs_gateway(subject.id, change) && !change.facts().connects => {
+            subject.check_gateway(epoch)
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Moves the timer of the identity's session, and removes the broker's records of a deleted device.
+fn tidy_broker(subject: &mut Subject<'_>, existed: bool, due_before: Option<LogTime>) {
+    let due = subject.device().ok().and_then(|device| device.presence.session_due());
+    if due != due_before {
+        subject.write_broker(BrokerWrite::Timer(due_before, due));
+        subject.tell(due.map(|_| Effect::Errand(Errand::Timers)));
+    }
+    if existed && subject.device().is_err() && !subject.id.is_client() {
+        subject.write_broker(BrokerWrite::DropSession);
+        subject.write_broker(BrokerWrite::DropRetained);
     }
 }
 

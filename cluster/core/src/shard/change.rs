@@ -40,6 +40,9 @@ impl Change {
     /// The feature level that must be active before this may be proposed.
     pub fn level(&self) -> FeatureLevel {
         match self {
+            Self::Device(id, change) if id.is_child() || id.is_client() => {
+                change.level().max(crate::broker::LEVEL)
+            }
             Self::Device(_, change) => change.level(),
             Self::Stream(change) => change.level(),
         }

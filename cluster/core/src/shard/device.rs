@@ -12,11 +12,13 @@ use minicbor::{Decode, Encode};
 use crate::document::Object;
 use crate::encoding::encoded_as;
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, ModuleId, Offset, SessionEpoch};
+use crate::level::FeatureLevel;
 use crate::mailbox;
 use crate::named::named;
 pub use crate::presence::{Channel, Presence, Qos, Subscriptions};
 use crate::provisioning::Registration;
 use crate::refusal::Refusal;
+use crate::secret::Secrets;
 use crate::upload::Uploads;
 
 named! {
@@ -62,17 +64,49 @@ pub enum Authentication {
     /// It cannot connect.
     #[n(3)]
     None,
+    /// Its id as the user name, and a password.
+    #[n(4)]
+    Password(#[n(0)] Box<Secrets>),
+    /// A token alone. Its hashes are not stretched, because they find the device.
+    #[n(5)]
+    Token(#[n(0)] Box<Secrets>),
+    /// The password of the MQTT user that has created it.
+    #[n(6)]
+    Shared {
+        #[n(0)]
+        user: String,
+    },
 }
 
 impl Authentication {
-    /// As Azure IoT Hub names it.
+    /// As Azure IoT Hub names it, if it has this kind.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Sas { .. } => "sas",
             Self::SelfSigned { .. } => "selfSigned",
             Self::CertificateAuthority { .. } => "certificateAuthority",
             Self::None => "none",
+            Self::Password(_) => "password",
+            Self::Token(_) => "token",
+            Self::Shared { .. } => "shared",
         }
+    }
+
+    /// The feature level that brought this kind.
+    pub fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Password(_) | Self::Token(_) | Self::Shared { .. } => crate::broker::LEVEL,
+            Self::Sas { .. }
+            | Self::SelfSigned { .. }
+            | Self::CertificateAuthority { .. }
+            | Self::None => FeatureLevel::FIRST,
+        }
+    }
+
+    /// The digests of its tokens.
+    pub fn tokens(&self) -> Vec<[u8; 32]> {
+        let Self::Token(tokens) = self else { return Vec::new() };
+        tokens.all().map(|hash| hash.digest).collect()
     }
 }
 

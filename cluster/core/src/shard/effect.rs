@@ -1,5 +1,6 @@
 //! The effects of a change: the messages that apply asks the leader to send.
 
+use crate::broker::Errand;
 use crate::document::Object;
 use crate::event::Happened;
 use crate::ids::{DeviceId, LogTime, Offset, SessionEpoch, Version};
@@ -28,6 +29,10 @@ pub enum Effect {
     FeedbackAppended { next: Offset },
     /// Tell live readers that messages were appended.
     Appended { first: Offset, count: u64 },
+    /// Publications were appended; `next` is the new end of the stream.
+    Published { next: Offset },
+    /// An outbox has new parcels, or there is a new timer.
+    Errand(Errand),
     /// Tell live readers what happened to a device.
     Notify(Happened),
 }

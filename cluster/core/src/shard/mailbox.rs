@@ -229,6 +229,21 @@ impl<'a> Mailbox<'a> {
         Ok(())
     }
 
+    /// Keeps a command locked until it expires.
+    pub(crate) fn hold(
+        &mut self,
+        epoch: SessionEpoch,
+        sequence: CommandSequence,
+    ) -> Result<(), Refusal> {
+        let command = self.commands.loaded.get_mut(&sequence);
+        let command = command.filter(|it| it.is_locked() && it.epoch() == Some(epoch));
+        let command = command.ok_or(Refusal::CommandNotLocked)?;
+        command.lock_ms = command.expires.since_ms(self.at);
+        command.state = State::Locked { until: command.expires };
+        self.writes.touched.insert(sequence);
+        Ok(())
+    }
+
     /// Locks the next command for a device that asks for it.
     pub(crate) fn fetch(
         &mut self,

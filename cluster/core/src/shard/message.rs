@@ -19,6 +19,8 @@ pub enum Item {
     Event(Event),
     /// Readings that a person has imported for a device.
     Import(Message),
+    /// A message at the home of its topic.
+    Publication(Message),
 }
 
 /// An item as it stands in its shard's stream.
@@ -43,7 +45,7 @@ pub struct StoredMessage {
     pub authentication: AuthenticationKind,
     #[n(7)]
     pub source: Source,
-    /// Encoded: the message if it is telemetry or an import, otherwise the event.
+    /// Encoded: the message if the source [has content](Source::has_content), otherwise the event.
     #[cbor(n(8), decode_with = "decode_message")]
     pub message: Message,
 }
@@ -58,7 +60,7 @@ type AuthenticationKind = &'static str;
 
 /// Returns the static name of a kind of authentication, and `none` for an unknown name.
 pub fn authentication_kind(name: &str) -> AuthenticationKind {
-    let known = ["sas", "selfSigned", "certificateAuthority"];
+    let known = ["sas", "selfSigned", "certificateAuthority", "password", "token", "shared"];
     known.into_iter().find(|known| *known == name).unwrap_or("none")
 }
 
@@ -115,11 +117,19 @@ named! {
         /// Readings that a person has imported, in messages like those of devices.
         #[n(8)]
         Imports = "imports",
+        /// MQTT messages that their sender does not own the topic of. Their device is the key of the topic.
+        #[n(9)]
+        Publications = "publications",
     }
 }
 
 impl Source {
     /// Whether its items are messages with a body, and not events.
+    pub fn has_content(self) -> bool {
+        !Sources::EVENTS.has(self)
+    }
+
+    /// Whether its items are messages that may have readings.
     pub fn has_samples(self) -> bool {
         Sources::SAMPLES.has(self)
     }
@@ -135,8 +145,9 @@ impl Sources {
     pub const TELEMETRY: Self = Self::of(Source::Telemetry);
     /// Telemetry and imports.
     pub const SAMPLES: Self = Self::TELEMETRY.and(Self::of(Source::Imports));
+    pub const PUBLICATIONS: Self = Self::of(Source::Publications);
     /// All others.
-    pub const EVENTS: Self = Self(Self::ALL.0 & !Self::SAMPLES.0);
+    pub const EVENTS: Self = Self(Self::ALL.0 & !Self::SAMPLES.0 & !Self::PUBLICATIONS.0);
     pub const ALL: Self = Self((1 << Source::ALL.len()) - 1);
 
     pub const fn of(source: Source) -> Self {

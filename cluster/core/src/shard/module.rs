@@ -6,15 +6,18 @@
 
 use crate::device::{Condition, Device, Status};
 use crate::ids::{DeviceId, ModuleId};
-use crate::operations::{Delete, DeviceChange, Update};
+use crate::operations::{Delete, DeviceChange, Update, needs_gateway};
 use crate::refusal::Refusal;
 
 /// How many modules a device may have (Azure IoT Hub: device twins).
 pub const MODULES_MAX: usize = 50;
 
-/// Whether a change of a module needs the device's record, too.
-pub fn needs_owner(id: &DeviceId, change: &DeviceChange) -> bool {
-    id.is_module() && change.facts().registers
+/// The other record that a change needs: the device of a module, or the gateway of a child.
+pub fn owner_needed(id: &DeviceId, change: &DeviceChange) -> Option<DeviceId> {
+    if id.is_module() {
+        return change.facts().registers.then(|| id.owner());
+    }
+    needs_gateway(id, change).then(|| id.gateway()).flatten()
 }
 
 /// Checks whether this device may get one more module. Returns the module's status.

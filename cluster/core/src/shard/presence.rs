@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
+use crate::broker::SessionState;
 use crate::ids::{LogTime, NodeId, SessionEpoch};
 use crate::mutants::{Mutation, is_planted};
 use crate::refusal::Refusal;
@@ -37,6 +38,12 @@ pub struct Presence {
     /// Whether the live connection has a will. It can be large, so it has a record of its own.
     #[n(6)]
     pub has_will: bool,
+    /// The session of the broker, which may outlive the connection.
+    #[n(7)]
+    pub session: Option<SessionState>,
+    /// The connection of the gateway, if the newest connection of a child goes through it.
+    #[n(8)]
+    pub gateway: Option<SessionEpoch>,
 }
 
 /// The device's subscriptions, with the granted quality of service.
@@ -98,9 +105,28 @@ impl Presence {
         self.connected_since.map(|_| self.epoch)
     }
 
+    /// When the last connection has ended. `None` while one is live.
+    pub fn ended(&self) -> Option<LogTime> {
+        self.changed.filter(|_| self.connected_since.is_none())
+    }
+
+    /// When the session of the broker publishes its will, or else expires.
+    pub(crate) fn session_due(&self) -> Option<LogTime> {
+        let (session, ended) = (self.session?, self.ended()?);
+        Some(session.will_due(ended).unwrap_or(session.expires(ended)))
+    }
+
+    /// Drops the will of the broker's session. Its record goes with the session, or with the next will.
+    pub(crate) fn drop_will(&mut self) {
+        if let Some(session) = &mut self.session {
+            session.will_delay_s = None;
+        }
+    }
+
     /// Raises the epoch, which ends the live connection. Returns the epoch of that connection.
     pub(crate) fn revoke(&mut self, at: LogTime) -> Option<SessionEpoch> {
         let former = self.end(at);
+        self.drop_will();
         self.epoch = self.epoch.next();
         former
     }
@@ -114,6 +140,7 @@ impl Presence {
     ) -> Option<SessionEpoch> {
         let former = self.revoke(at);
         self.node = node;
+        self.gateway = None;
         self.connected_since = Some(at);
         self.changed = Some(at);
         self.active = Some(at);

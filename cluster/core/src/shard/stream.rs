@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
+use crate::broker::Relays;
 use crate::device::{Device, Status};
 use crate::feedback::FeedbackLog;
 use crate::ids::{CutCount, DeviceId, LogTime, Offset};
@@ -60,6 +61,9 @@ pub struct Stream {
     /// The cut that was the last erasure.
     #[n(13)]
     pub erased: Option<CutCount>,
+    /// `None`: the broker has never had a record in this shard.
+    #[n(14)]
+    pub broker: Option<Relays>,
 }
 
 /// How far the rules of a shard are.
@@ -93,6 +97,10 @@ impl Stream {
         self.next = first.plus(count);
         self.bytes = self.bytes.saturating_add(bytes);
         (count > 0).then_some(Effect::Appended { first, count })
+    }
+
+    pub fn relays(&mut self) -> &mut Relays {
+        self.broker.get_or_insert_default()
     }
 
     /// Adds the bytes of events, which only the shell knows.

@@ -1,6 +1,7 @@
 //! The identity that an operation works on, with its records and the results so far.
 
 use crate::alarm::{Alarm, Alarms};
+use crate::broker::{BrokerWrite, Holdings, Post};
 use crate::device::Device;
 use crate::event::{Event, Happened};
 use crate::feedback::FeedbackLog;
@@ -68,7 +69,7 @@ impl<'a> Subject<'a> {
         self.records.alarms.as_mut().expect(LOADED)
     }
 
-    /// The device that the module belongs to.
+    /// The device that the module belongs to, or the gateway of a child.
     pub(crate) fn owner(&self) -> Option<&Device> {
         self.records.owner.as_deref()
     }
@@ -113,6 +114,25 @@ impl<'a> Subject<'a> {
         }
     }
 
+    /// Stores a hidden identity, or removes it.
+    pub(crate) fn set_client(&mut self, client: Option<Device>) {
+        self.records.device.set(client);
+    }
+
+    pub(crate) fn take_will_posts(&mut self) -> Vec<Post> {
+        self.records.broker.take().map(|loaded| loaded.will).unwrap_or_default()
+    }
+
+    pub(crate) fn take_holdings(&mut self) -> Holdings {
+        self.records.broker.take().map(|loaded| loaded.holdings).unwrap_or_default()
+    }
+
+    pub(crate) fn write_broker(&mut self, write: BrokerWrite) {
+        // This marks the shard as one that has records of the broker.
+        self.stream.relays();
+        self.applied.broker.push(write);
+    }
+
     pub(crate) fn take_commands(&mut self) -> Option<Commands> {
         self.records.commands.take()
     }
@@ -121,10 +141,12 @@ impl<'a> Subject<'a> {
         self.applied.effects.extend(effects);
     }
 
-    /// Appends an event to the stream, and tells live readers.
+    /// Appends an event to the stream, and tells live readers. Only the leader learns of a hidden identity's events.
     pub(crate) fn notify(&mut self, event: Event) {
-        self.stream.next = self.stream.next.next();
-        self.applied.appended.push(Item::Event(event.clone()));
+        if !self.id.is_client() {
+            self.stream.next = self.stream.next.next();
+            self.applied.appended.push(Item::Event(event.clone()));
+        }
         let (device, at) = (self.id.clone(), self.at);
         self.tell([Effect::Notify(Happened { device, at, event })]);
     }

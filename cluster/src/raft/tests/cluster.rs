@@ -88,8 +88,9 @@ pub(super) struct Node {
 }
 
 impl Node {
+    /// Waits for the group, because two nodes can elect a leader before the third has started it.
     pub(super) fn group(&self, id: GroupId) -> Group {
-        self.groups.get(id).expect("the group runs here")
+        until("the group runs here", || self.groups.get(id).ok_or_else(|| self.id.to_string()))
     }
 
     pub(super) fn run<F: Future>(&self, future: F) -> F::Output {

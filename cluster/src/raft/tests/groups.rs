@@ -48,6 +48,10 @@ fn a_follower_proposes_nothing_and_names_the_leader() {
     let leader = cluster.leader_of(shard(0)).id;
     let follower = cluster.nodes.values().find(|node| node.id != leader).expect("there are three");
     let group = follower.group(shard(0));
+    until("the follower has heard of the leader", || {
+        let known = group.leadership().borrow().leader;
+        known.map(drop).ok_or_else(|| cluster.describe(shard(0)))
+    });
     let refused = follower.run(group.propose(entry())).expect_err("only the leader proposes");
     assert_eq!(refused, Error::NotLeader { leader: Some(leader) });
     let refused = follower.run(group.read_barrier()).expect_err("only the leader reads");

@@ -86,6 +86,9 @@ fn authentication_name(kind: record::AuthenticationKind) -> &'static str {
         record::AuthenticationKind::Sas => "sas",
         record::AuthenticationKind::SelfSigned => "selfSigned",
         record::AuthenticationKind::CertificateAuthority => "certificateAuthority",
+        record::AuthenticationKind::Password => "password",
+        record::AuthenticationKind::Token => "token",
+        record::AuthenticationKind::Shared => "shared",
         record::AuthenticationKind::None | record::AuthenticationKind::Unspecified => "none",
     }
 }
@@ -103,6 +106,9 @@ pub fn authentication_kind(authentication: &Authentication) -> record::Authentic
             record::AuthenticationKind::CertificateAuthority
         }
         Authentication::None => record::AuthenticationKind::None,
+        Authentication::Password(_) => record::AuthenticationKind::Password,
+        Authentication::Token(_) => record::AuthenticationKind::Token,
+        Authentication::Shared { .. } => record::AuthenticationKind::Shared,
     }
 }
 
@@ -117,6 +123,7 @@ pub fn source_to_record(source: Source) -> record::Source {
         Source::Uploads => record::Source::Uploads,
         Source::Firmware => record::Source::Firmware,
         Source::Imports => record::Source::Imports,
+        Source::Publications => record::Source::Publications,
     }
 }
 
@@ -131,5 +138,6 @@ pub fn source_from_record(source: record::Source) -> Source {
         record::Source::Uploads => Source::Uploads,
         record::Source::Firmware => Source::Firmware,
         record::Source::Imports => Source::Imports,
+        record::Source::Publications => Source::Publications,
     }
 }

@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use drover_core::alarm::Alarms;
+use drover_core::broker::{Retained, Usage};
 use drover_core::change::{Batch, Change, DeadLetter};
 use drover_core::cluster_time::Checkpoint;
 use drover_core::definitions::Definition;
 use drover_core::device::Device;
 use drover_core::event::Event;
 use drover_core::feedback::Feedback;
-use drover_core::ids::LogTime;
+use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::job::{Progress, Task};
 use drover_core::mailbox::Command;
 use drover_core::meta::{Meta, MetaEntry};
@@ -28,6 +29,7 @@ use proptest::strategy::{Strategy, ValueTree as _};
 use proptest::test_runner::TestRunner;
 
 use super::{Record, decode_exact, encode, tests};
+use crate::wire::subscription::{self, Address, OpenDelivery, Options, Place, Replay, SavedFilter};
 use crate::wire::testing;
 
 /// A file of pinned lines, beside this one.
@@ -139,9 +141,20 @@ fn the_pinned_bytes_of_every_record_keep_their_meaning() {
     );
     samples.check::<DeadLetter>("dead-letter", drawn(1, testing::dead_letter()));
     samples.check::<Progress>("job", drawn(10, testing::job::progress()));
+    samples.check::<(Retained, Usage)>("retained", drawn(10, testing::retained()));
     samples.check::<Task>("task", drawn(50, testing::job::task()));
     let checkpoint = Checkpoint { steady_ms: 1, time: LogTime::new(2), jumps: vec![(3, -4)] };
     samples.check::<Checkpoint>("clock", [checkpoint]);
+    let (shard, at, topic) = (ShardId::FIRST, Place::of(Offset::new(1)), Some("a/b".to_owned()));
+    let options = Options { qos: 1, no_local: true, id: Some(2), ..Options::default() };
+    let replays = vec![(shard, Replay { at, after: topic.clone() })];
+    samples.check("mqtt-filter", [SavedFilter { options, starts: vec![(shard, at)], replays }]);
+    let message = Some(Address { shard, place: at, retained: topic });
+    let open = vec![OpenDelivery { packet_id: 3, qos: 2, message }];
+    samples.check(
+        "mqtt-checkpoint",
+        [subscription::Checkpoint { positions: vec![(shard, at)], open }],
+    );
     samples.check::<Meta>("meta", [tests::meta()]);
     samples.check::<MetaEntry>("meta-entry", tests::meta_entries());
     let definition = tests::definition();

@@ -11,7 +11,7 @@ use drover_core::mailbox::{
     Ack, Attempt, Command, Ending, Expiry, Head, Limits, NewCommand, Settlement, State,
 };
 use drover_core::operations::{
-    CancelCommand, FetchCommand, Lock, PurgeCommands, RunCommandTimers, SettleCommand,
+    CancelCommand, FetchCommand, HoldCommand, Lock, PurgeCommands, RunCommandTimers, SettleCommand,
     SettleFetched,
 };
 use proptest::prelude::*;
@@ -70,6 +70,10 @@ pub(super) fn change() -> impl Strategy<Value = DeviceChange> {
             DeviceChange::SettleCommand(SettleCommand { epoch: SessionEpoch::new(epoch), sequence, settlement })
         }),
         1 => command_id().prop_map(|command| DeviceChange::CancelCommand(CancelCommand { command })),
+        1 => any::<[u64; 2]>().prop_map(|[epoch, sequence]| {
+            let (epoch, sequence) = (SessionEpoch::new(epoch), CommandSequence::new(sequence));
+            DeviceChange::HoldCommand(HoldCommand { epoch, sequence })
+        }),
         1 => Just(DeviceChange::PurgeCommands(PurgeCommands)),
         1 => Just(DeviceChange::RunCommandTimers(RunCommandTimers)),
     ]

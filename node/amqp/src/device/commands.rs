@@ -3,17 +3,18 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 
+use drover_cluster::sessions::back_off::patiently;
+use drover_cluster::sessions::commands::{Unsent, is_settled};
 use drover_cluster::wire::message::Content;
 use drover_core::delivery::SentCommand;
 use drover_core::ids::{CommandSequence, DeviceId};
 use drover_core::mailbox::{DELIVERY_WINDOW, Settlement};
-use drover_edge::device::commands::{Unsent, is_settled};
 use drover_edge::service::commands::message_id;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::session::{Device, Outlet, fatal, patiently, replaced_link};
+use super::session::{Device, Outlet, fatal, replaced_link};
 use crate::address;
 use crate::codec::message::{self, Properties, section};
 use crate::content;

@@ -1,10 +1,10 @@
 //! What the links of one device share: its session in the cluster, and the subscriptions that follow from its links.
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use drover_base::client_log;
 use drover_cluster::hub::session::Session;
+use drover_cluster::sessions::back_off::patiently;
 use drover_core::change::Refusal;
 use drover_core::delivery::{Delivery, EndReason};
 use drover_core::device::{Channel, Qos, Subscriptions};
@@ -14,7 +14,6 @@ use drover_edge::auth::requests::{RequestError, is_about_identity};
 use drover_edge::auth::{Claim, OpenError};
 use parking_lot::Mutex;
 use tokio::sync::{SemaphorePermit, mpsc};
-use tokio::time::{Instant, sleep};
 
 use super::commands::Commands;
 use super::twin::Patches;
@@ -24,12 +23,6 @@ use crate::error::{Condition, Error};
 use crate::link::Link;
 use crate::login::{put_device, refusal};
 use crate::transport::{Attach, Terms};
-
-/// The back-off before a request is repeated for which the cluster had no room. It doubles each time.
-const BACK_OFF_MIN: Duration = Duration::from_millis(50);
-const BACK_OFF_MAX: Duration = Duration::from_secs(2);
-/// How long such a request is repeated, as over MQTT.
-const BACKLOG_MAX: Duration = Duration::from_secs(30);
 
 /// The longest id of a model (Digital Twins Definition Language). A longer one is ignored.
 const MODEL_ID_BYTES_MAX: usize = 2_048;
@@ -225,31 +218,6 @@ async fn token(client: &Client, id: &DeviceId) -> Result<Box<str>, Error> {
             put_device(client, std::slice::from_ref(id), "").await.map(|()| Box::default())
         }
         None => Err(Condition::Unauthorized.because(format!("first send a token of {id} to $cbs"))),
-    }
-}
-
-/// Whether the cluster had no room for a request. Nothing was changed then.
-pub(super) fn is_throttled(error: &drover_cluster::Error) -> bool {
-    use drover_cluster::Error::{Busy, DiskFull, RateLimited, Restarted};
-    matches!(error, Busy { .. } | Restarted { .. } | RateLimited | DiskFull { .. })
-}
-
-/// Repeats a request while it is throttled and `may_wait`.
-pub(super) async fn patiently<T, F>(
-    request: impl Fn() -> F,
-    may_wait: impl Fn() -> bool,
-) -> Result<T, drover_cluster::Error>
-where
-    F: Future<Output = Result<T, drover_cluster::Error>>,
-{
-    let (give_up, mut wait) = (Instant::now() + BACKLOG_MAX, BACK_OFF_MIN);
-    loop {
-        match request().await {
-            Err(error) if is_throttled(&error) && Instant::now() < give_up && may_wait() => {}
-            answer => return answer,
-        }
-        sleep(wait).await;
-        wait = BACK_OFF_MAX.min(2 * wait);
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use drover_cluster::sessions::back_off::{is_throttled, patiently};
 use drover_core::change::Message as Stored;
 use drover_edge::properties::Properties;
 
-use super::session::{Device, fatal, is_throttled, patiently};
+use super::session::{Device, fatal};
 use crate::codec::message::{BATCH_FORMAT, Message};
 use crate::error::{Condition, Error};
 use crate::link::Link;

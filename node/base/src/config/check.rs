@@ -28,6 +28,9 @@ impl Config {
         if !(1_000..=1_800_000).contains(&self.amqp.idle_timeout.as_millis()) {
             problems.push("amqp.idle_timeout must be between 1s and 30min".to_owned());
         }
+        if !(512..=16_384).contains(&self.tls.record_bytes) {
+            problems.push("tls.record_bytes must be between 512 and 16384".to_owned());
+        }
         problems.extend(self.download_problems());
         problems.extend(self.peer_problems());
         problems.extend(self.cluster_problems());

@@ -109,6 +109,9 @@ settings! {
         /// CA (PEM) of client certificates for the admin API. The common name of a client certificate is the name of
         /// its access policy. If empty, client certificates are not accepted.
         client_ca: PathBuf = PathBuf::new(),
+        /// Most bytes of data in a TLS record to a client, from 512 to 16384. Some devices have no room for long records:
+        /// Tasmota on ESP8266 needs 1024. Short records cost more CPU and traffic.
+        record_bytes: u32 = 16_384,
         /// Certificate (PEM) that this node shows to other nodes. Its DNS name is `node-NUMBER-GENERATION.drover`.
         peer_certificate: PathBuf = etc("peer.pem"),
         /// Private key (PEM) of `tls.peer_certificate`.
@@ -182,6 +185,12 @@ settings! {
         grpc_message: ByteSize = ByteSize::kib(8_192),
     }
 
+    mqtt: Mqtt {
+        /// The [MQTT user](../guides/mqtt-logins.md) that a client without a user name or a certificate becomes. Anyone who
+        /// can reach a port for MQTT then has its permissions. If empty, such clients are refused.
+        anonymous_user: String = String::new(),
+    }
+
     amqp: Amqp {
         /// A connection is closed when its client has been silent, or has read nothing, for this long. The default is that
         /// of Azure IoT Hub. 1s to 30min.
@@ -235,7 +244,7 @@ settings! {
         /// How long hourly rollups of readings are kept.
         rollups_age: Span = Span::days(3_653),
         /// Stricter limits for single sources, each with `age`, `bytes` or both: `telemetry`, `twin-changes`,
-        /// `lifecycle`, `connections`, `commands`, `alarms`, `uploads`, `firmware`, `imports`.
+        /// `lifecycle`, `connections`, `commands`, `alarms`, `uploads`, `firmware`, `imports`, `publications`.
         sources: BTreeMap<String, SourceRetention> = BTreeMap::new(),
     }
 

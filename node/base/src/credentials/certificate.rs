@@ -74,9 +74,11 @@ pub(super) fn verify(
             expires_s = expires_s.min(vouched.until_s);
             Some(vouched.grant)
         }
-        Authentication::Sas { .. } | Authentication::None => {
-            return Err(Denied::OtherAuthentication);
-        }
+        Authentication::Sas { .. }
+        | Authentication::None
+        | Authentication::Password(_)
+        | Authentication::Token(_)
+        | Authentication::Shared { .. } => return Err(Denied::OtherAuthentication),
     };
     let credentials = connectable(Some(identity))?;
     let proven = ProvenDevice { device: device.clone(), credentials };
@@ -85,12 +87,8 @@ pub(super) fn verify(
 
 /// The authority that must have signed the certificate, if the device's record names one.
 fn authority_of(authentication: &Authentication) -> Option<&str> {
-    match authentication {
-        Authentication::CertificateAuthority { name } => name.as_deref(),
-        Authentication::Sas { .. } | Authentication::SelfSigned { .. } | Authentication::None => {
-            None
-        }
-    }
+    let Authentication::CertificateAuthority { name } = authentication else { return None };
+    name.as_deref()
 }
 
 /// A valid path from a device's certificate to an authority.

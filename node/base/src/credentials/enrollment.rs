@@ -144,9 +144,11 @@ fn check_credential(
             }
             certificate::until_s(&certificate::parse(own)?, now_s)?;
         }
-        Authentication::CertificateAuthority { .. } | Authentication::None => {
-            return Err(Denied::OtherAuthentication);
-        }
+        Authentication::CertificateAuthority { .. }
+        | Authentication::None
+        | Authentication::Password(_)
+        | Authentication::Token(_)
+        | Authentication::Shared { .. } => return Err(Denied::OtherAuthentication),
     }
     Ok(())
 }

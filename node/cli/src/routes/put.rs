@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use crate::{Failure, files};
 
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags of a command")]
 pub(crate) struct Put {
     /// The name: 1 to 64 letters, digits, - . _
     pub(super) name: String,
@@ -40,6 +41,9 @@ pub(crate) struct Put {
     /// several times.
     #[arg(long = "enrich", value_name = "NAME=VALUE")]
     enrichments: Vec<String>,
+    /// Send the bytes that a device sent, even if its type has decoded them.
+    #[arg(long)]
+    raw: bool,
     /// How files are written: json or parquet, which SQL engines read.
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
@@ -97,6 +101,7 @@ impl Put {
             "ca",
             self.to_ca.as_ref().map(|file| files::read_text(file)).transpose()?.map(Value::from),
         );
+        set("raw", self.raw.then(|| true.into()));
         set("fallback", self.fallback.then(|| true.into()));
         set("enabled", self.disabled.then(|| false.into()));
         Ok(document)

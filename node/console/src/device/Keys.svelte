@@ -1,6 +1,7 @@
 <!-- How the device proves who it is. Keys are shown only when somebody asks. -->
 <script lang="ts">
   import type { Subject } from '../lib/device.svelte';
+  import { gatewayOf } from '../lib/fleet';
   import { hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { session } from '../lib/session.svelte';
@@ -67,6 +68,12 @@
     <pre>{kind.value.primary}{'\n'}{kind.value.secondary}</pre>
   {:else if kind?.case === 'certificateAuthority'}
     <p>The device authenticates with a certificate signed by {kind.value.name ? `the authority ${kind.value.name}` : 'any registered authority'}.</p>
+  {:else if kind?.case === 'password' || kind?.case === 'token'}
+    <p>The device authenticates with a {kind.case}. The hub stores only its hash.{kind.value.keepFormer ? ` The former ${kind.case} is still valid.` : ''}</p>
+    <p>To replace it, run <code>drover devices update {subject.id} --{kind.case}</code>.</p>
+  {:else if kind?.case === 'shared'}
+    <p>The device shares the password of the MQTT user {kind.value.user}. Any holder of that password can act as this device.</p>
+  {:else if gatewayOf(subject.id)}<p>The device has no credential: its gateway speaks for it.</p>
   {:else if subject.identity}<p>The device cannot connect: it has no credential.</p>{/if}
   <p role="status">{said}</p>
   {#if subject.identity?.connected}<Act needs="service-connect" press={end}>Disconnect</Act>{/if}

@@ -6,7 +6,7 @@
   import { DeviceStatus } from '../gen/drover/admin/v1/devices_pb';
   import { title as alarmTitle } from '../lib/alarm';
   import { Subject } from '../lib/device.svelte';
-  import { nameOf } from '../lib/fleet';
+  import { gatewayOf, nameOf } from '../lib/fleet';
   import { hub, reason } from '../lib/hub.svelte';
   import { keys } from '../lib/keys.svelte';
   import { loaded } from '../lib/loaded.svelte';
@@ -21,6 +21,7 @@
   import Head from '../parts/Head.svelte';
   import Problem from '../parts/Problem.svelte';
   import Call from './Call.svelte';
+  import Children from './Children.svelte';
   import Compare from './Compare.svelte';
   import Keys from './Keys.svelte';
   import Log from './Log.svelte';
@@ -40,6 +41,10 @@
   const numbers = $derived(subject.newest.readings.filter(({ value }) => numberOf(value) !== undefined));
   const main = $derived(numbers.find(({ name }) => name === route.get('reading')) ?? numbers.find(({ value }) => numeral(value)) ?? numbers[0]);
   const modules = loaded((signal) => (module ? undefined : hub.modules.listModules({ deviceId: id }, { signal })));
+  const typeName = $derived(!module && typeof tags.deviceType === 'string' ? tags.deviceType : '');
+  // The tag may name no type. The page is useful without one.
+  const isGateway = loaded(async (signal) => Boolean(typeName) && (await hub.types.getType({ name: typeName }, { signal }).then(({ document }) => 'children' in parse(document), () => false)));
+  const gateway = $derived(gatewayOf(id));
   const waiting = $derived(subject.commands?.filter(({ state }) => state === CommandState.QUEUED || state === CommandState.LOCKED).length ?? 0);
 
   // In the past, the answer is that of the chosen time.
@@ -76,6 +81,7 @@
   const heard = $derived(subject.lastHeard ?? ms(subject.identity?.lastActivity));
   const parts = $derived([
     ['', range.isLive ? 'Now' : 'Then', ''], ['messages', 'Messages', ''], ['commands', 'Commands', waiting ? `${waiting} pending` : ''], ['log', 'Log', ''], ['compare', 'Compare', ''], ['keys', 'Keys', ''],
+    ...(isGateway.value ? [['children', 'Children', '']] : []),
     ...(module ? [] : [['modules', 'Modules', String((range.isLive && modules.value?.modules.length) || '')]]),
   ]);
   const query = $derived(module && `?module=${encodeURIComponent(module)}`);
@@ -100,6 +106,7 @@
       <span class="mono">{short(module ? `${id}/${module}` : id, 130)}</span>&nbsp;
       {#if !range.isLive}{subject.earlier?.connected === undefined ? 'as it was' : subject.earlier.connected ? 'was connected' : 'was not connected'} at {time(range.end, 'exact')}
       {:else if subject.identity.connected}has been connected to node {subject.identity.connectedNode.split('.')[0]} since {time(ms(subject.identity.connectionStateUpdated) ?? 0)}{:else}is not connected{/if}{#if heard !== undefined && range.isLive}{' '}and was last seen <Age at={heard} ago />{/if}
+      {#if gateway}<a class="btn bare" href={device(gateway, 'children')}>Gateway {short(gateway, 30)}</a>{/if}
     {:else if isMissing(subject.error) && range.isLive}
       It may have been deleted. <a class="btn bare" href="/devices?q={encodeURIComponent(id)}">Search for similar ids</a>
     {/if}
@@ -128,6 +135,7 @@
   {:else if part === 'log'}<Log {subject} sources={['telemetry', 'twin-changes', 'lifecycle', 'connections', 'commands', 'alarms', 'firmware']} />
   {:else if part === 'compare'}<Compare {subject} />
   {:else if part === 'keys'}<Keys {subject} />
+  {:else if part === 'children'}<Children {id} />
   {:else if part === 'modules'}<Modules {id} modules={modules.value?.modules} changed={() => modules.again()} />{/if}
 {/if}
 {#if range.at && part === 'keys'}<p class="note past">These are the current keys. The hub keeps no key history.</p>

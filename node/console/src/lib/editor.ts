@@ -1,4 +1,4 @@
-// The editor for JSON and queries, on CodeMirror.
+// The editor for JSON, queries and plain text, on CodeMirror.
 import { acceptCompletion, autocompletion, type CompletionContext, type CompletionResult } from '@codemirror/autocomplete';
 import { json } from '@codemirror/lang-json';
 import { SQLDialect, sql } from '@codemirror/lang-sql';
@@ -10,7 +10,7 @@ import { minimalSetup } from 'codemirror';
 
 interface Options {
   text: string;
-  language: 'json' | 'query';
+  language: 'json' | 'query' | 'text';
   /** A field of one line. */
   line: boolean;
   /** Shown while there is no text. */
@@ -78,7 +78,7 @@ export function edit(root: ShadowRoot, { text, language: wanted, line, hint, lab
     parent: root,
     extensions: [
       minimalSetup,
-      wanted === 'json' ? json() : [sql({ dialect: language }), autocompletion({ override: [complete], icons: false })],
+      wanted === 'json' ? json() : wanted === 'text' ? [] : [sql({ dialect: language }), autocompletion({ override: [complete], icons: false })],
       Prec.highest(keymap.of([{ key: 'Mod-Enter', run: ran }, { key: 'Tab', run: acceptCompletion }])),
       syntaxHighlighting(colours),
       look,

@@ -30,8 +30,9 @@ const ALARMS: Record<string, string> = {
 
 export function entry(message: Message): Entry {
   const kind = message.applicationProperties.find(({ key }) => key === 'opType')?.value ?? '';
-  const document = message.source === 'telemetry' ? {} : parse(message);
-  const text = message.source === 'telemetry' ? body(message.body) : say(kind, document);
+  const isEvent = message.source !== 'telemetry' && message.source !== 'publications';
+  const document = isEvent ? parse(message) : {};
+  const text = isEvent ? say(kind, document) : body(message.body);
   return { key: `${message.shard}:${message.offset}`, at: ms(message.enqueued) ?? 0, source: message.source, kind, text, document, message };
 }
 

@@ -47,3 +47,6 @@ export function groupings(rows: Row[]): string[] {
   const rank = ({ tag, devices }: (typeof useful)[number]) => devices + (PLACES.test(tag) ? rows.length : 0);
   return useful.sort((a, b) => rank(b) - rank(a)).map(({ tag }) => tag);
 }
+
+/** A child has the id `GATEWAY~NAME`. Empty for any other device. */
+export const gatewayOf = (id: string): string => id.slice(0, Math.max(0, id.indexOf('~')));

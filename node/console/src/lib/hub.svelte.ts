@@ -16,10 +16,12 @@ import { Members } from '../gen/drover/admin/v1/members_pb';
 import { Messages } from '../gen/drover/admin/v1/messages_pb';
 import { Methods } from '../gen/drover/admin/v1/methods_pb';
 import { Modules } from '../gen/drover/admin/v1/modules_pb';
+import { Mqtt } from '../gen/drover/admin/v1/mqtt_pb';
 import { Past } from '../gen/drover/admin/v1/past_pb';
 import { Queries } from '../gen/drover/admin/v1/queries_pb';
 import { Readings } from '../gen/drover/admin/v1/readings_pb';
 import { Registrations } from '../gen/drover/admin/v1/registrations_pb';
+import { Types } from '../gen/drover/admin/v1/types_pb';
 import { Views } from '../gen/drover/admin/v1/views_pb';
 
 /** The node that has answered last, and how long that took. */
@@ -70,11 +72,13 @@ export const hub = {
   messages: createClient(Messages, transport),
   methods: createClient(Methods, transport),
   modules: createClient(Modules, transport),
+  mqtt: createClient(Mqtt, transport),
   past: createClient(Past, transport),
   queries: createClient(Queries, transport),
   readings: createClient(Readings, transport),
   registrations: createClient(Registrations, transport),
   twins: createClient(Twins, transport),
+  types: createClient(Types, transport),
   views: createClient(Views, transport),
 };
 

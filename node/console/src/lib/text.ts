@@ -55,15 +55,30 @@ export function indented(text: string): string {
   }
 }
 
+/** Compact JSON with line breaks in its outer levels only, so that each row of a type is one line. Numbers keep their digits. */
+export function rowwise(json: string, levels = 2): string {
+  let depth = 0;
+  const line = () => `\n${'  '.repeat(depth)}`;
+  return json.replace(/"(?:[^"\\]|\\.)*"|\[\]|\{\}|[[\]{},:]/g, (token) => {
+    if (token.length > 1) return token;
+    if ('[{'.includes(token)) return ++depth <= levels ? token + line() : token;
+    if (']}'.includes(token)) return --depth < levels ? line() + token : token;
+    return token + (token === ',' && depth <= levels ? line() : ' ');
+  });
+}
+
 export const capital = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);
 
 const decoder = new TextDecoder('utf-8', { fatal: true });
 
 /** The body of a message: as text, or as hex digits if it is none. */
 export function body(content: Uint8Array): string {
+  const hex = () => `${Array.from(content.slice(0, 64), (byte) => byte.toString(16).padStart(2, '0')).join(' ')}${content.length > 64 ? ' …' : ''}`;
   try {
-    return decoder.decode(content);
+    const text = decoder.decode(content);
+    // Short binary payloads are often valid UTF-8.
+    return /[\0-\x08\v\f\x0e-\x1f]|^[\t\n\r]+$/.test(text) ? hex() : text;
   } catch {
-    return `${Array.from(content.slice(0, 64), (byte) => byte.toString(16).padStart(2, '0')).join(' ')}${content.length > 64 ? ' …' : ''}`;
+    return hex();
   }
 }

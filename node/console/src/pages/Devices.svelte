@@ -83,7 +83,8 @@
     {#snippet detail()}Devices that need attention are listed first.{#if list.incomplete}{' '}For {counted(list.incomplete, 'device')}, some values are no longer retained.{/if}{/snippet}
     {#snippet actions()}
       {#if list.count && where && range.isLive}<a class="btn" href="/commands?devices={encodeURIComponent(route.get('q'))}">Send them a command</a>{/if}
-      <button type="button" class="btn go" aria-expanded={isAdding} onclick={() => (isAdding = !isAdding)}>Add devices</button>
+      <button type="button" class="btn" aria-expanded={isAdding} onclick={() => (isAdding = !isAdding)}>Add many</button>
+      <a class="btn go" href="/devices?new=1">Add a device</a>
     {/snippet}
   </Head>
   {#if isAdding}<AddDevices close={() => (isAdding = false)} />{/if}

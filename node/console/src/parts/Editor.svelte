@@ -1,4 +1,4 @@
-<!-- A text editor for JSON and queries. It is loaded only when somebody edits. It lives in a shadow root, because its styles would otherwise
+<!-- A text editor for JSON, queries and code. It is loaded only when somebody edits. It lives in a shadow root, because its styles would otherwise
      need an exception in the policy of the page. -->
 <script lang="ts">
   import { untrack } from 'svelte';
@@ -7,7 +7,7 @@
 
   interface Props {
     text: string;
-    language: 'json' | 'query';
+    language: 'json' | 'query' | 'text';
     label: string;
     hint?: string;
     /** As high as a field of one line, until there are more. */

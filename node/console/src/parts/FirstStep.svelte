@@ -66,12 +66,13 @@
       <Paste text={line.value} />
       <p class="mid"><code>ca.pem</code> is the authority that signed this hub's certificate. If <code>drover</code> is not set up for this hub, add the device here.</p>
     {/if}
-    <p><Act needs="registry-write" press={make} go>Add the first device</Act></p>
+    <p class="row"><Act needs="registry-write" press={make} go>Add the first device</Act><a class="btn" href="/devices?new=1&type=generic">Connect a device that you have</a></p>
     {#if failure}<p role="alert">{failure}</p>{/if}
   {/if}
 </section>
 
 <style>
   section { display: grid; gap: 12px; max-width: 900px; margin-top: 24px; }
+  .row { flex-wrap: wrap; }
   .wait { margin-top: 12px; font-weight: 500; }
 </style>

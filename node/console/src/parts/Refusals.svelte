@@ -5,8 +5,9 @@
   import { counted, short } from '../lib/text';
   import { ms, range, time } from '../lib/time.svelte';
 
-  let { device, module = '' }: { device: string; module?: string } = $props();
-  const found = loaded((signal) => hub.past.listDeviceProblems({ deviceId: device, moduleId: module }, { signal }));
+  // Another `version` asks again.
+  let { device, module = '', version }: { device: string; module?: string; version?: number } = $props();
+  const found = loaded((signal) => (void version, hub.past.listDeviceProblems({ deviceId: device, moduleId: module }, { signal })));
   const problems = $derived((found.value?.problems ?? []).filter(({ first, last }) => (ms(last) ?? 0) >= range.start && (ms(first) ?? 0) <= range.end));
 </script>
 

@@ -62,6 +62,16 @@ impl Attempts {
         if may_be_quick { Duration::ZERO } else { REFUSAL_PAUSE }
     }
 
+    /// Whether the next refusal would be delayed.
+    pub(super) fn is_suspect(&self, address: IpAddr, device: &DeviceId, now: Instant) -> bool {
+        let Some(failures_max) = self.failures_max else { return false };
+        let of_device = self.devices.lock().count(self.device_key(address, device), now);
+        let at_address =
+            self.addresses.lock().count(self.hasher.hash_one(Subnet::of(address)), now);
+        of_device >= failures_max
+            || at_address >= failures_max.saturating_mul(DEVICES_AT_AN_ADDRESS)
+    }
+
     /// Forgets the earlier failures of the device at this address.
     pub(super) fn succeeded(&self, address: IpAddr, device: &DeviceId) {
         self.devices.lock().forget(self.device_key(address, device));
@@ -151,6 +161,8 @@ mod tests {
         let now = Instant::now();
         let attempts = Attempts::new(LIMIT, now);
         fail_quickly(&attempts, HERE, &device(1), now);
+        assert!(attempts.is_suspect(HERE, &device(1), now));
+        assert!(!attempts.is_suspect(HERE, &device(2), now));
         assert_eq!(attempts.failed(HERE, &device(1), now), REFUSAL_PAUSE);
         fail_quickly(&attempts, HERE, &device(1), now + WINDOW);
         assert_eq!(attempts.failed(HERE, &device(1), now + WINDOW), REFUSAL_PAUSE);

@@ -4,12 +4,14 @@
 //! | file | does |
 //! |---|---|
 //! | [`attempts`] | counts failed logins and delays refusals |
+//! | [`broker`] | admits the clients of the MQTT broker, and decides about their topics |
 //! | [`ddi`] | authenticates hawkBit's clients |
 //! | [`provisioning`] | registers devices by their enrollments |
 //! | [`requests`] | lets single requests in, without a session |
-//! | [`revocation`] | watches the policy or certificate authority that a login rests on |
+//! | [`revocation`] | watches the policy, certificate authority or user that a login rests on |
 
 mod attempts;
+pub mod broker;
 mod ddi;
 pub mod provisioning;
 pub mod requests;
@@ -24,11 +26,14 @@ use drover_cluster::{Cluster, Error, admission};
 use drover_core::change::{Message, Refusal};
 use drover_core::delivery::Delivery;
 use drover_core::ids::DeviceId;
+use drover_types::{Catalogs, Decoders};
 use metrics::{Counter, counter};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use self::attempts::Attempts;
+use self::broker::passwords::Passwords;
+use self::broker::quotas::Quotas;
 
 pub use self::revocation::Revocation;
 use crate::peer::Peer;
@@ -48,6 +53,12 @@ pub struct Authenticator {
     attempts: Attempts,
     slowed: Counter,
     assigner: Arc<Assigner>,
+    catalogs: Arc<Catalogs>,
+    decoders: Arc<Decoders>,
+    passwords: Passwords,
+    session_counts: Quotas,
+    fleet_sizes: Quotas,
+    anonymous_user: Option<String>,
 }
 
 /// The id that a client claims, and its credentials other than the certificate of its connection.
@@ -104,7 +115,33 @@ impl Authenticator {
         let attempts = Attempts::new(login_failures_max, Instant::now());
         let slowed = counter!(crate::metrics::MQTT_SLOWED_REFUSALS);
         let assigner = Arc::new(Assigner::new(cluster.clone(), host_names.clone()));
-        Self { cluster, host_names, attempts, slowed, assigner }
+        Self {
+            cluster,
+            host_names,
+            attempts,
+            slowed,
+            assigner,
+            catalogs: Arc::default(),
+            decoders: Arc::default(),
+            passwords: Passwords::default(),
+            session_counts: Quotas::default(),
+            fleet_sizes: Quotas::default(),
+            anonymous_user: None,
+        }
+    }
+
+    /// Names the MQTT user that a client without credentials becomes.
+    pub fn with_anonymous_user(self, anonymous_user: Option<String>) -> Self {
+        Self { anonymous_user, ..self }
+    }
+
+    /// The device types of this node.
+    pub fn catalogs(&self) -> &Arc<Catalogs> {
+        &self.catalogs
+    }
+
+    pub fn decoders(&self) -> &Arc<Decoders> {
+        &self.decoders
     }
 
     /// On success the epoch is durable on a majority, and the previous connection can change nothing any more. A
@@ -173,6 +210,7 @@ impl Authenticator {
             clean_session: claim.clean_session,
             model_id: claim.model_id.map(Into::into),
             will: claim.will.cloned(),
+            terms: None,
             deliveries: sender,
         };
         let session = cluster.open_session(request).await.map_err(Failure::Refused)?;

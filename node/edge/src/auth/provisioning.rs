@@ -100,7 +100,7 @@ impl Authenticator {
             self.hold_back(peer.address, applicant.id.device()).await;
             return challenge;
         }
-        let answered = match self.admit(peer, applicant, token) {
+        let answered = match self.admit_applicant(peer, applicant, token) {
             Ok(admission) => Box::pin(self.answer(peer, applicant, admission, question)).await,
             Err(failure) => Err(self.refuse(peer, applicant, token, failure).await),
         };
@@ -145,7 +145,7 @@ impl Authenticator {
         }
     }
 
-    fn admit(
+    fn admit_applicant(
         &self,
         peer: &Peer,
         applicant: &Applicant,

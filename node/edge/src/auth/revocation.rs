@@ -1,4 +1,4 @@
-//! Ends a connection when the policy or certificate authority that it rests on is changed or removed.
+//! Ends a connection when the policy, certificate authority or MQTT user that it rests on is changed or removed.
 //!
 //! A node learns of the change within moments. A node that was cut off learns of it when it is connected again.
 
@@ -6,17 +6,32 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use drover_base::credentials::Grant;
-use drover_core::definitions::Trust;
+use drover_core::definitions::{Definition, Trust};
 use tokio::sync::watch;
 
 /// Completes when the grant no longer holds.
 pub type Revocation = Pin<Box<dyn Future<Output = ()> + Send>>;
 
+pub(super) fn of(grant: Grant, trust: watch::Receiver<Arc<Trust>>) -> Revocation {
+    unless(move |trust| grant.holds(trust), trust)
+}
+
+/// Any change of a user revokes its logins. Putting the same content again does not.
+pub(super) fn of_user(user: &Arc<Definition>, trust: watch::Receiver<Arc<Trust>>) -> Revocation {
+    let user = Arc::clone(user);
+    let is_same = move |trust: &Trust| {
+        trust.mqtt_users.get(&user.name).is_some_and(|now| now.mqtt_user() == user.mqtt_user())
+    };
+    unless(is_same, trust)
+}
+
 /// The first poll checks the current state, so a change since the credential was checked is not missed.
-pub(super) fn of(grant: Grant, mut trust: watch::Receiver<Arc<Trust>>) -> Revocation {
+fn unless(
+    holds: impl Fn(&Trust) -> bool + Send + 'static,
+    mut trust: watch::Receiver<Arc<Trust>>,
+) -> Revocation {
     Box::pin(async move {
-        let is_revoked = |trust: &Arc<Trust>| !grant.holds(trust);
-        if trust.wait_for(is_revoked).await.is_err() {
+        if trust.wait_for(move |trust| !holds(trust)).await.is_err() {
             // The node is stopping and closes its connections anyway.
             std::future::pending::<()>().await;
         }

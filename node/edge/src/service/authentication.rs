@@ -7,6 +7,11 @@ use drover_core::device::{Authentication, Key};
 use drover_proto::admin;
 use drover_proto::admin::authentication::Kind;
 
+use super::secrets;
+
+/// The longest name of a definition.
+const USER_BYTES_MAX: usize = 64;
+
 /// The given credentials, or generated keys if there are none.
 pub fn authentication_or_keys(
     given: Option<admin::Authentication>,
@@ -17,7 +22,7 @@ pub fn authentication_or_keys(
     }
 }
 
-/// Empty keys are taken from `kept`, or generated if it has none.
+/// Empty keys and secrets are taken from `kept`, or generated if it has none.
 pub fn authentication(
     given: admin::Authentication,
     kept: Option<&Authentication>,
@@ -41,9 +46,24 @@ pub fn authentication(
             Ok(Authentication::CertificateAuthority { name })
         }
         Some(Kind::None(_)) => Ok(Authentication::None),
+        Some(Kind::Password(given)) => {
+            let kept =
+                if let Some(Authentication::Password(it)) = kept { Some(&**it) } else { None };
+            Ok(Authentication::Password(Box::new(secrets::passwords(&given, kept)?)))
+        }
+        Some(Kind::Token(given)) => {
+            let kept = if let Some(Authentication::Token(it)) = kept { Some(&**it) } else { None };
+            Ok(Authentication::Token(Box::new(secrets::tokens(&given, kept)?)))
+        }
+        Some(Kind::Shared(admin::SharedPassword { user })) => {
+            if !(1..=USER_BYTES_MAX).contains(&user.len()) {
+                return Err(Invalid::new("authentication.shared.user", "name an MQTT user"));
+            }
+            Ok(Authentication::Shared { user })
+        }
         None => Err(Invalid::new(
             "authentication",
-            "set one of sas, self_signed, certificate_authority, none",
+            "set one of sas, self_signed, certificate_authority, password, token, shared, none",
         )),
     }
 }

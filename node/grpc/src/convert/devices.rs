@@ -19,6 +19,7 @@ pub(crate) use drover_edge::service::authentication::{authentication_or_keys, ke
 use drover_edge::service::authorization::Caller;
 pub(crate) use drover_edge::service::pages::{page_start, page_token};
 use drover_edge::service::parameters::status_reason;
+use drover_edge::service::secrets;
 
 /// A device to be registered.
 pub(crate) struct CreateDevice {
@@ -82,8 +83,11 @@ impl UpdateDevice {
     /// Whether the change can be applied without reading the device first.
     pub(crate) fn is_complete(&self) -> bool {
         let kind = self.authentication.as_ref().and_then(|given| given.kind.as_ref());
-        let Some(Kind::Sas(keys)) = kind else { return true };
-        !keys.primary_key.is_empty() && !keys.secondary_key.is_empty()
+        match kind {
+            Some(Kind::Sas(keys)) => !keys.primary_key.is_empty() && !keys.secondary_key.is_empty(),
+            Some(Kind::Password(_) | Kind::Token(_)) => false,
+            _ => true,
+        }
     }
 
     /// The complete change, with empty keys taken from `current`.
@@ -220,8 +224,28 @@ pub(crate) fn shown(authentication: Authentication) -> admin::Authentication {
             })
         }
         Authentication::None => Kind::None(admin::NoAuthentication {}),
+        Authentication::Password(passwords) => Kind::Password(secrets::shown(&passwords)),
+        Authentication::Token(tokens) => Kind::Token(secrets::shown(&tokens)),
+        Authentication::Shared { user } => Kind::Shared(admin::SharedPassword { user }),
     };
     admin::Authentication { kind: Some(kind) }
+}
+
+/// The password or the token of a request or of an answer.
+pub(crate) fn secret(given: &mut Option<admin::Authentication>) -> Option<&mut admin::Secret> {
+    match given.as_mut().and_then(|given| given.kind.as_mut()) {
+        Some(Kind::Password(secret) | Kind::Token(secret)) => Some(secret),
+        _ => None,
+    }
+}
+
+/// A device in the answer of the call that has generated its secret.
+pub(crate) fn with_secret(changed: Device, generated: Option<String>) -> admin::Device {
+    let mut shown = device(changed);
+    if let Some(secret) = secret(&mut shown.authentication) {
+        secret.secret = generated.unwrap_or_default();
+    }
+    shown
 }
 
 /// Removes the keys from an answer if the caller may not see them.

@@ -14,6 +14,7 @@ pub(crate) mod members;
 pub(crate) mod messages;
 pub(crate) mod methods;
 pub(crate) mod modules;
+pub(crate) mod mqtt;
 pub(crate) mod past;
 pub(crate) mod twins;
 

@@ -1,6 +1,6 @@
 //! The past of devices, traces of messages, and problems of devices.
 
-use drover_cluster::hub::device_problems::ProblemsOfDevice;
+use drover_cluster::hub::device_problems::Problems;
 use drover_cluster::hub::trace::{Passage, Reader, ReaderKind, Trace};
 use drover_cluster::wire::device_problem::DeviceProblem;
 use drover_core::device::Status;
@@ -120,7 +120,7 @@ fn reader(
     }
 }
 
-pub(crate) fn problems(found: ProblemsOfDevice) -> admin::ListDeviceProblemsResponse {
+pub(crate) fn problems(found: Problems) -> admin::ListDeviceProblemsResponse {
     let problem = |(node, problem): (NodeId, DeviceProblem)| admin::DeviceProblem {
         reason: problem.reason,
         node: node.to_string(),

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`request`] | reads what all requests have in common, and lets devices in |
 //! | [`telemetry`] | single messages, and batches |
+//! | [`ingest`] | a publish on a topic of the broker, with a password or a token |
 //! | [`commands`] | fetching and settling commands |
 //! | [`uploads`] | announcing a file, and reporting its end |
 //! | [`blobs`] | receiving the file, as Azure's storage clients send it |
@@ -16,6 +17,7 @@
 mod blobs;
 mod commands;
 pub mod files;
+mod ingest;
 mod quota;
 mod request;
 mod telemetry;
@@ -58,6 +60,7 @@ pub fn routes(server: Server) -> Router {
         .route("/devices/{device}/files", post(uploads::begin))
         .route("/devices/{device}/files/notifications", post(uploads::end))
         .route("/devices/{device}/files/notifications/{upload}", post(uploads::end))
+        .route("/ingest/{*topic}", post(ingest::publish))
         .route(&blob, put(blobs::put))
         .layer(from_fn(read_ahead))
         .with_state(server)

@@ -15,7 +15,7 @@ use drover_base::tls::{ACME_PROTOCOL, ServerTls};
 use drover_cluster::admission::{Accepted, ConnectionLimiter, Guarded, HandshakeError};
 use drover_edge::auth::requests::CachedLogin;
 use drover_edge::origin::FROM_ROUTE;
-use drover_edge::peer::{Peer, tls_handshake};
+use drover_edge::peer::{Alpn, Peer, tls_handshake};
 use futures::TryFutureExt as _;
 use futures::future::Either;
 use hyper::body::Incoming;
@@ -54,18 +54,18 @@ pub struct Limits {
 
 /// State that all connections share.
 struct Shared {
-    acceptor: Option<TlsAcceptor>,
+    tls: Option<(TlsAcceptor, Alpn)>,
     routes: Router,
     limits: Limits,
     stop: CancellationToken,
 }
 
-/// Serves until `stop`; without `tls` connections are not encrypted. Returns when the requests in progress are
-/// answered.
+/// Serves until `stop`; without `tls` connections are not encrypted. With it, clients can select another protocol.
+/// Returns when the requests in progress are answered.
 pub async fn serve(
     listener: TcpListener,
     limiter: ConnectionLimiter,
-    tls: Option<&ServerTls>,
+    tls: Option<(ServerTls, Alpn)>,
     routes: Router,
     limits: Limits,
     stop: CancellationToken,
@@ -75,8 +75,8 @@ pub async fn serve(
         debug!(%error, "the unsent bytes of HTTP connections cannot be limited");
     }
     let tasks = TaskTracker::new();
-    let acceptor = tls.map(offering_http1);
-    let shared = Arc::new(Shared { acceptor, routes, limits, stop });
+    let tls = tls.map(|(tls, other)| (offering(&tls, &other), other));
+    let shared = Arc::new(Shared { tls, routes, limits, stop });
     limiter
         .accept_each(&listener, &shared.stop, |arrival| {
             tasks.spawn(answer(arrival, Arc::clone(&shared)));
@@ -86,18 +86,22 @@ pub async fn serve(
     tasks.wait().await;
 }
 
-fn offering_http1(tls: &ServerTls) -> TlsAcceptor {
+fn offering(tls: &ServerTls, other: &Alpn) -> TlsAcceptor {
     let mut config = Arc::unwrap_or_clone(tls.config());
     config.alpn_protocols = vec![b"http/1.1".to_vec(), ACME_PROTOCOL.to_vec()];
+    config.alpn_protocols.extend(other.names.iter().map(|name| name.to_vec()));
     TlsAcceptor::from(Arc::new(config))
 }
 
 /// Serves one connection. If the node stops before the handshake is complete, the connection is dropped.
 async fn answer(arrival: Accepted, shared: Arc<Shared>) {
     let Limits { handshake_timeout, head_timeout } = shared.limits;
-    if let Some(acceptor) = &shared.acceptor {
+    if let Some((acceptor, other)) = &shared.tls {
         let shaking = tls_handshake(acceptor, arrival, handshake_timeout);
         if let Some(Ok((stream, peer))) = shared.stop.run_until_cancelled(shaking).await {
+            if stream.get_ref().1.alpn_protocol().is_some_and(|name| other.names.contains(&name)) {
+                return (other.serve)(stream, peer);
+            }
             answer_all(stream, peer, &shared).await;
         }
     } else {
@@ -115,7 +119,7 @@ where
 {
     let stream = Guarded::new(stream, Arc::clone(&peer.permit));
     let (address, login) = (peer.address, CachedLogin::default());
-    let handle = Connection::new(shared.acceptor.is_some());
+    let handle = Connection::new(shared.tls.is_some());
     let (of_requests, server) = (handle.clone(), Arc::clone(shared));
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let mut request = request.map(Body::new);

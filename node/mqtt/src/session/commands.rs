@@ -3,10 +3,10 @@
 //! A command is published only once over a connection, as MQTT 3.1.1 demands. The cluster may lock it again because no
 //! PUBACK came in time. Then it is not published again, and a late PUBACK still counts.
 
+use drover_cluster::sessions::commands::{TooMany, Unsent};
 use drover_core::delivery::SentCommand;
 use drover_core::ids::CommandSequence;
 use drover_core::mailbox::DELIVERY_WINDOW;
-use drover_edge::device::commands::{TooMany, Unsent};
 
 #[derive(Debug, Default)]
 pub(super) struct CommandQueue {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use drover_cluster::Error;
 use drover_cluster::sessions::DELIVERIES_MAX;
+use drover_cluster::sessions::commands::is_settled;
 use drover_cluster::wire::message::Content;
 use drover_core::change::Message;
 use drover_core::delivery::SentCommand;
@@ -20,7 +21,6 @@ use drover_core::mailbox::Settlement;
 use drover_core::method::{Call, CallReport};
 use drover_core::twin::Twin;
 use drover_edge::azure_error;
-use drover_edge::device::commands::is_settled;
 use drover_edge::device::methods::method_report;
 use drover_edge::device::twin::{INVALID_TWIN, TwinStatus, render_patch, render_twin, twin_status};
 use drover_edge::properties::{InvalidMessage, Properties};
@@ -44,6 +44,9 @@ use crate::topics::{self, Publication};
 
 /// The longest time without a packet, whatever keep-alive the client proposed (Azure IoT Hub: MQTT support).
 const SILENCE_MAX: Duration = Duration::from_secs(1767);
+
+/// The longest keep-alive for which [`SILENCE_MAX`] leaves the time that the standard demands.
+pub(crate) const KEEP_ALIVE_MAX_S: u16 = (SILENCE_MAX.as_secs() * 2 / 3) as u16;
 
 /// The back-off before a throttled request is tried again. It doubles each time, up to [`BACK_OFF_MAX`].
 const BACK_OFF_MIN: Duration = Duration::from_millis(50);
@@ -723,7 +726,7 @@ fn rendered(device: &DeviceId, sent: &SentCommand) -> Option<(String, Vec<u8>)> 
 }
 
 /// One and a half times the keep-alive. A keep-alive of 0 means [`SILENCE_MAX`].
-pub(super) fn silence_max(keep_alive_s: u16) -> Duration {
+pub(crate) fn silence_max(keep_alive_s: u16) -> Duration {
     match keep_alive_s {
         0 => SILENCE_MAX,
         seconds => SILENCE_MAX.min(Duration::from_millis(1500 * u64::from(seconds))),

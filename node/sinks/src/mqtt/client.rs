@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_cluster::consumers::SinkError;
 use drover_core::definitions::Password;
+use drover_edge::origin::FROM_ROUTE;
 use mqtt_protocol_core::mqtt::packet::v5_0::{
     Connack, Connect, Disconnect, Puback, Publish as Packet,
 };
@@ -204,7 +205,8 @@ async fn connect(broker: &Broker) -> io::Result<Box<dyn Stream>> {
 fn hello(broker: &Broker) -> Result<Vec<u8>, String> {
     let id = format!("drover-{:016x}", rand::random::<u64>());
     let packet = Connect::builder().client_id(id).map_err(unwritable)?.clean_start(true);
-    let mut packet = packet.keep_alive(KEEP_ALIVE.as_secs() as u16);
+    let mark = Property::UserProperty(UserProperty::new(FROM_ROUTE, "1").map_err(unwritable)?);
+    let mut packet = packet.keep_alive(KEEP_ALIVE.as_secs() as u16).props(vec![mark]);
     if !broker.user.is_empty() {
         packet = packet.user_name(broker.user.as_str()).map_err(unwritable)?;
     }
@@ -216,7 +218,7 @@ fn hello(broker: &Broker) -> Result<Vec<u8>, String> {
 
 /// Reads a CONNACK. Fails if it refuses the connection.
 fn welcomed(body: &[u8], broker: &Broker) -> Result<Connack, String> {
-    let old = "the broker does not speak MQTT 5, which routes need. (Neither does a hub: a route cannot lead to one.)";
+    let old = "the broker does not speak MQTT 5, which routes need";
     // What brokers of MQTT 3.1.1 answer.
     if body == [0, 1] {
         return Err(old.to_owned());
@@ -235,7 +237,13 @@ fn welcomed(body: &[u8], broker: &Broker) -> Result<Connack, String> {
         ));
     }
     if reason != ConnectReasonCode::Success {
-        return Err(format!("the broker refuses the connection: {reason}"));
+        let mut problem = format!("the broker refuses the connection: {reason}");
+        for property in connack.props() {
+            if let Property::ReasonString(text) = property {
+                problem = format!("{problem}: {:.200}", text.val());
+            }
+        }
+        return Err(problem);
     }
     Ok(connack)
 }

@@ -1,12 +1,13 @@
 //! The table that a route fills: its columns, and the statement that adds rows.
 
 use drover_cluster::consumers::{Routed, SinkError};
+use drover_edge::routed_properties;
 use serde_json::{Map, Value};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::error;
-use crate::{cloud_event, properties};
+use crate::cloud_event;
 
 const DEFAULT_NAME: &str = "drover_messages";
 
@@ -173,7 +174,7 @@ impl Row {
     pub(super) fn of(message: &Routed) -> Result<Self, String> {
         let (stored, content) =
             (&message.stored, message.content().map_err(|error| error.to_string())?);
-        let system = properties::system(stored, &content);
+        let system = routed_properties::system(stored, &content);
         let body = cloud_event::json(&content);
         Ok(Self {
             at_ms: stored.at.get().cast_signed(),

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use drover_base::credentials::connection_string::ConnectionString;
 use drover_base::credentials::keys::key_text;
 use drover_base::tls::authority::write_secret;
+use drover_cli::login_settings::quoted;
 use drover_cli::policies::event_hubs_connection_string;
 use drover_core::definitions::OWNER;
 use tokio::process::Command;
@@ -17,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::first_device::DEVICE;
 use super::layout::Layout;
-use super::welcome::quoted;
 
 /// Azure's SDKs know no other port for HTTPS and WebSocket. Their other ports are our usual ones.
 pub(super) const HTTPS_PORT: u16 = 443;

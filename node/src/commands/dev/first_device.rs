@@ -230,9 +230,7 @@ async fn find_or_create(
 fn primary_key(device: &Device) -> Result<Key> {
     match device.authentication.as_ref().and_then(|authentication| authentication.kind.as_ref()) {
         Some(Kind::Sas(keys)) => decode_key(&keys.primary_key),
-        Some(Kind::SelfSigned(_) | Kind::CertificateAuthority(_) | Kind::None(_)) | None => {
-            bail!("{} has no key any more: delete it, or start over with --fresh", device.id)
-        }
+        _ => bail!("{} has no key any more: delete it, or start over with --fresh", device.id),
     }
 }
 

@@ -157,10 +157,10 @@ fn tls(server: &KeyPair, peer: KeyPair, ca: PathBuf) -> Tls {
     Tls {
         certificate: server.certificate.clone(),
         key: server.key.clone(),
-        client_ca: PathBuf::new(),
         peer_certificate: peer.certificate,
         peer_key: peer.key,
         peer_ca: ca,
+        ..Tls::default()
     }
 }
 

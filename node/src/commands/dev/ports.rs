@@ -5,9 +5,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 use anyhow::{Context, Result, bail};
 use drover_base::config::{Listen, Listeners};
+use drover_cli::login_settings::quoted;
 
 use super::emulator;
-use super::welcome::{program, quoted};
+use super::welcome::program;
 
 /// Consecutive ports of one node, without that for AMQP.
 const PORTS: u16 = 7;

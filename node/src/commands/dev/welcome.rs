@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use drover_base::config::Listen;
+use drover_cli::login_settings::quoted;
 
 use super::first_device::DEVICE;
 use super::layout::Layout;
@@ -47,7 +48,7 @@ pub(super) fn print(
     line(&mut text, &format!("  CA       {ca}"));
     let device = layout.connection_file(DEVICE);
     line(&mut text, &format!("  device   {DEVICE}, connection string in {}", device.display()));
-    line(&mut text, &commands(layout, &ca));
+    line(&mut text, &commands(layout));
     if let Some(file) = variables {
         let file = quoted(&file.display().to_string());
         line(&mut text, &format!("Give Azure's SDKs their connection strings:\n\n  . {file}"));
@@ -83,22 +84,17 @@ fn few_devices(layout: &Layout) -> Option<String> {
     })
 }
 
-fn commands(layout: &Layout, ca: &str) -> String {
+fn commands(layout: &Layout) -> String {
     let program = quoted(&program());
     let folder = quoted(&layout.folder.display().to_string());
-    let ca = quoted(ca);
-    let mqtts = layout.nodes.first().and_then(|node| node.config.listen.mqtts.address());
-    let port = mqtts.map_or(8883, |address| address.port());
     format!(
         "
 Paste into another terminal:
 
   export DROVER_PROFILE={folder}
-  {program} messages tail
   {program} twins get {DEVICE}
-  mosquitto_pub -h localhost -p {port} --cafile {ca} -i {DEVICE} \\
-    -u 'localhost/{DEVICE}/?api-version=2021-04-12' -P \"$({program} devices sas-token {DEVICE})\" \\
-    -t 'devices/{DEVICE}/messages/events/' -q 1 -m '{{\"temperature\":21.5}}'
+  {program} devices create boiler --password    # prints a command that sends a first message
+  {program} messages tail
 "
     )
 }
@@ -109,27 +105,6 @@ pub(super) fn program() -> String {
     exe.map_or_else(|| "drover".to_owned(), |path| path.display().to_string())
 }
 
-/// Quotes a path for a shell, if it needs quotes.
-pub(super) fn quoted(path: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+".contains(c);
-    if path.chars().all(is_plain) {
-        return path.to_owned();
-    }
-    format!("'{}'", path.replace('\'', r"'\''"))
-}
-
 fn line(text: &mut String, line: &str) {
     writeln!(text, "{line}").expect("a string takes what it is given");
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_path_is_one_word_to_a_shell() {
-        assert_eq!(quoted("/srv/drover-dev"), "/srv/drover-dev");
-        assert_eq!(quoted("/srv/my hub"), "'/srv/my hub'");
-        assert_eq!(quoted("/srv/o'hare"), r"'/srv/o'\''hare'");
-    }
 }

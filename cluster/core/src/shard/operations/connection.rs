@@ -74,12 +74,26 @@ impl Operation for Connect {
     type Answer = Connected;
 
     fn facts(&self) -> Facts<'_> {
-        let (mail, activity) = (Mail::IfAnyWait, Activity::Always);
-        Facts { connects: true, will: true, mail, activity, ..Facts::NONE }
+        Self::FACTS
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<Connected, Refusal> {
         subject.device()?.check_credentials(self.credentials)?;
+        subject.end_broker_session();
+        Ok(self.open(subject))
+    }
+}
+
+impl Connect {
+    pub(super) const FACTS: Facts<'static> = Facts {
+        connects: true,
+        will: true,
+        mail: Mail::IfAnyWait,
+        activity: Activity::Always,
+        ..Facts::NONE
+    };
+
+    pub(super) fn open(&self, subject: &mut Subject<'_>) -> Connected {
         subject.publish_will();
         let (at, node) = (subject.at, self.node);
         subject.device_mut().model_id.clone_from(&self.model_id);
@@ -90,7 +104,7 @@ impl Operation for Connect {
         subject.end_sessions(former);
         subject.notify(Event::Connected { epoch, node });
         subject.say_if_reachable();
-        Ok(Connected { epoch, session_present: !subscriptions.is_empty(), subscriptions })
+        Connected { epoch, session_present: !subscriptions.is_empty(), subscriptions }
     }
 }
 
@@ -127,22 +141,30 @@ impl Operation for Unsubscribe {
     }
 }
 
+impl Disconnect {
+    pub(super) fn facts_of(epoch: SessionEpoch, will: bool) -> Facts<'static> {
+        Facts { epoch: Some(epoch), frees_room: true, will, mail: Mail::IfAnyWait, ..Facts::NONE }
+    }
+}
+
 impl Operation for Disconnect {
     type Answer = ();
 
     fn facts(&self) -> Facts<'_> {
-        let (frees_room, will) = (self.will.is_none(), self.is_lost);
-        Facts { epoch: Some(self.epoch), frees_room, will, mail: Mail::IfAnyWait, ..Facts::NONE }
+        Facts { frees_room: self.will.is_none(), ..Self::facts_of(self.epoch, self.is_lost) }
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
         subject.device()?.presence.check_live(self.epoch)?;
         if self.is_lost {
             subject.publish_will();
+        } else {
+            subject.device_mut().presence.drop_will();
         }
         let at = subject.at;
         let former = subject.device_mut().presence.end(at);
         subject.append(self.will.as_slice());
+        subject.run_session_timer();
         if let Some(epoch) = former {
             subject.notify(Event::Disconnected { epoch });
         }

@@ -6,12 +6,15 @@ mod alarms;
 mod commands;
 mod configure;
 mod connection;
+mod dialects;
 mod end_connection;
 mod firmware;
 mod import;
 mod properties;
 mod provision;
+mod publish;
 mod registration;
+mod sessions;
 mod supplement;
 mod telemetry;
 mod uploads;
@@ -22,12 +25,16 @@ pub use commands::{
 };
 pub use configure::Configure;
 pub use connection::{Connect, Connected, Disconnect, Subscribe, Unsubscribe};
+pub use dialects::{HoldCommand, PatchShadow};
 pub use end_connection::EndConnection;
 pub use firmware::{ActionStep, MoveAction, NewOffer};
 pub use import::{Import, ImportVersion};
 pub use properties::{PatchReported, Patched, UpdateTwin};
 pub use provision::{AssignElsewhere, ForgetRegistration, Provision, Registrant, Reprovisioning};
+pub use publish::{Publish, Published};
 pub use registration::{Create, Delete, Update};
+pub(crate) use sessions::needs_gateway;
+pub use sessions::{Join, JoinChild, Leave, RunSessionTimer};
 pub use supplement::Supplement;
 pub use telemetry::{Appended, Telemetry};
 pub use uploads::{BeginUpload, EndUpload};
@@ -37,6 +44,7 @@ pub use crate::upload::UploadedFile;
 
 use minicbor::{Decode, Encode};
 
+use crate::broker::Parcel;
 use crate::command::{Command, NewCommand};
 use crate::device::{Device, Subscriptions};
 use crate::ids::{Offset, SessionEpoch};
@@ -195,6 +203,14 @@ operations! {
     26 => Provision(Box<Provision>),
     27 => MoveAction(MoveAction),
     28 => Import(Import),
+    29 => Publish(Publish),
+    30 => Deliver(Parcel),
+    31 => Join(Box<Join>),
+    32 => JoinChild(JoinChild),
+    33 => Leave(Leave),
+    34 => RunSessionTimer(RunSessionTimer),
+    35 => HoldCommand(HoldCommand),
+    36 => PatchShadow(PatchShadow),
 }
 
 /// The answer of an operation, as one variant of [`Done`].
@@ -243,4 +259,5 @@ answers! {
     9 => Purged(Purged),
     // The position of a cursor, or the first offset of the stream.
     10 => Offset(Offset),
+    11 => Published(Published),
 }

@@ -24,7 +24,7 @@ pub struct Erase {
     pub thinning: Thinning,
     #[n(2)]
     pub bytes: u64,
-    /// The last step also deletes the rollups. Until then, sealing may add to them.
+    /// The last step also deletes the rollups, to which sealing may add until then, and the retained messages.
     #[n(3)]
     pub is_last: bool,
 }
@@ -51,6 +51,11 @@ impl ShardOperation for Erase {
 
     const LEVEL: FeatureLevel = readings::LEVEL;
 
+    fn level(&self) -> FeatureLevel {
+        let has_child = self.thinning.devices.iter().any(DeviceId::is_child);
+        if has_child { crate::broker::LEVEL } else { Self::LEVEL }
+    }
+
     fn facts(&self) -> ShardFacts<'_> {
         ShardFacts { reads_chunks: true, ..ShardFacts::FREES_ROOM }
     }
@@ -71,7 +76,7 @@ impl ShardOperation for Erase {
             transaction.writes.push(ShardWrite::Erase(&self.thinning));
         }
         if self.is_last {
-            transaction.writes.extend(self.thinning.devices.iter().map(ShardWrite::EraseRollups));
+            transaction.writes.extend(self.thinning.devices.iter().map(ShardWrite::EraseDerived));
         }
         Ok(())
     }

@@ -2,12 +2,14 @@
 //!
 //! The macro call below lists them. The shell loads what their [`ShardFacts`] name, and carries out their [`Transaction`].
 
+mod broker;
 mod cursors;
 mod erase;
 mod fleet;
 mod retention;
 mod transaction;
 
+pub use broker::{PutHint, Relay, RunTimers, TrimOutboxes};
 pub use cursors::{
     AddDeadLetter, CommitCursor, DeleteCursor, Log, RemoveDeadLetters, SavePosition, SeekCursor,
 };
@@ -131,4 +133,8 @@ shard_operations! {
     12 => ConfigureTwins(ConfigureTwins),
     13 => MoveActions(MoveActions),
     14 => Erase(Erase),
+    15 => Relay(Relay),
+    16 => TrimOutboxes(TrimOutboxes),
+    17 => RunTimers(RunTimers),
+    18 => PutHint(PutHint),
 }

@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
-use crate::ids::{DeviceId, LogTime, Offset};
+use crate::broker::RelayNumber;
+use crate::ids::{DeviceId, LogTime, Offset, ShardId};
 use crate::job::{JobKey, Progress, Task};
 use crate::message::Thinning;
 use crate::operations::DeviceChange;
@@ -30,7 +31,8 @@ pub enum ShardWrite<'a> {
     Thin(&'a Thinning),
     /// The same, and has the segments that lose messages written anew.
     Erase(&'a Thinning),
-    EraseRollups(&'a DeviceId),
+    /// Removes the rollups and the retained messages of a device.
+    EraseDerived(&'a DeviceId),
     /// Removes the feedback before this offset.
     DropFeedback(Offset),
     /// The position of a consumer; `None` removes it.
@@ -42,6 +44,15 @@ pub enum ShardWrite<'a> {
     Job(&'a JobKey, Progress, Vec<Task>),
     /// Removes the jobs that started before this time.
     DropJobs(LogTime),
+    /// Removes parcels from an outbox, and releases their bytes.
+    DropParcels {
+        home: ShardId,
+        after: RelayNumber,
+        through: RelayNumber,
+    },
+    /// Removes the retained message of a topic if it has expired at this time.
+    ExpireRetained(&'a str, LogTime),
+    Hint(&'a [u8; 32], Option<&'a DeviceId>),
 }
 
 /// An event that the receiver of a route has rejected. The event itself stays in the stream.

@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use drover_cluster::Error;
 use drover_core::change::Refusal;
 use drover_core::cluster_time::APART_MS_MAX;
 use drover_core::delivery::SentCommand;
 use drover_core::mailbox::DELIVERY_WINDOW;
+
+use crate::error::Error;
 
 /// In the order in which they must be sent. It needs no memory while it is empty.
 #[derive(Debug, Default)]

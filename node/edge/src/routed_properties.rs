@@ -5,17 +5,15 @@ use std::collections::BTreeMap;
 use drover_cluster::consumers::Routed;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::notifications::source_name;
+use drover_cluster::wire::publication::is_payload;
 use drover_core::documents::iso_time;
 use drover_core::message::StoredMessage;
 
 /// Names the shard and the offset. Receivers drop repeats by it.
-pub(super) const ID: &str = "drover-id";
+const ID: &str = "drover-id";
 
 /// The system properties. One without a value has none here either.
-pub(super) fn system(
-    stored: &StoredMessage,
-    content: &Content,
-) -> BTreeMap<String, Option<String>> {
+pub fn system(stored: &StoredMessage, content: &Content) -> BTreeMap<String, Option<String>> {
     let (device, module) = stored.device.names();
     let own = [
         ("iothub-connection-device-id", Some(device.to_owned())),
@@ -27,13 +25,14 @@ pub(super) fn system(
     ];
     let own = own.into_iter().filter(|(_, value)| value.is_some());
     let own = own.map(|(name, value)| (name.to_owned(), value));
-    let said = content.system.iter();
+    // A receiver gets either the decoded body or the payload.
+    let said = content.system.iter().filter(|(name, _)| !is_payload(name));
     let said = said.map(|(name, value)| (format!("iothub-{name}"), value.clone()));
     said.chain(own).collect()
 }
 
 /// All properties, for protocols that have one list of them. Application properties with reserved names are left out.
-pub(super) fn all(message: &Routed, content: &Content) -> BTreeMap<String, String> {
+pub fn all(message: &Routed, content: &Content) -> BTreeMap<String, String> {
     let application = content.application.iter().filter(|(name, _)| !is_reserved(name)).cloned();
     let all = application.chain(system(&message.stored, content));
     let all = all.map(|(name, value)| (name, value.unwrap_or_default()));
@@ -53,7 +52,7 @@ mod tests {
     use drover_core::message::Source;
 
     use super::*;
-    use drover_edge::properties::Properties;
+    use crate::properties::Properties;
 
     fn routed(bag: &str) -> BTreeMap<String, String> {
         let device: DeviceId = "pump".parse().expect("a legal id");

@@ -1,0 +1,25 @@
+//! The rules of the MQTT broker: topics, posts, retained messages, sessions, and the relay between shards.
+//!
+//! The core knows no templates and no packets. The node of a connection classifies, checks and decodes before the proposal.
+//! The operations are in `shard/operations/publish.rs` and `sessions.rs`, and in `shard/shard_operations/broker.rs`.
+
+mod post;
+mod records;
+mod relay;
+mod retained;
+mod session;
+pub mod topic;
+
+#[cfg(test)]
+mod tests;
+
+pub use post::{Post, Retain};
+pub use records::{BrokerRecords, BrokerWrite, Errand, Timer};
+pub use relay::{Outbox, Parcel, RelayNumber, Relays};
+pub use retained::{Account, Claim, Holdings, Retained, Usage};
+pub use session::{Entry, SessionState, Terms};
+
+use crate::level::FeatureLevel;
+
+/// The feature level that brought the broker, children of gateways, and decoders.
+pub const LEVEL: FeatureLevel = FeatureLevel::new(5);

@@ -1,0 +1,54 @@
+//! The broker's records as apply sees them: those that the shell loads for a change, and the writes that it gets back.
+
+use minicbor::{Decode, Encode};
+
+use super::post::Post;
+use super::relay::{Parcel, RelayNumber};
+use super::retained::{Holdings, Retained};
+use super::session::Entry;
+use crate::ids::{DeviceId, LogTime, ShardId};
+
+/// Loaded for one change, and taken by it.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct BrokerRecords {
+    /// The will of the session, if the change may publish it.
+    pub will: Vec<Post>,
+    /// For the messages that the change retains in this shard.
+    pub holdings: Holdings,
+}
+
+/// A change of the broker's records. Sessions are those of the changed identity.
+#[derive(Debug, Clone, PartialEq)]
+pub enum BrokerWrite {
+    /// Replaces the retained message of a topic. A message beyond its quota only deletes the former one.
+    Retain(String, Option<Retained>),
+    /// Deletes the retained messages whose key is the identity.
+    DropRetained,
+    Parcel(ShardId, RelayNumber, Parcel),
+    Entry(Entry),
+    /// No posts: there is no will.
+    Will(Vec<Post>),
+    /// Deletes the will and all entries.
+    DropSession,
+    /// Moves the timer of the session from one time to another.
+    Timer(Option<LogTime>, Option<LogTime>),
+}
+
+/// Something that is due at a time. Timers are in the store, so that offline sessions cost no memory.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
+pub enum Timer {
+    /// The will of a session, or its expiry.
+    #[n(0)]
+    Session(#[n(0)] DeviceId),
+    /// The expiry of a topic's retained message.
+    #[n(1)]
+    Retained(#[n(0)] String),
+}
+
+/// The broker's work for the leader of a shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Errand {
+    Relay,
+    Timers,
+}

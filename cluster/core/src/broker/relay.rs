@@ -1,0 +1,105 @@
+//! The relay: takes publications from the shard of their sender to their home, in order and exactly once.
+//!
+//! The sender's entry puts numbered parcels into an outbox. The leader sends them until the home has committed them. The home
+//! remembers the highest number from each shard, and drops repeats.
+
+use std::collections::BTreeMap;
+
+use minicbor::{Decode, Encode};
+
+use super::post::Post;
+use super::retained::Account;
+use crate::ids::{DeviceId, LogTime, ShardId};
+use crate::refusal::Refusal;
+
+/// Publishing is refused while this much waits for one home. Wills are always accepted.
+const OUTBOX_BYTES_MAX: u64 = 64 << 20;
+/// What a post counts besides its message.
+const POST_BYTES: u64 = 64;
+const NUMBERS_PER_MS: u64 = 1 << 16;
+
+/// Orders the parcels from one shard to another.
+///
+/// Numbers grow with the log's time. After a restore, a home may have seen numbers that the sender's older copy has not issued.
+/// New numbers are higher than those, so the home does not take them for repeats.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(transparent)]
+pub struct RelayNumber(#[n(0)] u64);
+
+impl RelayNumber {
+    pub const fn new(number: u64) -> Self {
+        Self(number)
+    }
+
+    pub const fn get(self) -> u64 {
+        self.0
+    }
+}
+
+/// Consecutive publications of one sender for one key.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Parcel {
+    #[n(0)]
+    pub key: DeviceId,
+    #[n(1)]
+    pub account: Account,
+    /// Their own keys are left out.
+    #[n(2)]
+    pub posts: Vec<Post>,
+}
+
+impl Parcel {
+    /// What it counts in an outbox.
+    pub fn bytes(&self) -> u64 {
+        self.posts.iter().map(|post| post.message.bytes() + POST_BYTES).sum()
+    }
+}
+
+/// The counters of the parcels for one home.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
+pub struct Outbox {
+    #[n(0)]
+    pub last: RelayNumber,
+    /// The parcels up to this one have arrived, and are deleted.
+    #[n(1)]
+    pub trimmed: RelayNumber,
+    #[n(2)]
+    pub bytes: u64,
+}
+
+/// A shard's part in the relay.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+pub struct Relays {
+    #[n(0)]
+    pub outboxes: BTreeMap<ShardId, Outbox>,
+    /// The last parcel from each shard.
+    #[n(1)]
+    pub received: BTreeMap<ShardId, RelayNumber>,
+}
+
+impl Relays {
+    pub(crate) fn check_room(&self, home: ShardId) -> Result<(), Refusal> {
+        let is_full = self.outboxes.get(&home).is_some_and(|it| it.bytes >= OUTBOX_BYTES_MAX);
+        if is_full { Err(Refusal::OutboxFull { home }) } else { Ok(()) }
+    }
+
+    /// Counts a new parcel, and returns its number.
+    pub(crate) fn issue(&mut self, home: ShardId, parcel: &Parcel, at: LogTime) -> RelayNumber {
+        let outbox = self.outboxes.entry(home).or_default();
+        // The upper half is left for counting, however wrong the time is.
+        let by_time = at.get().saturating_mul(NUMBERS_PER_MS).min(u64::MAX / 2);
+        outbox.last = RelayNumber(by_time.max(outbox.last.0 + 1));
+        outbox.bytes += parcel.bytes();
+        outbox.last
+    }
+
+    /// Subtracts parcels that the shell has deleted.
+    pub fn release(&mut self, home: ShardId, bytes: u64) {
+        let outbox = self.outboxes.entry(home).or_default();
+        outbox.bytes = outbox.bytes.saturating_sub(bytes);
+    }
+
+    pub fn has_received(&self, from: ShardId, number: RelayNumber) -> bool {
+        self.received.get(&from).is_some_and(|last| *last >= number)
+    }
+}

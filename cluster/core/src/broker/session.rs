@@ -1,0 +1,72 @@
+//! The part of an MQTT session that outlives its connection: its will, its expiry and its entries.
+
+use bytes::Bytes;
+use minicbor::bytes::ByteVec;
+use minicbor::{Decode, Encode};
+
+use super::post::Post;
+use crate::ids::{LogTime, ShardCount};
+
+/// What a connection of the broker asks for.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+pub struct Terms {
+    /// Published if the connection ends without a clean close. A revocation drops it (S-8).
+    #[n(0)]
+    pub will: Vec<Post>,
+    /// The will is dropped if the session is resumed within this time.
+    #[n(1)]
+    pub will_delay_s: u32,
+    /// How long the session is kept without a connection.
+    #[n(2)]
+    pub expiry_s: u32,
+    /// The device's type has children, so it gets the large quota of retained messages.
+    #[n(3)]
+    pub is_gateway: bool,
+}
+
+/// The terms of a session, in the record of its identity. The will has a record of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct SessionState {
+    /// Finds the homes of the will.
+    #[n(0)]
+    pub shards: ShardCount,
+    #[n(1)]
+    pub expiry_s: u32,
+    /// `None`: there is no will.
+    #[n(2)]
+    pub will_delay_s: Option<u32>,
+    #[n(3)]
+    pub is_gateway: bool,
+}
+
+impl SessionState {
+    /// When it expires, if its connection has ended at this time.
+    pub fn expires(self, ended: LogTime) -> LogTime {
+        ended.plus_ms(u64::from(self.expiry_s) * 1_000)
+    }
+
+    /// When its will is published: after the delay, or at the end of the session (MQTT 5.0, section 3.1.2.5).
+    pub(crate) fn will_due(self, ended: LogTime) -> Option<LogTime> {
+        Some(ended.plus_ms(u64::from(self.will_delay_s?.min(self.expiry_s)) * 1_000))
+    }
+}
+
+/// A value that a session keeps under a name. The core does not read it.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Entry {
+    #[n(0)]
+    name: Box<str>,
+    #[n(1)]
+    value: Option<ByteVec>,
+}
+
+impl Entry {
+    /// `None` deletes the entry.
+    pub fn new(name: Box<str>, value: Option<Bytes>) -> Self {
+        Self { name, value: value.map(|value| Vec::from(value).into()) }
+    }
+
+    pub fn into_parts(self) -> (Box<str>, Option<Bytes>) {
+        (self.name, self.value.map(|value| Vec::from(value).into()))
+    }
+}

@@ -1,0 +1,192 @@
+//! Tests of the broker's operations, with a shell that keeps only the will.
+
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::change::{DeviceChange, Done, Message, Outcome, Refusal, Sender, StreamChange};
+use crate::ids::{DeviceId, Etag, GenerationId, LogTime, SessionEpoch, ShardCount, ShardId};
+use crate::message::Item;
+use crate::operations::{
+    Connect, Connected, Create, Disconnect, EndConnection, Join, Leave, Publish, RunSessionTimer,
+};
+use crate::shard::{Records, Stream};
+use crate::shard_operations::Relay;
+use crate::testing::{apply_all, apply_stream, object, spec};
+
+/// One identity in the only shard.
+struct Shard {
+    id: DeviceId,
+    records: BTreeMap<DeviceId, Records>,
+    stream: Stream,
+    will: Vec<Post>,
+    /// The messages that were appended, and the second of each.
+    appended: Vec<(String, u64)>,
+    epoch: SessionEpoch,
+}
+
+fn post(text: &str) -> Post {
+    Post { key: None, message: Message(text.to_owned().into()), retain: None }
+}
+
+fn one_shard() -> ShardCount {
+    ShardCount::new(1).expect("a legal count")
+}
+
+fn connect(clean_session: bool) -> Connect {
+    Connect { credentials: Etag::new(1), clean_session, node: None, model_id: None, will: None }
+}
+
+impl Shard {
+    fn of(id: DeviceId) -> Self {
+        let (records, stream, will, appended, epoch) = Default::default();
+        let mut shard = Self { id, records, stream, will, appended, epoch };
+        let created = shard.apply(0, Create { generation: GenerationId::new(1), spec: spec() });
+        assert_eq!(created.is_err(), shard.id.is_client());
+        shard
+    }
+
+    fn apply(&mut self, second: u64, change: impl Into<DeviceChange>) -> Outcome {
+        let loaded = BrokerRecords { will: self.will.clone(), ..BrokerRecords::default() };
+        self.records.entry(self.id.clone()).or_default().broker = Some(loaded.into());
+        let at = LogTime::new(second * 1_000);
+        let all = apply_all(&mut self.records, &mut self.stream, &self.id, &change.into(), at);
+        for (_, applied) in &all {
+            for write in &applied.broker {
+                if let BrokerWrite::Will(will) = write {
+                    self.will.clone_from(will);
+                }
+            }
+            for item in &applied.appended {
+                if let Item::Telemetry(message) | Item::Publication(message) = item {
+                    self.appended.push((String::from_utf8_lossy(&message.0).into_owned(), second));
+                }
+            }
+        }
+        all[0].1.outcome.clone()
+    }
+
+    /// Returns whether the session was present.
+    fn join(&mut self, second: u64, is_clean: bool, terms: Terms) -> bool {
+        let join = Join { connect: connect(is_clean), terms, shards: one_shard() };
+        let Ok(Done::Connected(Connected { epoch, session_present, .. })) =
+            self.apply(second, Box::new(join))
+        else {
+            panic!("it was refused")
+        };
+        assert!(epoch > self.epoch);
+        self.epoch = epoch;
+        session_present
+    }
+
+    fn lose(&mut self, second: u64) {
+        let lost = Disconnect { epoch: self.epoch, will: None, is_lost: true };
+        self.apply(second, lost).expect("it is live");
+    }
+}
+
+type Story = fn(&mut Shard);
+
+#[test]
+fn a_will_is_published_once_after_its_delay_or_at_the_end_of_its_session() {
+    let stories: [(u32, u32, Story, Option<u64>); 11] = [
+        (0, 60, |shard| shard.lose(1), Some(1)),
+        (5, 60, |shard| shard.lose(1), Some(6)),
+        (50, 7, |shard| shard.lose(1), Some(8)),
+        (0, 60, |shard| assert!(shard.join(1, false, Terms::default())), Some(1)),
+        (5, 60, |shard| assert!(shard.join(1, false, Terms::default())), None),
+        (5, 60, |shard| assert!(!shard.join(1, true, Terms::default())), Some(1)),
+        (5, 0, |shard| assert!(!shard.join(1, false, Terms::default())), Some(1)),
+        (0, 60, |shard| drop(shard.apply(1, EndConnection)), None),
+        (0, 60, |shard| leave(shard, false, None), None),
+        (5, 60, |shard| leave(shard, true, Some(2)), Some(3)),
+        (
+            5,
+            60,
+            |shard| {
+                shard.lose(1);
+                assert!(shard.join(1, false, Terms::default()));
+            },
+            None,
+        ),
+    ];
+    for id in [topic::key_of("pump"), DeviceId::client("user", "one")] {
+        for (number, (will_delay_s, expiry_s, story, expected)) in stories.into_iter().enumerate() {
+            let mut shard = Shard::of(id.clone());
+            let terms =
+                Terms { will: vec![post("gone")], will_delay_s, expiry_s, is_gateway: false };
+            assert!(!shard.join(0, false, terms));
+            story(&mut shard);
+            for second in 1..70 {
+                shard.apply(second, RunSessionTimer).ok();
+            }
+            let expected = Vec::from_iter(expected.map(|second| ("gone".to_owned(), second)));
+            assert_eq!(shard.appended, expected, "story {number} of {id}");
+            assert!(!shard.join(70, false, Terms::default()), "story {number} has expired");
+        }
+    }
+}
+
+fn leave(shard: &mut Shard, publish_will: bool, expiry_s: Option<u32>) {
+    shard.apply(1, Leave { epoch: shard.epoch, publish_will, expiry_s }).expect("it is live");
+}
+
+#[test]
+fn a_connection_in_azures_dialect_ends_the_session_of_the_broker() {
+    let mut shard = Shard::of(topic::key_of("pump"));
+    let terms =
+        Terms { will: vec![post("gone")], will_delay_s: 9, expiry_s: 60, is_gateway: false };
+    shard.join(0, false, terms);
+    shard.apply(1, connect(false)).expect("accepted");
+    assert_eq!(shard.appended, [("gone".to_owned(), 1)]);
+    assert!(!shard.join(2, false, Terms::default()));
+}
+
+#[test]
+fn a_patch_that_is_refused_or_changes_nothing_does_not_stop_the_message() {
+    let mut shard = Shard::of(topic::key_of("pump"));
+    let publish = Publish {
+        sender: Sender::Request(Etag::new(1)),
+        shards: one_shard(),
+        posts: vec![post("on")],
+        reported: ["{a:1}", "{a:1}", "{$version:1}", "{b:null}"].map(object).into(),
+        entries: Vec::new(),
+    };
+    shard.apply(1, publish).expect("accepted");
+    let reported = &shard.records[&shard.id].twin.as_ref().expect("a twin").reported;
+    assert_eq!((&reported.properties, reported.version.get()), (&object("{a:1}"), 2));
+    assert_eq!(shard.appended, [("on".to_owned(), 1)]);
+}
+
+#[test]
+fn a_home_drops_repeats_but_not_the_parcels_of_a_sender_that_was_restored() {
+    let key = topic::key_of("all");
+    let parcel = Parcel { account: Account::of(&key, false), key, posts: vec![post("a")] };
+    let (mut sender, mut home) = (Relays::default(), Stream::default());
+    let mut backup = sender.clone();
+    let issue = |relays: &mut Relays, ms| relays.issue(ShardId::FIRST, &parcel, LogTime::new(ms));
+    let [first, second, third] = [5, 5, 4].map(|ms| issue(&mut sender, ms));
+    let mut appended = |numbers: &[RelayNumber]| {
+        let parcels = numbers.iter().map(|number| (*number, parcel.clone())).collect();
+        let relay = StreamChange::from(Relay { from: ShardId::FIRST, parcels });
+        apply_stream(&mut home, &relay).0.follows.len()
+    };
+    assert_eq!(appended(&[first, second]), 2);
+    assert_eq!(appended(&[first, second, third]), 1);
+    assert_eq!(appended(&[first]), 0);
+    assert_eq!(appended(&[issue(&mut backup, 6)]), 1);
+}
+
+#[test]
+fn a_full_account_can_replace_and_delete_but_not_grow() {
+    let account = Account::of(&topic::key_of("pump"), false);
+    let check = |claims: &[(&str, Option<u64>)]| {
+        let usage = Usage { count: 1_000, bytes: 4 << 20 };
+        let holdings = Holdings { usage, sizes: [("own".to_owned(), 10)].into() };
+        let claim = |&(topic, bytes): &(&str, _)| Claim { topic: topic.to_owned(), bytes };
+        holdings.check(&account, &claims.iter().map(claim).collect::<Vec<_>>())
+    };
+    let refused = Err(Refusal::RetainedQuota { limit: 1_000, limit_bytes: 4 << 20 });
+    assert_eq!(check(&[("own", Some(10)), ("own", None), ("new", Some(10))]), Ok(()));
+    assert_eq!(check(&[("own", Some(11))]), refused);
+    assert_eq!(check(&[("own", Some(1)), ("new", Some(1))]), refused);
+}

@@ -1,0 +1,85 @@
+//! Codecs: JavaScript or a protobuf schema that turns the bytes of a device into JSON, and commands into bytes.
+//!
+//! ```json
+//! {"javascript": "function decodeUplink(input) { … }", "examples": [{"hex": "07", "decoded": {"level": 7}}]}
+//! ```
+//!
+//! The core checks only shape and size. The node that takes a put compiles the source and runs the examples.
+
+use super::guard::Existing;
+use super::{Define, Definition, Kind, Members, Spec, check_room, violation};
+use crate::document::{self, Object, Violation};
+use crate::meta::MetaRefusal;
+
+/// A tenth of the vendors' codecs is larger than other definitions may be.
+const CODEC_SOURCE_BYTES_MAX: usize = 512 * 1024;
+/// With its examples, as JSON. It fits into one entry of the log.
+const CODEC_BYTES_MAX: usize = 768 * 1024;
+/// Each node has all codecs in its memory, and each snapshot of the meta state has them.
+const ALL_CODECS_BYTES_MAX: usize = 32 * 1024 * 1024;
+const CODECS_MAX: usize = 1_000;
+
+/// The source stays in the document, so that it is in memory once.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Codec {
+    bytes: usize,
+}
+
+impl Definition {
+    fn codec_bytes(&self) -> usize {
+        if let Spec::Codec(codec) = self.content.spec() { codec.bytes } else { 0 }
+    }
+}
+
+impl Define for Codec {
+    fn read(document: &Object) -> Result<Self, Violation> {
+        document::check_nesting(document)?;
+        document::check_json_size(document, CODEC_BYTES_MAX)?;
+        let mut members = Members::given(document);
+        let (key, source) = match (members.text("javascript")?, members.text("protobuf")?) {
+            (Some(source), None) => ("javascript", source),
+            (None, Some(source)) => ("protobuf", source),
+            _ => return Err(violation("", "give the source in either javascript or protobuf")),
+        };
+        if source.len() > CODEC_SOURCE_BYTES_MAX {
+            return Err(violation(key, format!("use at most {CODEC_SOURCE_BYTES_MAX} bytes")));
+        }
+        members.text("description")?;
+        members.list("examples")?;
+        members.end()?;
+        Ok(Self { bytes: document::json_size(document) })
+    }
+
+    fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        check_room(all, Kind::Codec, name, CODECS_MAX)?;
+        let others = all.of_kind(Kind::Codec).filter(|other| other.name != name);
+        if others.map(Definition::codec_bytes).sum::<usize>() + self.bytes > ALL_CODECS_BYTES_MAX {
+            let problem = format!(
+                "all codecs together may have {ALL_CODECS_BYTES_MAX} bytes: delete one first"
+            );
+            return Err(MetaRefusal::InvalidDefinition { path: name.to_owned(), problem });
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::definitions::All;
+    use crate::document::Value;
+    use crate::testing::{define, object};
+
+    #[test]
+    fn codecs_have_a_limit_each_and_together() {
+        let of = |bytes| Object::from([("javascript".to_owned(), Value::Text(";".repeat(bytes)))]);
+        let mut all = All::new();
+        let mut put = |name: &str, document| define(&mut all, Kind::Codec, name, document).is_ok();
+        assert!(!put("large", of(CODEC_SOURCE_BYTES_MAX + 1)));
+        assert!(!put("both", object("{javascript:a,protobuf:b}")));
+        assert!(!put("deep", object("{javascript:a,examples:[[[[[[[[[[[1]]]]]]]]]]]}")));
+        let fits = |number: &usize| put(&format!("c{number}"), of(CODEC_SOURCE_BYTES_MAX));
+        assert_eq!((0..100).take_while(fits).count(), 63);
+        assert!(put("c0", of(CODEC_SOURCE_BYTES_MAX)), "it replaces one");
+    }
+}

@@ -1,0 +1,174 @@
+//! Ids that are made from other names: children of gateways, sessions of back ends, and the keys of topics.
+//!
+//! A tilde joins the parts, because no plain id contains one. Characters that ids forbid, and `%`, are percent-encoded.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use super::{
+    DEVICE_ID_CHARACTERS_MAX, DeviceId, InvalidId, check_id, is_id_character, stable_hash,
+};
+
+const JOINER: char = '~';
+/// Stands for the empty text. No other text is encoded as this.
+const EMPTY: &str = "%";
+/// A text that was cut ends with `%%` and a hash of 16 digits.
+const HASH_CHARACTERS: usize = 18;
+
+impl DeviceId {
+    /// The id of a child of this gateway: `GATEWAY~NAME`. Fails if this is not a plain device, or if the id would be too long.
+    pub fn child(&self, name: &str) -> Result<Self, InvalidId> {
+        if name.is_empty() {
+            return Err(InvalidId::Empty);
+        }
+        format!("{self}{JOINER}{}", escape(name)).parse()
+    }
+
+    /// The gateway of a child, or of a child's module.
+    pub fn gateway(&self) -> Option<Self> {
+        self.as_child().map(|(gateway, _)| Self(gateway.into()))
+    }
+
+    /// The name that was given to [`Self::child`].
+    pub fn child_name(&self) -> Option<String> {
+        self.as_child().map(|(_, name)| unescape(name))
+    }
+
+    pub fn is_child(&self) -> bool {
+        self.as_child().is_some()
+    }
+
+    /// The hidden identity of a back end's MQTT session: `~USER~CLIENT`. Parsing never returns one.
+    pub fn client(user: &str, client_id: &str) -> Self {
+        Self(format!("{JOINER}{}{JOINER}{}", Self::encoded(user), Self::encoded(client_id)).into())
+    }
+
+    pub fn is_client(&self) -> bool {
+        self.0.starts_with(JOINER)
+    }
+
+    /// The user and the client id of a hidden identity. A very long client id is cut, and ends with a hash.
+    pub fn client_names(&self) -> Option<(String, String)> {
+        self.as_client().map(|(user, client_id)| (unescape(user), unescape(client_id)))
+    }
+
+    /// A plain id for any text. Different texts get different ids, unless they are too long and their hashes collide.
+    pub fn encoded(text: &str) -> Self {
+        let mut id = if text.is_empty() { EMPTY.to_owned() } else { escape(text) };
+        if id.len() > DEVICE_ID_CHARACTERS_MAX {
+            id.truncate(DEVICE_ID_CHARACTERS_MAX - HASH_CHARACTERS);
+            write!(id, "%%{:016x}", stable_hash(text.bytes())).expect("writing to memory");
+        }
+        Self(id.into())
+    }
+
+    /// The part of the id that chooses the shard.
+    pub(super) fn placed_by(&self) -> &str {
+        self.as_child().map_or(self.names().0, |(gateway, _)| gateway)
+    }
+
+    /// The name that children share with their gateway, and sessions with their user.
+    pub(crate) fn family(&self) -> &str {
+        self.as_client().map_or_else(|| self.placed_by(), |(user, _)| &self.0[..=user.len()])
+    }
+
+    /// Reads the key of a hidden identity.
+    pub(super) fn from_client_key(key: &str) -> Option<Self> {
+        let (user, client_id) = key.strip_prefix(JOINER)?.split_once(JOINER)?;
+        let is_valid = |part| check_id(part, DEVICE_ID_CHARACTERS_MAX).is_ok();
+        (is_valid(user) && is_valid(client_id)).then(|| Self(key.into()))
+    }
+
+    fn as_child(&self) -> Option<(&str, &str)> {
+        self.names().0.split_once(JOINER).filter(|(gateway, _)| !gateway.is_empty())
+    }
+
+    fn as_client(&self) -> Option<(&str, &str)> {
+        self.0.strip_prefix(JOINER)?.split_once(JOINER)
+    }
+}
+
+/// Accepts a plain id, or that of a child.
+pub(super) fn check_device_id(text: &str, characters_max: usize) -> Result<Arc<str>, InvalidId> {
+    let parts = text.split_once(JOINER);
+    let Some((gateway, name)) = parts.filter(|(one, other)| !one.is_empty() && !other.is_empty())
+    else {
+        return check_id(text, characters_max);
+    };
+    check_id(gateway, characters_max)?;
+    check_id(name, characters_max)?;
+    if text.len() > characters_max {
+        return Err(InvalidId::TooLong { length: text.len() });
+    }
+    Ok(text.into())
+}
+
+fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if byte != b'%' && is_id_character(byte.into()) {
+            escaped.push(byte.into());
+        } else {
+            write!(escaped, "%{byte:02X}").expect("writing to memory");
+        }
+    }
+    escaped
+}
+
+/// A `%` without two digits stays as it is.
+fn unescape(text: &str) -> String {
+    if text == EMPTY {
+        return String::new();
+    }
+    let (mut bytes, mut at) = (Vec::with_capacity(text.len()), 0);
+    while let Some(&byte) = text.as_bytes().get(at) {
+        let digits = text.get(at + 1..at + 3).filter(|_| byte == b'%');
+        let decoded = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        bytes.push(decoded.unwrap_or(byte));
+        at += if decoded.is_some() { 3 } else { 1 };
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::ids::{ShardCount, ShardId};
+
+    #[test]
+    fn a_child_is_in_the_shard_of_its_gateway_and_has_no_children() {
+        let gateway: DeviceId = "hall".parse().expect("a legal id");
+        let child = gateway.child("lamp 1/a~%").expect("short enough");
+        assert_eq!(child.as_str(), "hall~lamp%201%2Fa%7E%25");
+        assert_eq!(child.as_str().parse(), Ok(child.clone()));
+        assert_eq!(child.child_name().as_deref(), Some("lamp 1/a~%"));
+        assert_eq!((child.gateway(), gateway.gateway()), (Some(gateway.clone()), None));
+        let count = ShardCount::new(4096).expect("a legal count");
+        assert_eq!(ShardId::of(&child, count), ShardId::of(&gateway, count));
+        child.child("a").expect_err("it is a child");
+        gateway.child(&"a".repeat(124)).expect_err("129 characters");
+        for text in ["~", "a~", "~a", "a~b~c", "~a~b"] {
+            assert!(text.parse::<DeviceId>().is_err(), "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_hidden_identity_keeps_its_names_and_cannot_be_parsed(
+            user in ".{0,8}", client_id in ".{0,8}", long in "[a~]{200}",
+        ) {
+            let id = DeviceId::client(&user, &client_id);
+            prop_assert!(id.is_client() && !id.is_child() && !id.is_module());
+            prop_assert!(id.as_str().parse::<DeviceId>().is_err());
+            prop_assert_eq!(id.client_names(), Some((user.clone(), client_id)));
+            let [one, other] = ["1", "2"].map(|end| DeviceId::client(&user, &(long.clone() + end)));
+            prop_assert_ne!(&one, &other);
+            prop_assert_eq!(one.family(), id.family());
+            for id in [id, one] {
+                prop_assert_eq!(DeviceId::from_key(id.as_str()), Ok(id));
+            }
+        }
+    }
+}

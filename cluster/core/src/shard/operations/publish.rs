@@ -1,0 +1,174 @@
+//! Publishing: stores the messages of an MQTT client in its own shard, and sends them on to the homes of their topics.
+
+use std::collections::BTreeMap;
+
+use minicbor::{Decode, Encode};
+
+use super::{Facts, Operation, firmware, properties};
+use crate::broker::{
+    self, Account, BrokerWrite, Claim, Entry, Errand, Parcel, Post, RelayNumber, Retained,
+};
+use crate::device::{Device, Sender};
+use crate::document::{self, Object};
+use crate::ids::{DeviceId, Offset, ShardCount, ShardId};
+use crate::level::FeatureLevel;
+use crate::message::Item;
+use crate::refusal::Refusal;
+use crate::shard::effect::Effect;
+use crate::subject::Subject;
+
+/// Commits posts, patches and entries together. A patch that the twin refuses, or that changes nothing, is skipped.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Publish {
+    #[n(0)]
+    pub sender: Sender,
+    /// Finds the homes of the posts.
+    #[n(1)]
+    pub shards: ShardCount,
+    #[n(2)]
+    pub posts: Vec<Post>,
+    #[n(3)]
+    pub reported: Vec<Object>,
+    /// They are ignored without a session of the broker.
+    #[n(4)]
+    pub entries: Vec<Entry>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Published {
+    /// The offset of the first post that is the sender's telemetry.
+    #[n(0)]
+    pub first: Offset,
+    /// The last parcel for each home in another shard.
+    #[n(1)]
+    pub parcels: BTreeMap<ShardId, RelayNumber>,
+}
+
+impl Publish {
+    /// The messages that it retains, by their homes.
+    pub fn claims(&self, sender: &DeviceId) -> BTreeMap<ShardId, Vec<Claim>> {
+        let mut claims = BTreeMap::<_, Vec<_>>::new();
+        for (post, claim) in self.posts.iter().filter_map(|post| Some((post, post.claim()?))) {
+            let home = ShardId::of(post.key_for(sender).as_ref().unwrap_or(sender), self.shards);
+            claims.entry(home).or_default().push(claim);
+        }
+        claims
+    }
+}
+
+impl Device {
+    /// The account that its retained messages count towards.
+    pub fn account(&self) -> Account {
+        Account::of(&self.id, self.presence.session.is_some_and(|session| session.is_gateway))
+    }
+}
+
+impl Operation for Publish {
+    type Answer = Published;
+
+    const LEVEL: FeatureLevel = broker::LEVEL;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { twin: !self.reported.is_empty(), epoch: self.sender.epoch(), ..Facts::NONE }
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<Published, Refusal> {
+        let (id, device) = (subject.id, subject.device()?);
+        device.check_sender(self.sender)?;
+        let (account, has_session) = (device.account(), device.presence.session.is_some());
+        if let Some(claims) = self.claims(id).get(&ShardId::of(id, self.shards)) {
+            subject.take_holdings().check(&account, claims)?;
+        }
+        if let Some(relays) = &subject.stream.broker {
+            let mut keys = self.posts.iter().filter_map(|post| post.key_for(id));
+            keys.try_for_each(|key| relays.check_room(ShardId::of(&key, self.shards)))?;
+        }
+        let first = subject.stream.next;
+        let parcels = subject.post(&self.posts, &account, self.shards);
+        for patch in self.reported.iter().filter(|_| !id.is_client()) {
+            report_if_new(subject, patch);
+        }
+        for entry in self.entries.iter().filter(|_| has_session) {
+            subject.write_broker(BrokerWrite::Entry(entry.clone()));
+        }
+        Ok(Published { first, parcels })
+    }
+}
+
+fn report_if_new(subject: &mut Subject<'_>, patch: &Object) {
+    let reported = &subject.twin().reported.properties;
+    if document::merged(reported, patch) != *reported
+        && properties::report(subject, None, patch).is_ok()
+    {
+        firmware::hear(subject, patch);
+        subject.device_mut().presence.active = Some(subject.at);
+    }
+}
+
+/// Appends publications at their home. It follows from other changes, and its key need not be a device.
+impl Operation for Parcel {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = broker::LEVEL;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts::NONE
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        subject.retain(&self.posts, &self.account);
+        let messages: Vec<_> = self.posts.iter().map(|post| post.message.clone()).collect();
+        // Its effect is for live readers of telemetry.
+        subject.stream.append(&messages);
+        subject.applied.appended.extend(messages.into_iter().map(Item::Publication));
+        subject.tell([Effect::Published { next: subject.stream.next }]);
+        Ok(())
+    }
+}
+
+impl Subject<'_> {
+    /// Stores posts, or sends them on. Returns the last parcel for each home in another shard.
+    pub(super) fn post(
+        &mut self,
+        posts: &[Post],
+        account: &Account,
+        shards: ShardCount,
+    ) -> BTreeMap<ShardId, RelayNumber> {
+        let mut parcels = BTreeMap::new();
+        for posts in posts.chunk_by(|one, next| one.key == next.key) {
+            let Some(key) = posts[0].key_for(self.id) else {
+                self.retain(posts, account);
+                self.append(&posts.iter().map(|post| post.message.clone()).collect::<Vec<_>>());
+                continue;
+            };
+            let home = ShardId::of(&key, shards);
+            let posts = posts.iter().map(|post| Post { key: None, ..post.clone() }).collect();
+            let parcel = Parcel { key, account: account.clone(), posts };
+            if home == ShardId::of(self.id, shards) {
+                self.follow(vec![(parcel.key.clone(), parcel.into())]);
+            } else {
+                let number = self.stream.relays().issue(home, &parcel, self.at);
+                self.write_broker(BrokerWrite::Parcel(home, number, parcel));
+                parcels.insert(home, number);
+            }
+        }
+        self.tell((!parcels.is_empty()).then_some(Effect::Errand(Errand::Relay)));
+        parcels
+    }
+
+    /// Retains those posts that ask for it. Call it just before they are appended.
+    fn retain(&mut self, posts: &[Post], account: &Account) {
+        for (post, place) in posts.iter().zip(0..) {
+            let Some(retain) = &post.retain else { continue };
+            let retained = (!retain.is_empty).then(|| Retained {
+                key: self.id.clone(),
+                offset: self.stream.next.plus(place),
+                account: account.clone(),
+                expires: retain.expires,
+                message: post.message.clone(),
+            });
+            self.tell(retain.expires.map(|_| Effect::Errand(Errand::Timers)));
+            self.write_broker(BrokerWrite::Retain(retain.topic.clone(), retained));
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Sessions of the broker: they begin with terms, outlive their connections, and end with their wills.
+//!
+//! The session of a back end is a hidden identity: a `Device` without a twin, which exists as long as the session does.
+
+use minicbor::{Decode, Encode};
+
+use super::{Connect, Connected, DeviceChange, Disconnect, Facts, Operation};
+use crate::broker::{self, BrokerWrite, SessionState, Terms};
+use crate::device::{Authentication, Device, DeviceSpec, Status};
+use crate::document::Object;
+use crate::ids::{DeviceId, GenerationId, LogTime, NodeId, SessionEpoch, ShardCount};
+use crate::level::FeatureLevel;
+use crate::refusal::Refusal;
+use crate::subject::Subject;
+
+/// Connects to the broker. It resumes the session unless that has expired, or `connect` asks for a clean one.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Join {
+    /// The credentials of a back end are in the definition of its user, and are not checked here.
+    #[n(0)]
+    pub connect: Connect,
+    #[n(1)]
+    pub terms: Terms,
+    #[n(2)]
+    pub shards: ShardCount,
+}
+
+impl Operation for Box<Join> {
+    type Answer = Connected;
+
+    const LEVEL: FeatureLevel = broker::LEVEL;
+
+    fn facts(&self) -> Facts<'_> {
+        self.connect.facts()
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<Connected, Refusal> {
+        let Join { connect, terms, shards } = &**self;
+        if !subject.id.is_client() {
+            subject.device()?.check_credentials(connect.credentials)?;
+        } else if subject.device().is_err() {
+            subject.set_client(Some(client(subject.id, subject.stream.retired, subject.at)));
+        }
+        let session_present = !connect.clean_session && !subject.has_expired();
+        if session_present {
+            subject.publish_will_if_due();
+        } else {
+            subject.end_broker_session();
+        }
+        let had_will = subject.session().is_some_and(|former| former.will_delay_s.is_some());
+        // The connection derives its channels from its filters.
+        let connected = Connect { clean_session: true, ..connect.clone() }.open(subject);
+        let Terms { ref will, will_delay_s, expiry_s, is_gateway } = *terms;
+        let will_delay_s = (!will.is_empty()).then_some(will_delay_s);
+        let session = SessionState { shards: *shards, expiry_s, will_delay_s, is_gateway };
+        subject.device_mut().presence.session = Some(session);
+        subject.stream.relays();
+        if had_will || !will.is_empty() {
+            subject.write_broker(BrokerWrite::Will(will.clone()));
+        }
+        Ok(Connected { session_present, ..connected })
+    }
+}
+
+fn client(id: &DeviceId, retired: u64, at: LogTime) -> Device {
+    let spec = DeviceSpec {
+        status: Status::Enabled,
+        status_reason: None,
+        authentication: Authentication::None,
+        tags: Object::new(),
+        desired: Object::new(),
+    };
+    Device::new(id.clone(), GenerationId::default(), &spec, retired, at)
+}
+
+/// Connects a child through its gateway. The child's changes are refused once that connection has ended (P4).
+#[derive(Debug, Clone, Copy, PartialEq, Encode, Decode)]
+pub struct JoinChild {
+    #[n(0)]
+    pub gateway: SessionEpoch,
+    #[n(1)]
+    pub node: NodeId,
+}
+
+impl JoinChild {
+    fn connect(self, child: &Device) -> Connect {
+        let (credentials, node) = (child.etag, Some(self.node));
+        Connect { credentials, clean_session: true, node, model_id: None, will: None }
+    }
+}
+
+impl Operation for JoinChild {
+    type Answer = Connected;
+
+    const LEVEL: FeatureLevel = broker::LEVEL;
+
+    fn facts(&self) -> Facts<'_> {
+        Connect::FACTS
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<Connected, Refusal> {
+        subject.check_gateway(self.gateway)?;
+        let connected = self.connect(subject.device()?).apply(subject)?;
+        subject.device_mut().presence.gateway = Some(self.gateway);
+        Ok(connected)
+    }
+}
+
+/// Whether the change of a child must be checked against the connection of its gateway. The shell then loads that as the owner.
+pub(crate) fn needs_gateway(id: &DeviceId, change: &DeviceChange) -> bool {
+    let is_fenced =
+        || change.facts().epoch.is_some() && !matches!(change, DeviceChange::Disconnect(_));
+    id.is_child() && (matches!(change, DeviceChange::JoinChild(_)) || is_fenced())
+}
+
+/// Ends a connection of the broker.
+#[derive(Debug, Clone, Copy, PartialEq, Encode, Decode)]
+pub struct Leave {
+    #[n(0)]
+    pub epoch: SessionEpoch,
+    #[n(1)]
+    pub publish_will: bool,
+    /// Replaces the expiry of the terms.
+    #[n(2)]
+    pub expiry_s: Option<u32>,
+}
+
+impl Operation for Leave {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = broker::LEVEL;
+
+    fn facts(&self) -> Facts<'_> {
+        Disconnect::facts_of(self.epoch, self.publish_will)
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        subject.device()?.presence.check_live(self.epoch)?;
+        if let Some(session) = &mut subject.device_mut().presence.session {
+            session.expiry_s = self.expiry_s.unwrap_or(session.expiry_s);
+        }
+        Disconnect { epoch: self.epoch, will: None, is_lost: self.publish_will }.apply(subject)
+    }
+}
+
+/// Publishes the will and ends the session, as far as the log's time says that they are due.
+#[derive(Debug, Clone, Copy, PartialEq, Encode, Decode)]
+pub struct RunSessionTimer;
+
+impl Operation for RunSessionTimer {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = broker::LEVEL;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { will: true, frees_room: true, ..Facts::NONE }
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        if subject.device()?.presence.live().is_none() {
+            subject.run_session_timer();
+        }
+        Ok(())
+    }
+}
+
+impl DeviceChange {
+    /// Whether it applies to hidden identities. For all other changes they do not exist.
+    pub(crate) fn is_for_clients(&self) -> bool {
+        matches!(
+            self,
+            Self::Join(_)
+                | Self::Publish(_)
+                | Self::Leave(_)
+                | Self::Disconnect(_)
+                | Self::EndConnection(_)
+                | Self::RunSessionTimer(_)
+        )
+    }
+}
+
+impl Subject<'_> {
+    pub(crate) fn check_gateway(&self, epoch: SessionEpoch) -> Result<(), Refusal> {
+        let missing = || Refusal::not_found(self.id.gateway().as_ref().unwrap_or(self.id));
+        self.owner().ok_or_else(missing)?.presence.check_live(epoch)
+    }
+
+    /// Does what is due for a session without a connection.
+    pub(super) fn run_session_timer(&mut self) {
+        if !self.has_expired() {
+            return self.publish_will_if_due();
+        }
+        self.end_broker_session();
+        if self.id.is_client() {
+            let epoch = self.device_mut().presence.epoch;
+            self.stream.retired = self.stream.retired.max(epoch.get());
+            self.set_client(None);
+        }
+    }
+
+    /// Ends the session, if there is one. A will that has waited is published now.
+    pub(super) fn end_broker_session(&mut self) {
+        if self.session().is_some() {
+            self.publish_posts_of_will();
+            self.device_mut().presence.session = None;
+            self.write_broker(BrokerWrite::DropSession);
+        }
+    }
+
+    fn session(&self) -> Option<SessionState> {
+        self.device().ok()?.presence.session
+    }
+
+    /// When the connection has ended. A live one is about to end.
+    fn ended(&self) -> LogTime {
+        self.device().ok().and_then(|device| device.presence.ended()).unwrap_or(self.at)
+    }
+
+    fn has_expired(&self) -> bool {
+        self.session().is_none_or(|session| session.expires(self.ended()) <= self.at)
+    }
+
+    fn publish_will_if_due(&mut self) {
+        let due = self.session().and_then(|session| session.will_due(self.ended()));
+        if due.is_some_and(|due| due <= self.at) {
+            self.publish_posts_of_will();
+            self.write_broker(BrokerWrite::Will(Vec::new()));
+        }
+    }
+
+    fn publish_posts_of_will(&mut self) {
+        let Some(session) = self.session().filter(|it| it.will_delay_s.is_some()) else { return };
+        self.device_mut().presence.drop_will();
+        let (will, account) = (self.take_will_posts(), self.device_mut().account());
+        self.post(&will, &account, session.shards);
+    }
+}

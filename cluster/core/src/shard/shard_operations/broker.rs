@@ -1,0 +1,136 @@
+//! The broker's operations on a shard: both ends of the relay, timers, and the hints that find the device of a token.
+
+use std::collections::BTreeMap;
+
+use minicbor::{Decode, Encode};
+
+use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
+use crate::broker::{LEVEL, Parcel, RelayNumber, Timer};
+use crate::ids::{DeviceId, ShardId};
+use crate::level::FeatureLevel;
+use crate::operations::RunSessionTimer;
+use crate::refusal::Refusal;
+use crate::stream::Stream;
+
+/// Appends the parcels of another shard at their home, and drops those that it has seen.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Relay {
+    #[n(0)]
+    pub from: ShardId,
+    /// Ascending. All earlier parcels have been committed here.
+    #[n(1)]
+    pub parcels: Vec<(RelayNumber, Parcel)>,
+}
+
+impl ShardOperation for Relay {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = LEVEL;
+
+    fn apply<'a>(
+        &'a self,
+        stream: &mut Stream,
+        transaction: &mut Transaction<'a>,
+    ) -> Result<(), Refusal> {
+        let relays = stream.relays();
+        for (number, parcel) in &self.parcels {
+            if !relays.has_received(self.from, *number) {
+                relays.received.insert(self.from, *number);
+                transaction.follows.push((parcel.key.clone(), parcel.clone().into()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Deletes parcels that their homes have committed.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct TrimOutboxes {
+    #[n(0)]
+    pub through: BTreeMap<ShardId, RelayNumber>,
+}
+
+impl ShardOperation for TrimOutboxes {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = LEVEL;
+
+    fn facts(&self) -> ShardFacts<'_> {
+        ShardFacts::FREES_ROOM
+    }
+
+    fn apply<'a>(
+        &'a self,
+        stream: &mut Stream,
+        transaction: &mut Transaction<'a>,
+    ) -> Result<(), Refusal> {
+        for (home, outbox) in &mut stream.relays().outboxes {
+            let after = outbox.trimmed;
+            if let Some(through) = self.through.get(home).copied().filter(|it| *it > after) {
+                outbox.trimmed = through;
+                transaction.writes.push(ShardWrite::DropParcels { home: *home, after, through });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Runs timers that the leader takes for due. The log's time decides, so a repeat changes nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct RunTimers {
+    #[n(0)]
+    pub timers: Vec<Timer>,
+}
+
+impl ShardOperation for RunTimers {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = LEVEL;
+
+    fn facts(&self) -> ShardFacts<'_> {
+        ShardFacts::FREES_ROOM
+    }
+
+    fn apply<'a>(
+        &'a self,
+        _: &mut Stream,
+        transaction: &mut Transaction<'a>,
+    ) -> Result<(), Refusal> {
+        for timer in &self.timers {
+            match timer {
+                Timer::Session(id) => {
+                    transaction.follows.push((id.clone(), RunSessionTimer.into()));
+                }
+                Timer::Retained(topic) => {
+                    transaction.writes.push(ShardWrite::ExpireRetained(topic, transaction.at));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Notes which device has the token of a hash. The device's record decides whether that is still so.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct PutHint {
+    #[cbor(n(0), with = "minicbor::bytes")]
+    pub hash: [u8; 32],
+    /// `None` deletes the hint.
+    #[n(1)]
+    pub device: Option<DeviceId>,
+}
+
+impl ShardOperation for PutHint {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = LEVEL;
+
+    fn apply<'a>(
+        &'a self,
+        _: &mut Stream,
+        transaction: &mut Transaction<'a>,
+    ) -> Result<(), Refusal> {
+        transaction.writes.push(ShardWrite::Hint(&self.hash, self.device.as_ref()));
+        Ok(())
+    }
+}

@@ -1,0 +1,98 @@
+//! Loads the broker's records for a change, and carries out its writes.
+//!
+//! A retained message has up to four records, which change together: itself, its place under its key, its account and its timer.
+
+use bytes::Bytes;
+use drover_core::broker::{BrokerRecords, BrokerWrite, Retained, Timer, Usage};
+use drover_core::change::DeviceChange;
+use drover_core::device::Device;
+use drover_core::ids::{DeviceId, LogTime, ShardId};
+
+use crate::storage::Error;
+use crate::storage::broker::{Ledger, Name};
+use crate::wire::record;
+
+/// `None`: the change needs no records.
+pub(super) fn load(
+    ledger: &Ledger,
+    shard: ShardId,
+    device: &Device,
+    change: &DeviceChange,
+) -> Result<Option<Box<BrokerRecords>>, Error> {
+    if let DeviceChange::Publish(publish) = change {
+        let Some(claims) = publish.claims(&device.id).remove(&shard) else { return Ok(None) };
+        let holdings = ledger.holdings(&device.account(), &claims)?;
+        return Ok(Some(BrokerRecords { holdings, ..BrokerRecords::default() }.into()));
+    }
+    let has_will = device.presence.session.is_some_and(|session| session.will_delay_s.is_some());
+    if !(has_will && change.facts().will) {
+        return Ok(None);
+    }
+    Ok(Some(BrokerRecords { will: ledger.will(&device.id)?, ..BrokerRecords::default() }.into()))
+}
+
+pub(super) fn write(ledger: &mut Ledger, id: &DeviceId, write: BrokerWrite) -> Result<(), Error> {
+    match write {
+        BrokerWrite::Retain(topic, retained) => retain(ledger, &topic, retained)?,
+        BrokerWrite::DropRetained => drop_retained(ledger, id)?,
+        BrokerWrite::Parcel(home, number, parcel) => {
+            ledger.set(Name::Parcel(home, number), Some(record::encode(&parcel)));
+        }
+        BrokerWrite::Entry(entry) => {
+            let (name, value) = entry.into_parts();
+            ledger.set(Name::Entry(id, &name), value);
+        }
+        BrokerWrite::Will(posts) => {
+            ledger.set(Name::Will(id), (!posts.is_empty()).then(|| record::encode(&posts)));
+        }
+        BrokerWrite::DropSession => ledger.drop_session(id)?,
+        BrokerWrite::Timer(from, to) => move_timer(ledger, &Timer::Session(id.clone()), from, to),
+    }
+    Ok(())
+}
+
+/// Deletes the retained messages under a key.
+pub(super) fn drop_retained(ledger: &mut Ledger, key: &DeviceId) -> Result<(), Error> {
+    ledger.take_topics(key)?.iter().try_for_each(|topic| retain(ledger, topic, None))
+}
+
+pub(super) fn expire(ledger: &mut Ledger, topic: &str, now: LogTime) -> Result<(), Error> {
+    let expires = ledger.retained(topic)?.and_then(|retained| retained.expires);
+    if expires.is_some_and(|at| at <= now) { retain(ledger, topic, None) } else { Ok(()) }
+}
+
+fn retain(ledger: &mut Ledger, topic: &str, new: Option<Retained>) -> Result<(), Error> {
+    let timer = Timer::Retained(topic.to_owned());
+    let mut freed = None;
+    if let Some(Retained { key, account, expires, message, .. }) = ledger.retained(topic)? {
+        let before = ledger.usage(&account)?;
+        let usage = before.replaced(Some(message.bytes()), None);
+        let value = (usage != Usage::default()).then(|| record::encode(&usage));
+        ledger.set(Name::Usage(&account), value);
+        ledger.set(Name::RetainedUnder(&key, topic), None);
+        ledger.set(Name::Retained(topic), None);
+        move_timer(ledger, &timer, expires, None);
+        freed = Some((account.name, before));
+    }
+    let Some(new) = new else { return Ok(()) };
+    let left = ledger.usage(&new.account)?;
+    let before = freed.filter(|(name, _)| *name == new.account.name).map_or(left, |it| it.1);
+    let usage = left.replaced(None, Some(new.message.bytes()));
+    // Wills and parcels cannot be refused.
+    if usage.check_growth(before, &new.account).is_ok() {
+        ledger.set(Name::Usage(&new.account), Some(record::encode(&usage)));
+        ledger.set(Name::RetainedUnder(&new.key, topic), Some(Bytes::new()));
+        ledger.set(Name::Retained(topic), Some(record::encode(&new)));
+        move_timer(ledger, &timer, None, new.expires);
+    }
+    Ok(())
+}
+
+fn move_timer(ledger: &mut Ledger, timer: &Timer, from: Option<LogTime>, to: Option<LogTime>) {
+    if let Some(from) = from {
+        ledger.set(Name::Timer(from, timer), None);
+    }
+    if let Some(to) = to {
+        ledger.set(Name::Timer(to, timer), Some(Bytes::new()));
+    }
+}

@@ -1,0 +1,60 @@
+//! Reads a selection of a stream for subscribers: a few keys by the index of histories, otherwise by scanning.
+
+use std::ops::Range;
+
+use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::message::StreamPage;
+
+use super::stream::{self, PageLimit};
+use super::{Error, Storage, state};
+use crate::wire::selection::Selection;
+
+/// Limits of a page, which a subscriber keeps in memory.
+const MESSAGES_MAX: usize = 1_000;
+const BYTES_MAX: usize = 256 * 1024;
+/// With more keys, a scan is cheaper than a read for each.
+const KEYS_MAX: usize = 16;
+
+/// The first selected items within a range of offsets. The work is bounded, so a page may be empty although more follow.
+pub(crate) fn read(
+    storage: &dyn Storage,
+    shard: ShardId,
+    within: &Range<Offset>,
+    selection: &Selection,
+) -> Result<StreamPage, Error> {
+    let stream = state::stream(storage, shard)?;
+    let messages = (within.end.get().saturating_sub(within.start.get()) as usize).min(MESSAGES_MAX);
+    let limit =
+        PageLimit { messages: messages.max(1), bytes: BYTES_MAX, sources: selection.sources };
+    let keys = &selection.keys;
+    // A history is sorted by time. After a wrong clock that is not the order of the offsets.
+    let mut page = if keys.is_empty() || keys.len() > KEYS_MAX || !stream.regressions.is_empty() {
+        stream::read(storage, shard, within.start, limit)?
+    } else {
+        let removed = stream.first.get().saturating_sub(within.start.get());
+        let mut page =
+            StreamPage { messages: vec![], next: stream.next, first: stream.first, removed };
+        let after = within.start.get().checked_sub(1).map(Offset::new);
+        for key in keys {
+            let ever = LogTime::default()..stream.at.plus_ms(1);
+            let found = stream::history(storage, shard, key, ever, after, limit)?;
+            if let Some(last) = found.last().filter(|_| limit.is_reached_by(&found)) {
+                page.next = page.next.min(last.offset.next());
+            }
+            page.messages.extend(found);
+        }
+        page.messages.sort_by_key(|stored| stored.offset);
+        let mut bytes = 0;
+        let beyond = page.messages.iter().find(|stored| {
+            let is_full = bytes >= BYTES_MAX;
+            bytes += stored.message.0.len();
+            is_full
+        });
+        page.next = beyond.map_or(page.next, |stored| stored.offset.min(page.next));
+        page
+    };
+    let read = within.start..page.next.min(within.end);
+    page.messages.retain(|stored| read.contains(&stored.offset) && selection.has(stored));
+    page.next = read.end;
+    Ok(page)
+}

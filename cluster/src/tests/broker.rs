@@ -1,0 +1,229 @@
+//! The broker's store: the relay, wills, sessions, retained messages, children and hidden identities.
+
+use drover_core::broker::topic::key_of;
+use drover_core::broker::{Post, Retain, Terms};
+use drover_core::ids::Etag;
+use drover_core::operations::Delete;
+
+use super::history::{sealing_soon, until_sealed};
+use super::*;
+use crate::storage::{Order, ScanLimit, Table, keys, state};
+use crate::wire::message::Content;
+use crate::wire::publication::{Meaning, Publication};
+
+/// A cluster whose clock follows tokio's paused time.
+async fn hub(count: u32) -> Vec<Node> {
+    let nodes = sealing_soon(count, None).await;
+    until("the level rises", async || nodes.iter().all(|it| it.cluster.check_broker().is_ok()))
+        .await;
+    nodes
+}
+
+async fn join(cluster: &Cluster, device: &DeviceId, terms: Terms) -> (Session, Deliveries) {
+    let found = cluster.credentials(device).await.expect("an answer");
+    let credentials = found.map_or(Etag::default(), |found| found.etag);
+    let (deliveries, queue) = mpsc::channel(DELIVERIES_MAX);
+    let request = OpenSession {
+        proven: ProvenDevice { device: device.clone(), credentials },
+        clean_session: false,
+        model_id: None,
+        will: None,
+        terms: Some(terms),
+        deliveries,
+    };
+    (cluster.open_session(request).await.expect("a session"), queue)
+}
+
+/// A key whose home is not the sender's shard.
+fn key_apart(cluster: &Cluster, sender: &DeviceId) -> DeviceId {
+    let mut keys = (0..100).map(|number| key_of(&format!("key{number}")));
+    keys.find(|key| shard(cluster, key) != shard(cluster, sender)).expect("several shards")
+}
+
+fn post(key: Option<&DeviceId>, text: &str) -> Post {
+    Post { key: key.cloned(), message: message(text), retain: None }
+}
+
+fn retaining(key: Option<&DeviceId>, topic: &str, text: &str) -> Post {
+    let retain = Retain { topic: topic.to_owned(), expires: None, is_empty: text.is_empty() };
+    Post { retain: Some(retain), ..post(key, text) }
+}
+
+async fn publish(session: &Session, posts: Vec<Post>) -> Result<(), Error> {
+    session.publish(posts, Vec::new(), Vec::new()).await.map(drop)
+}
+
+async fn publications(cluster: &Cluster, key: &DeviceId) -> Vec<Message> {
+    let ever = cluster.now().minus_ms(3_600_000)..cluster.now().plus_ms(3_600_000);
+    let found = cluster.history(key, ever, None, 1_000, Sources::PUBLICATIONS).await;
+    found.unwrap_or_default().into_iter().map(|stored| stored.message).collect()
+}
+
+async fn retained(cluster: &Cluster, key: &DeviceId, filter: &str) -> Vec<String> {
+    let (mut topics, mut after) = (Vec::new(), None);
+    loop {
+        let page = cluster.retained(shard(cluster, key), filter, after.as_deref()).await;
+        let page = page.expect("a page");
+        topics.extend(page.messages.into_iter().map(|message| message.topic));
+        after = page.next;
+        if after.is_none() {
+            return topics;
+        }
+    }
+}
+
+/// Waits until the broker has no records in any shard.
+async fn until_clean(cluster: &Cluster) {
+    let is_clean = |shard| {
+        let (all, storage) = (keys::shard(shard), &cluster.shared.storage);
+        let found = storage.scan(Table::Mailbox, all, Order::Ascending, ScanLimit::NONE);
+        let relays = state::stream(&**storage, shard).expect("readable").broker.unwrap_or_default();
+        found == Ok(Vec::new()) && relays.outboxes.values().all(|outbox| outbox.bytes == 0)
+    };
+    let shards = cluster.shard_count().expect("a cluster");
+    until("no record is left", async || shards.shards().all(is_clean)).await;
+}
+
+/// The leader stops before it has trimmed its outbox, so the next one sends the same parcels again.
+#[tokio::test(start_paused = true)]
+async fn publications_arrive_once_and_in_order_across_a_change_of_leader() {
+    let nodes = hub(3).await;
+    let cluster = &nodes[0].cluster;
+    let (sender, leader) = led_elsewhere(cluster, &[cluster.shared.config.node]).await;
+    let key = key_apart(cluster, &sender);
+    let (session, _queue) = join(cluster, &sender, Terms::default()).await;
+    let sent: Vec<_> = (0..6).map(|number| post(Some(&key), &number.to_string())).collect();
+    let messages = |posts: &[Post]| posts.iter().map(|it| it.message.clone()).collect::<Vec<_>>();
+    publish(&session, sent[..3].to_vec()).await.expect("published");
+    assert_eq!(publications(cluster, &key).await, messages(&sent[..3]), "it is at home already");
+    let former = nodes.iter().find(|node| node.cluster.shared.config.node == leader);
+    former.expect("the leader").cluster.stop(5_000).await;
+    let stream = state::stream(&*cluster.shared.storage, shard(cluster, &sender));
+    let outboxes = stream.expect("readable").broker.expect("it is used").outboxes;
+    assert!(outboxes.values().all(|outbox| outbox.trimmed < outbox.last), "{outboxes:?}");
+    until("there is a new leader", async || cluster.twin(&sender).await.is_ok()).await;
+    for post in &sent[3..] {
+        publish(&session, vec![post.clone()]).await.expect("published");
+    }
+    until_clean(cluster).await;
+    assert_eq!(publications(cluster, &key).await, messages(&sent));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_will_of_a_dead_node_comes_after_its_delay_and_then_the_session_expires() {
+    let nodes = hub(3).await;
+    let [dying, other] = [&nodes[0].cluster, &nodes[1].cluster];
+    let client = DeviceId::client("dash", "one/two");
+    let key = key_apart(other, &client);
+    let will = vec![post(Some(&key), "gone")];
+    let terms = Terms { will, will_delay_s: 10, expiry_s: 20, is_gateway: false };
+    let (first, _queue) = join(other, &client, terms.clone()).await;
+    let entry = |number| (format!("f/{number:04}").into(), Bytes::from_static(b"x"));
+    let entries: Vec<(Box<str>, Bytes)> = (0..1_500).map(entry).collect();
+    let written = entries.iter().cloned().map(|(name, value)| (name, Some(value))).collect();
+    first.publish(Vec::new(), Vec::new(), written).await.expect("written");
+    let (session, _queue) = join(dying, &client, terms).await;
+    assert_eq!(session.entries().await, Ok(entries));
+
+    dying.stop(5_000).await;
+    let listed = async || Some(other.clients(Some("dash"), None, 10).await.ok()?.0.pop());
+    until("its end is noticed", async || {
+        listed().await.flatten().is_some_and(|it| it.expires.is_some())
+    })
+    .await;
+    let ended = listed().await.flatten().expect("it is kept");
+    assert_eq!(ended.client_id, "one/two");
+    until("the will comes", async || !publications(other, &key).await.is_empty()).await;
+    assert!(other.now().plus_ms(10_000) >= ended.expires.expect("it has ended"), "too early");
+    until("it expires", async || listed().await == Some(None)).await;
+    until_clean(other).await;
+    assert_eq!(publications(other, &key).await, [message("gone")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn retained_messages_have_a_quota_and_end_by_expiry_or_with_their_key() {
+    let Node { cluster, .. } = hub(1).await.remove(0);
+    let pump = id("pump");
+    let key = key_apart(&cluster, &pump);
+    create(&cluster, &pump).await;
+    let (session, _queue) = join(&cluster, &pump, Terms::default()).await;
+    for (stored, under) in [(&pump, None), (&key, Some(&key))] {
+        let at = |name: &str, text| retaining(under, &format!("{stored}/{name}"), text);
+        let all = (0..1_000).map(|number| at(&number.to_string(), "x")).collect();
+        publish(&session, all).await.expect("within the quota");
+        let refused = publish(&session, vec![at("more", "x")]).await;
+        assert!(matches!(refused, Err(Error::Refused(Refusal::RetainedQuota { .. }))));
+        let mut brief = at("brief/one", "x");
+        brief.retain.as_mut().expect("retained").expires = Some(cluster.now().plus_ms(2_000));
+        publish(&session, vec![at("1", "y"), at("2", ""), brief]).await.expect("there is room");
+        assert_eq!(retained(&cluster, stored, "#").await.len(), 1_000);
+        assert_eq!(retained(&cluster, stored, &format!("{stored}/+")).await.len(), 999);
+        assert_eq!(retained(&cluster, stored, &format!("{stored}/1")).await.len(), 1);
+        assert_eq!(retained(&cluster, stored, "+/brief/#").await, [format!("{stored}/brief/one")]);
+        until("expiry makes room", async || publish(&session, vec![at("more", "x")]).await.is_ok())
+            .await;
+    }
+    cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
+    cluster.erase(&key).await.expect("erased");
+    until_clean(&cluster).await;
+    assert_eq!(publications(&cluster, &key).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_child_is_fenced_by_the_connection_of_its_gateway() {
+    let Node { cluster, .. } = hub(1).await.remove(0);
+    let gateway = id("hall");
+    let [lamp, foreign] = [&gateway, &id("hall2")].map(|it| it.child("lamp 1").expect("an id"));
+    for device in [&gateway, &lamp, &foreign] {
+        create(&cluster, device).await;
+    }
+    assert_eq!(cluster.children(&gateway).await, Ok(vec![lamp.clone()]));
+    let (old, _old_queue) = join(&cluster, &gateway, Terms::default()).await;
+    let (deliveries, _queue) = mpsc::channel(DELIVERIES_MAX);
+    old.open_child(&foreign, deliveries.clone()).await.expect_err("another gateway's");
+    let child = old.open_child(&lamp, deliveries.clone()).await.expect("a session");
+    publish(&child, vec![post(None, "on")]).await.expect("published");
+    let _new = join(&cluster, &gateway, Terms::default()).await;
+    let opened = old.open_child(&lamp, deliveries).await.map(drop);
+    for refused in [opened, publish(&child, vec![post(None, "late")]).await] {
+        assert!(
+            matches!(refused, Err(Error::Refused(Refusal::StaleSession { .. }))),
+            "{refused:?}"
+        );
+    }
+    child.close(None).await.expect("its end is accepted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_back_end_is_no_device_and_segments_keep_its_publications_whole() {
+    let nodes = hub(1).await;
+    let cluster = &nodes[0].cluster;
+    let client = DeviceId::client("dash", "");
+    let (session, _queue) = join(cluster, &client, Terms::default()).await;
+    let own = shard(cluster, &client);
+    let state = cluster.stream_state(own).await.expect("a leader");
+    assert_eq!((state.next, state.device_count), (Offset::new(0), 0));
+    assert!(cluster.devices(None, 10).await.expect("a page").devices.is_empty());
+    assert_eq!(state::identities_after(&*cluster.shared.storage, own, None, 10), Ok(Vec::new()));
+    cluster.device(&client).await.expect_err("it is hidden");
+    desire(cluster, &client, 1).await.expect_err("it has no twin");
+
+    let pump = id("pump");
+    create(cluster, &pump).await;
+    let (device, _queue) = join(cluster, &pump, Terms::default()).await;
+    let user = [("b", "1"), ("a", ""), ("b", "1")].map(|(a, b)| (a.to_owned(), b.to_owned()));
+    let of =
+        |sender| Publication { user: user.to_vec(), ..Publication::new(sender, "pump/a", "1") };
+    let sent = [of(client), of(pump.clone())];
+    let meaning = Meaning::default();
+    publish(&session, vec![sent[0].post(Some(pump.clone()), &meaning, true)]).await.expect("sent");
+    publish(&device, vec![sent[1].post(None, &meaning, true)]).await.expect("sent");
+    let home = shard(cluster, &pump);
+    until_sealed(&nodes, home).await;
+    let limits = ReadLimits { sources: Sources::TELEMETRY.and(Sources::PUBLICATIONS), ..PAGE };
+    let page = cluster.read_stream(home, Offset::new(0), limits).await.expect("a page");
+    let read = page.messages.into_iter().filter_map(|stored| {
+        Publication::read(&Content::decode(stored.message).ok()?, &stored.device)
+    });
+    assert_eq!(read.collect::<Vec<_>>(), sent);
+}

@@ -1,0 +1,123 @@
+//! Generators of the broker's changes and records.
+
+use drover_core::broker::{
+    Account, Entry, Outbox, Parcel, Post, RelayNumber, Relays, Retain, Retained, SessionState,
+    Terms, Timer, Usage,
+};
+use drover_core::change::{DeviceChange, StreamChange};
+use drover_core::ids::{Etag, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId};
+use drover_core::operations::{Connect, Join, JoinChild, Leave, Publish, RunSessionTimer};
+use drover_core::shard_operations::{PutHint, Relay, RunTimers, TrimOutboxes};
+use proptest::collection::{btree_map, vec};
+use proptest::option;
+use proptest::prelude::*;
+
+use super::{device_id, message, object, sender};
+
+fn shards() -> ShardCount {
+    ShardCount::new(16).expect("a legal count")
+}
+
+fn shard() -> impl Strategy<Value = ShardId> {
+    prop::sample::select(shards().shards().collect::<Vec<_>>())
+}
+
+fn number() -> impl Strategy<Value = RelayNumber> {
+    any::<u64>().prop_map(RelayNumber::new)
+}
+
+fn time() -> impl Strategy<Value = Option<LogTime>> {
+    option::of(any::<u64>().prop_map(LogTime::new))
+}
+
+fn account() -> impl Strategy<Value = Account> {
+    (".{0,4}", any::<bool>()).prop_map(|(name, is_large)| Account { name, is_large })
+}
+
+fn posts() -> BoxedStrategy<Vec<Post>> {
+    let retain = (".{0,4}", time(), any::<bool>());
+    let retain = retain.prop_map(|(topic, expires, is_empty)| Retain { topic, expires, is_empty });
+    let post = (option::of(device_id()), message(), option::of(retain));
+    vec(post.prop_map(|(key, message, retain)| Post { key, message, retain }), 0..2).boxed()
+}
+
+fn parcel() -> impl Strategy<Value = Parcel> {
+    (device_id(), account(), posts()).prop_map(|(key, account, posts)| Parcel {
+        key,
+        account,
+        posts,
+    })
+}
+
+pub(super) fn change() -> BoxedStrategy<DeviceChange> {
+    let entry = (".{0,4}", option::of(message()));
+    let entry = entry.prop_map(|(name, value)| Entry::new(name.into(), value.map(|it| it.0)));
+    let join = (posts(), any::<(u32, u32, bool)>()).prop_map(|(will, terms)| {
+        let (will_delay_s, expiry_s, is_gateway) = terms;
+        let (credentials, clean_session) = (Etag::new(1), true);
+        Box::new(Join {
+            connect: Connect { credentials, clean_session, node: None, model_id: None, will: None },
+            terms: Terms { will, will_delay_s, expiry_s, is_gateway },
+            shards: shards(),
+        })
+    });
+    prop_oneof![
+        (sender(), posts(), vec(object(), 0..2), vec(entry, 0..2)).prop_map(
+            |(sender, posts, reported, entries)| {
+                Publish { sender, shards: shards(), posts, reported, entries }.into()
+            }
+        ),
+        parcel().prop_map(DeviceChange::from),
+        join.prop_map(DeviceChange::from),
+        any::<(u64, u64)>().prop_map(|(epoch, node)| {
+            JoinChild { gateway: SessionEpoch::new(epoch), node: NodeId::from_u64(node) }.into()
+        }),
+        any::<(u64, bool, Option<u32>)>().prop_map(|(epoch, publish_will, expiry_s)| {
+            Leave { epoch: SessionEpoch::new(epoch), publish_will, expiry_s }.into()
+        }),
+        Just(DeviceChange::from(RunSessionTimer)),
+    ]
+    .boxed()
+}
+
+pub(super) fn stream_change() -> BoxedStrategy<StreamChange> {
+    let timers = (device_id(), ".{0,4}");
+    let timers = timers.prop_map(|(id, topic)| vec![Timer::Session(id), Timer::Retained(topic)]);
+    prop_oneof![
+        (shard(), vec((number(), parcel()), 0..2)).prop_map(|(from, parcels)| Relay {
+            from,
+            parcels
+        }
+        .into()),
+        btree_map(shard(), number(), 0..3).prop_map(|through| TrimOutboxes { through }.into()),
+        timers.prop_map(|timers| RunTimers { timers }.into()),
+        (any::<[u8; 32]>(), option::of(device_id())).prop_map(|(hash, device)| PutHint {
+            hash,
+            device
+        }
+        .into()),
+    ]
+    .boxed()
+}
+
+pub(super) fn session(seed: u64) -> Option<SessionState> {
+    let (expiry_s, will_delay_s) = (seed as u32, Some((seed >> 32) as u32));
+    let session = SessionState { shards: shards(), expiry_s, will_delay_s, is_gateway: true };
+    seed.is_multiple_of(2).then_some(session)
+}
+
+pub(super) fn relays(seed: u64) -> Option<Relays> {
+    let [last, trimmed] = [seed, seed / 2].map(RelayNumber::new);
+    let outboxes = [(ShardId::FIRST, Outbox { last, trimmed, bytes: seed / 3 })].into();
+    seed.is_multiple_of(2).then(|| Relays { outboxes, received: [(ShardId::FIRST, last)].into() })
+}
+
+/// A retained message, and the usage of its account.
+pub(crate) fn retained() -> impl Strategy<Value = (Retained, Usage)> {
+    (device_id(), any::<u64>(), account(), time(), message()).prop_map(
+        |(key, offset, account, expires, message)| {
+            let usage = Usage { count: 1, bytes: message.bytes() };
+            (Retained { key, offset: Offset::new(offset), account, expires, message }, usage)
+        },
+    )
+}

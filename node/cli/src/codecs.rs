@@ -1,0 +1,99 @@
+//! `drover codecs`: JavaScript codecs and protobuf schemas, which device types name in their rows.
+
+use std::path::Path;
+
+use clap::Subcommand;
+use drover_proto::admin::Definition;
+use serde_json::{Value, json};
+
+use super::client::Client;
+use super::json::{self, text_argument};
+use super::output::{Form, Output};
+use super::{Failure, definitions, files};
+
+const KIND: &str = "codec";
+const LANGUAGES: [&str; 2] = ["javascript", "protobuf"];
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Create or replace a codec. Its examples must pass.
+    Put {
+        name: String,
+        /// A protobuf schema if its name ends in .proto, else JavaScript; - reads standard input.
+        file: String,
+        /// A JSON list of examples; @FILE reads it from a file.
+        #[arg(long, value_name = "LIST")]
+        examples: Option<String>,
+        /// Only if the codec still has this etag.
+        #[arg(long, value_name = "ETAG", default_value = "")]
+        if_match: String,
+    },
+    /// Print the source of a codec.
+    Get { name: String },
+    /// List the codecs.
+    List,
+    /// Delete a codec that no type uses.
+    Delete {
+        name: String,
+        /// Only if the codec still has this etag.
+        #[arg(long, value_name = "ETAG", default_value = "")]
+        if_match: String,
+    },
+}
+
+pub(super) async fn call(
+    command: Command,
+    client: &Client,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    match command {
+        Command::Put { name, file, examples, if_match } => {
+            let mut document = document(&file)?;
+            if let Some(examples) = examples {
+                document["examples"] = serde_json::from_str(&text_argument(&examples)?)
+                    .map_err(|error| Failure::Usage(format!("--examples: {error}")))?;
+            }
+            let codec =
+                definitions::put(client, KIND, name, document.to_string(), if_match).await?;
+            list(&[codec], out)
+        }
+        Command::Get { name } => {
+            let codec = definitions::get(client, KIND, &name).await?;
+            match out.form() {
+                Form::Json => out.json(&json::of(&codec)),
+                Form::People => source(&codec).1.lines().try_for_each(|line| out.line(line)),
+            }
+        }
+        Command::List => list(&definitions::all(client, KIND).await?, out),
+        Command::Delete { name, if_match } => {
+            definitions::delete(client, KIND, name, if_match).await
+        }
+    }
+}
+
+/// The document of a codec with the source in a file.
+pub(super) fn document(file: &str) -> Result<Value, Failure> {
+    let is_schema = Path::new(file).extension().is_some_and(|ending| ending == "proto");
+    let language = LANGUAGES[usize::from(is_schema)];
+    Ok(json!({ language: files::read_text(file)? }))
+}
+
+/// Its language and its text.
+fn source(codec: &Definition) -> (&'static str, String) {
+    let document = definitions::document(codec);
+    let found = LANGUAGES.into_iter().find_map(|it| Some((it, document[it].as_str()?.to_owned())));
+    found.unwrap_or_default()
+}
+
+fn list(codecs: &[Definition], out: &mut Output<'_>) -> Result<(), Failure> {
+    out.list(codecs, json::of, &["NAME", "LANGUAGE", "BYTES", "ETAG", "CHANGED"], |codec, table| {
+        let ((language, source), changed) = (source(codec), json::time_cell(codec.changed));
+        table.row([
+            codec.name.as_str(),
+            language,
+            &source.len().to_string(),
+            &codec.etag,
+            &changed,
+        ]);
+    })
+}

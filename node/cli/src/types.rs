@@ -1,0 +1,197 @@
+//! `drover types`: device types, which say what the topics and bytes of devices mean.
+
+use clap::{Args, Subcommand};
+use drover_proto::admin::{
+    CodecDraft, DeleteTypeRequest, DeviceType, GetTypeRequest, GivenMessage, ListTypesRequest,
+    PutTypeRequest, TriedMessage, TryTypeRequest,
+};
+
+use super::client::Client;
+use super::json::{self, Printed, bytes_argument, object_argument};
+use super::output::{Form, Output, counted};
+use super::{Failure, codecs, times};
+
+/// The etag of a definition that does not exist yet.
+const ABSENT: &str = "0";
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// List the device types, with the built-in ones.
+    List,
+    /// Show the document of a type.
+    Get { name: String },
+    /// Copy a type, such as a built-in one, into a definition that you can edit.
+    Add {
+        name: String,
+        /// The name of the copy. Without it, the copy replaces the built-in type.
+        #[arg(long = "as", value_name = "NAME")]
+        copy: Option<String>,
+    },
+    /// Create or replace a type. Its examples must pass.
+    Put {
+        name: String,
+        /// A JSON object; @FILE reads it from a file, and - from standard input.
+        document: String,
+        #[command(flatten)]
+        terms: Terms,
+    },
+    /// Decode stored messages, or a given one, and change nothing.
+    Test(Box<Test>),
+    /// Delete a type. If it has replaced a built-in one, that is in effect again.
+    Delete {
+        name: String,
+        #[command(flatten)]
+        terms: Terms,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Terms {
+    /// Only if the type still has this etag.
+    #[arg(long, value_name = "ETAG", default_value = "")]
+    if_match: String,
+    /// Even if topics move to other shards, without their retained messages.
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Test {
+    name: String,
+    /// Use this document instead of the stored type; @FILE reads it from a file.
+    #[arg(long, value_name = "DOCUMENT")]
+    draft: Option<String>,
+    /// Use this .js or .proto file instead of a stored codec. Can be repeated.
+    #[arg(long = "codec", value_name = "NAME=FILE")]
+    codecs: Vec<String>,
+    /// Only the messages of this device. Without it, those of the first 20 devices of the type.
+    #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
+    device: String,
+    /// Start at this time (2026-11-22T10:00:00Z), or this long ago.
+    #[arg(long, value_name = "TIME", default_value = "1h")]
+    since: String,
+    /// Decode at most this many messages, 1 to 1000.
+    #[arg(long, value_name = "COUNT", default_value_t = 100)]
+    limit: u32,
+    /// Decode this payload instead of stored messages; @FILE reads it from a file.
+    #[arg(long, value_name = "TEXT", group = "given")]
+    payload: Option<String>,
+    /// The same for a payload in hexadecimal.
+    #[arg(long, value_name = "HEX", group = "given")]
+    hex: Option<String>,
+    /// The topic of that payload.
+    #[arg(long, requires = "given")]
+    topic: Option<String>,
+    /// The fPort of that payload, for a JavaScript codec.
+    #[arg(long, value_name = "NUMBER", requires = "given")]
+    port: Option<u8>,
+}
+
+pub(super) async fn call(
+    command: Command,
+    client: &Client,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    match command {
+        Command::List => list(&client.call(ListTypesRequest {}).await?.types, out),
+        Command::Get { name } => show(&client.call(GetTypeRequest { name }).await?, out),
+        Command::Add { name, copy } => {
+            let DeviceType { name, document, .. } = client.call(GetTypeRequest { name }).await?;
+            let (name, if_match) = (copy.unwrap_or(name), ABSENT.to_owned());
+            show(
+                &client.call(PutTypeRequest { name, document, if_match, force: false }).await?,
+                out,
+            )
+        }
+        Command::Put { name, document, terms: Terms { if_match, force } } => {
+            let document = object_argument(&document)?;
+            show(&client.call(PutTypeRequest { name, document, if_match, force }).await?, out)
+        }
+        Command::Test(arguments) => test(*arguments, client, out).await,
+        Command::Delete { name, terms: Terms { if_match, force } } => {
+            client.call(DeleteTypeRequest { name, if_match, force }).await?;
+            Ok(())
+        }
+    }
+}
+
+fn show(shown: &DeviceType, out: &mut Output<'_>) -> Result<(), Failure> {
+    match out.form() {
+        Form::Json => out.json(&json::of(shown)),
+        Form::People => out.document(&Printed::document(&shown.document)),
+    }
+}
+
+fn list(types: &[DeviceType], out: &mut Output<'_>) -> Result<(), Failure> {
+    out.list(types, json::of, &["NAME", "ORIGIN", "TOPICS", "DESCRIPTION"], |it, table| {
+        let origin = match (it.built_in, it.etag.is_empty()) {
+            (true, true) => "built-in",
+            (true, false) => "replaced",
+            (false, _) => "defined",
+        };
+        let problem = (!it.problem.is_empty()).then(|| format!("not in effect: {}", it.problem));
+        let topics = it.topics.join(" ");
+        table.row([it.name.as_str(), origin, &topics, problem.as_ref().unwrap_or(&it.description)]);
+    })
+}
+
+async fn test(arguments: Test, client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
+    let response = client.call(arguments.request()?).await?;
+    for tried in &response.messages {
+        out.either(&json::of(tried), &line(tried))?;
+    }
+    let count = |is_counted: fn(&&TriedMessage) -> bool| {
+        response.messages.iter().filter(is_counted).count()
+    };
+    eprintln!(
+        "{}: {} with readings, {} with errors, {} not as stored{}",
+        counted(response.messages.len() as u64, "message"),
+        count(|it| !it.readings.is_empty()),
+        count(|it| !it.error.is_empty()),
+        count(|it| it.changed),
+        if response.truncated { "; there may be more" } else { "" }
+    );
+    if response.failed_examples.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Failed(response.failed_examples.join("; ")))
+}
+
+impl Test {
+    fn request(self) -> Result<TryTypeRequest, Failure> {
+        let codec = |given: &String| -> Result<_, Failure> {
+            let usage = || Failure::Usage(format!("--codec {given}: write NAME=FILE"));
+            let (name, file) = given.split_once('=').ok_or_else(usage)?;
+            Ok(CodecDraft { name: name.to_owned(), document: codecs::document(file)?.to_string() })
+        };
+        let bytes = |text: String| {
+            hex::decode(text.replace(' ', "")).map_err(|it| Failure::Usage(format!("--hex: {it}")))
+        };
+        let payload = self.payload.as_deref().map(bytes_argument).or(self.hex.map(bytes));
+        let (topic, port) = (self.topic.unwrap_or_default(), self.port.map(u32::from));
+        let given = payload.transpose()?.map(|payload| GivenMessage { topic, payload, port });
+        Ok(TryTypeRequest {
+            name: self.name,
+            document: self.draft.as_deref().map(object_argument).transpose()?.unwrap_or_default(),
+            codecs: self.codecs.iter().map(codec).collect::<Result<_, _>>()?,
+            messages: given.into_iter().collect(),
+            device_id: self.device,
+            from: times::optional(Some(&self.since))?,
+            limit: self.limit,
+        })
+    }
+}
+
+fn line(tried: &TriedMessage) -> String {
+    let parts = [("", &tried.readings), ("reported ", &tried.reported), ("error: ", &tried.error)];
+    let parts = parts.iter().filter(|(_, text)| !text.is_empty());
+    let mut meaning =
+        parts.map(|(label, text)| format!("{label}{text}")).collect::<Vec<_>>().join(" ");
+    if meaning.is_empty() {
+        meaning.push_str(if tried.row.is_some() { "no readings" } else { "no row fits" });
+    }
+    let time = tried.enqueued.as_ref().map(json::time_text).unwrap_or_default();
+    let (device, topic, payload) =
+        (&tried.device_id, &tried.topic, json::body_text(&tried.payload));
+    format!("{time} {device} {topic} {payload} → {meaning}").trim_start().to_owned()
+}

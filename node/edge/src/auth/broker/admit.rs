@@ -1,0 +1,270 @@
+//! Opens the session of a client of the broker, and lets the single requests of devices in.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_base::credentials::{Denied, DeviceProof};
+use drover_cluster::Error;
+use drover_cluster::hub::session::{OpenSession, Session};
+use drover_cluster::sessions::DELIVERIES_MAX;
+use drover_cluster::wire::publication::{Meaning, Publication};
+use drover_core::access::ProvenDevice;
+use drover_core::broker::{Post, Terms};
+use drover_core::change::Refusal;
+use drover_core::definitions::{Definition, Role};
+use drover_core::delivery::Delivery;
+use drover_core::ids::{DeviceId, Etag};
+use drover_types::{Context, Type};
+use futures::FutureExt as _;
+use futures::future::select_all;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use super::fleets;
+use super::identify::{Claimant, Login, Proved};
+use super::rights::{Rights, is_of_hub, type_in_effect};
+use crate::auth::{ATTEMPTS_MAX, Authenticator, Failure, OpenError, Revocation, revocation};
+use crate::peer::Peer;
+
+/// The sessions of one back end, connected or stored.
+const SESSIONS_MAX: u32 = 1_000;
+
+/// The content of a CONNECT.
+pub struct Hello<'a> {
+    pub client_id: &'a str,
+    pub user: Option<&'a str>,
+    /// Empty: it has none.
+    pub password: &'a [u8],
+    pub clean_start: bool,
+    /// Its sender is replaced by the identity that the client proves.
+    pub will: Option<Publication>,
+    pub will_delay_s: u32,
+    pub expiry_s: u32,
+}
+
+/// A session whose epoch is committed.
+pub struct Admitted {
+    pub session: Session,
+    pub deliveries: mpsc::Receiver<Box<Delivery>>,
+    /// Completes when the user or the authority of the login changes, or when its certificate expires. Drop the will then (S-8).
+    pub revocation: Option<Revocation>,
+    /// The client id, if the client has sent none.
+    pub assigned_id: Option<String>,
+    pub rights: Rights,
+    /// `None` for a back end.
+    pub device_type: Option<Arc<Type>>,
+}
+
+/// A failed login, and the name that it may be noted under.
+type Rejection = (Option<DeviceId>, Failure);
+
+impl Authenticator {
+    /// On success the epoch is durable on a majority, and the previous connection can change nothing any more. A refusal is
+    /// logged and noted, and delayed after too many failures.
+    pub async fn admit(&self, peer: &Peer, hello: Hello<'_>) -> Result<Admitted, OpenError> {
+        let Hello { user, password, client_id, .. } = hello;
+        let login = Login { user: user.unwrap_or_default(), password, client_id };
+        let mut attempts = 1;
+        loop {
+            match self.try_to_admit(peer, login, &hello).await {
+                Ok(admitted) => {
+                    // Without a password the name was not checked, and may be another client's.
+                    if !login.user.is_empty() && !login.password.is_empty() {
+                        self.attempts.succeeded(peer.address, &login.name());
+                    }
+                    return Ok(admitted);
+                }
+                Err((_, Failure::Refused(Error::Refused(Refusal::CredentialsChanged))))
+                    if attempts < ATTEMPTS_MAX =>
+                {
+                    attempts += 1;
+                }
+                Err((name, failure)) => {
+                    return Err(self.refuse_login(peer, login, name, failure).await);
+                }
+            }
+        }
+    }
+
+    /// Checks the password or the token of a device for one request. With an empty password, `user` is a token.
+    pub async fn admit_request(
+        &self,
+        peer: &Peer,
+        user: &str,
+        password: &[u8],
+    ) -> Result<(ProvenDevice, Arc<Type>, Rights), OpenError> {
+        let login = Login { user, password, client_id: "" };
+        let (name, admitted) = match self.claimed_device(login).await {
+            Ok(claimant) => (claimant.known_name(), self.requester(peer, login, &claimant).await),
+            Err(error) => (None, Err(Failure::Unchecked(error))),
+        };
+        match admitted {
+            Ok(admitted) => {
+                self.attempts.succeeded(peer.address, &login.name());
+                Ok(admitted)
+            }
+            Err(failure) => Err(self.refuse_login(peer, login, name, failure).await),
+        }
+    }
+
+    async fn requester(
+        &self,
+        peer: &Peer,
+        login: Login<'_>,
+        claimant: &Claimant,
+    ) -> Result<(ProvenDevice, Arc<Type>, Rights), Failure> {
+        let Proved::Device(proof) = self.prove_claim(peer, login, claimant).await? else {
+            return Err(Failure::Denied(Denied::OtherAuthentication));
+        };
+        let (device_type, rights) = self.device_rights(peer, &proof.proven.device).await?;
+        Ok((proof.proven, device_type, rights))
+    }
+
+    async fn try_to_admit(
+        &self,
+        peer: &Peer,
+        login: Login<'_>,
+        hello: &Hello<'_>,
+    ) -> Result<Admitted, Rejection> {
+        let claimant = self.claimant(peer, login).await;
+        let claimant = claimant.map_err(|error| (None, Failure::Unchecked(error)))?;
+        let rejected = |failure| (claimant.known_name(), failure);
+        let user = match self.prove_claim(peer, login, &claimant).await.map_err(rejected)? {
+            Proved::Device(proof) => {
+                return self.open_device(peer, hello, proof, None).await.map_err(rejected);
+            }
+            Proved::User(user) => user,
+        };
+        let Some(Role::Fleet(fleet)) = user.mqtt_user().map(|user| &user.role) else {
+            return self.open_back_end(peer, hello, &user).await.map_err(rejected);
+        };
+        let will_topic = hello.will.as_ref().map(|will| will.topic.as_str());
+        let member = fleets::member(
+            &self.catalogs.current(&self.cluster),
+            fleet,
+            will_topic,
+            hello.client_id,
+        );
+        let (device_type, id) = member.map_err(|denied| rejected(Failure::Denied(denied)))?;
+        let opened = match self.prove_member((&user.name, fleet), device_type, &id).await {
+            Ok(proof) => self.open_device(peer, hello, proof, Some(&user)).await,
+            Err(failure) => Err(failure),
+        };
+        opened.map_err(|failure| (Some(id), failure))
+    }
+
+    async fn open_device(
+        &self,
+        peer: &Peer,
+        hello: &Hello<'_>,
+        DeviceProof { proven, expires_s, grant }: DeviceProof,
+        fleet: Option<&Arc<Definition>>,
+    ) -> Result<Admitted, Failure> {
+        let (device_type, rights) = self.device_rights(peer, &proven.device).await?;
+        let assigned_id = hello.client_id.is_empty().then(|| proven.device.to_string());
+        let (session, deliveries) = self.join(hello, proven, &rights, Some(&device_type)).await?;
+        let left = || Duration::from_secs(expires_s.saturating_sub(self.cluster.now_s()));
+        let ends = [
+            grant.map(|grant| revocation::of(grant, self.cluster.watch_trust())),
+            fleet.map(|user| revocation::of_user(user, self.cluster.watch_trust())),
+            (expires_s < u64::MAX).then(|| sleep(left()).boxed()),
+        ];
+        let ends: Vec<Revocation> = ends.into_iter().flatten().collect();
+        let revocation = (!ends.is_empty()).then(|| select_all(ends).map(drop).boxed());
+        let device_type = Some(device_type);
+        Ok(Admitted { session, deliveries, revocation, assigned_id, rights, device_type })
+    }
+
+    async fn device_rights(
+        &self,
+        peer: &Peer,
+        device: &DeviceId,
+    ) -> Result<(Arc<Type>, Rights), Failure> {
+        let named = self.cluster.type_name(device).await.map_err(Failure::Refused)?;
+        let device_type = type_in_effect(&self.catalogs.current(&self.cluster), named.as_deref());
+        let device_type = device_type
+            .ok_or(Failure::Denied(Denied::Barred("the type generic is not in effect")))?;
+        let (cluster, catalogs) = (self.cluster.clone(), Arc::clone(&self.catalogs));
+        Ok((device_type, Rights::of_device(cluster, catalogs, peer.address, device.clone(), named)))
+    }
+
+    async fn open_back_end(
+        &self,
+        peer: &Peer,
+        hello: &Hello<'_>,
+        user: &Arc<Definition>,
+    ) -> Result<Admitted, Failure> {
+        let random_id = || format!("auto-{:032x}", rand::random::<u128>());
+        let assigned_id = hello.client_id.is_empty().then(random_id);
+        let id = DeviceId::client(&user.name, assigned_id.as_deref().unwrap_or(hello.client_id));
+        let _place = if self.cluster.credentials(&id).await.map_err(Failure::Refused)?.is_none() {
+            let count = async {
+                let (sessions, _) =
+                    self.cluster.clients(Some(&user.name), None, SESSIONS_MAX).await?;
+                Ok(sessions.len())
+            };
+            let place = self.session_counts.take(&user.name, SESSIONS_MAX as usize, count).await;
+            let full = Error::Busy { what: format!("the user's list of {SESSIONS_MAX} sessions") };
+            Some(place.and_then(|place| place.ok_or(full)).map_err(Failure::Refused)?)
+        } else {
+            None
+        };
+        let (cluster, catalogs) = (self.cluster.clone(), Arc::clone(&self.catalogs));
+        let rights = Rights::of_back_end(cluster, catalogs, peer.address, id.clone(), &user.name);
+        let proven = ProvenDevice { device: id, credentials: Etag::new(0) };
+        let (session, deliveries) = self.join(hello, proven, &rights, None).await?;
+        let revocation = Some(revocation::of_user(user, self.cluster.watch_trust()));
+        Ok(Admitted { session, deliveries, revocation, assigned_id, rights, device_type: None })
+    }
+
+    async fn join(
+        &self,
+        hello: &Hello<'_>,
+        proven: ProvenDevice,
+        rights: &Rights,
+        device_type: Option<&Type>,
+    ) -> Result<(Session, mpsc::Receiver<Box<Delivery>>), Failure> {
+        let will = match &hello.will {
+            Some(will) => self.posts_of_will(will, rights, device_type).await,
+            None => Vec::new(),
+        };
+        let is_gateway = device_type.is_some_and(|it| it.children.is_some());
+        let terms =
+            Terms { will, will_delay_s: hello.will_delay_s, expiry_s: hello.expiry_s, is_gateway };
+        let (sender, deliveries) = mpsc::channel(DELIVERIES_MAX);
+        let request = OpenSession {
+            proven,
+            clean_session: hello.clean_start,
+            model_id: None,
+            will: None,
+            terms: Some(terms),
+            deliveries: sender,
+        };
+        Ok((self.cluster.open_session(request).await.map_err(Failure::Refused)?, deliveries))
+    }
+
+    /// A will is checked and decoded at login, because apply publishes it. A denied one is dropped.
+    async fn posts_of_will(
+        &self,
+        will: &Publication,
+        rights: &Rights,
+        device_type: Option<&Type>,
+    ) -> Vec<Post> {
+        // Only a connection can carry out what is published on the hub's own topics.
+        if is_of_hub(&will.topic) || !rights.may_leave_will(&will.topic) {
+            return Vec::new();
+        }
+        let device = rights.sender();
+        // An expiry would count from the login.
+        let will = Publication { sender: device.clone(), expires: None, ..will.clone() };
+        let mut meaning = Meaning::default();
+        if let Some(device_type) = device_type {
+            let context = Context { device, now: self.cluster.now(), variables: None };
+            let up = self.decoders.up(device_type, context, &will).await;
+            if up.child.is_none() {
+                meaning = up.meaning;
+            }
+        }
+        rights.catalog().posts(device, rights.is_device(), &will, &meaning)
+    }
+}

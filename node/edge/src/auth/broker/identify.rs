@@ -1,0 +1,197 @@
+//! Finds out who a client claims to be, and checks its proof. The first kind of credential that it has decides:
+//! the password of a user, the password of a device, a certificate, a token, or nothing.
+
+use std::sync::Arc;
+
+use drover_base::client_log;
+use drover_base::credentials::{Denied, DeviceProof, connectable, secret};
+use drover_cluster::Error;
+use drover_core::access::ProvenDevice;
+use drover_core::broker::topic::key_of;
+use drover_core::definitions::Definition;
+use drover_core::device::{Authentication, Device};
+use drover_core::ids::DeviceId;
+use drover_core::secret::Secrets;
+use tokio::time::Instant;
+
+use crate::auth::{Authenticator, Failure, OpenError, Refused};
+use crate::peer::Peer;
+
+/// The credentials of a client. Those that it has not sent are empty.
+#[derive(Clone, Copy)]
+pub(super) struct Login<'a> {
+    pub(super) user: &'a str,
+    pub(super) password: &'a [u8],
+    pub(super) client_id: &'a str,
+}
+
+/// The identity that a client claims. It is not proved yet.
+pub(super) enum Claimant {
+    User(Arc<Definition>),
+    Anonymous(Arc<Definition>),
+    /// The device that the user name names, if it exists.
+    Password(Option<Box<Device>>),
+    Certificate(DeviceId),
+    Token(Box<Device>),
+    Unknown(Denied),
+}
+
+/// The identity that a client has proved.
+pub(super) enum Proved {
+    Device(DeviceProof),
+    User(Arc<Definition>),
+}
+
+impl Login<'_> {
+    /// The name under which failures are counted.
+    pub(super) fn name(&self) -> DeviceId {
+        key_of(if self.user.is_empty() { self.client_id } else { self.user })
+    }
+}
+
+impl Claimant {
+    /// The name for logs and traces. An unknown user name has none, because it may be a token.
+    pub(super) fn known_name(&self) -> Option<DeviceId> {
+        match self {
+            Self::User(user) | Self::Anonymous(user) => Some(DeviceId::client(&user.name, "")),
+            Self::Password(Some(device)) | Self::Token(device) => Some(device.id.clone()),
+            Self::Certificate(device) => Some(device.clone()),
+            Self::Password(None) | Self::Unknown(_) => None,
+        }
+    }
+}
+
+impl Authenticator {
+    pub(super) async fn claimant(&self, peer: &Peer, login: Login<'_>) -> Result<Claimant, Error> {
+        self.cluster.check_broker()?;
+        let user = |name: &str| self.cluster.trust().mqtt_users.get(name).cloned();
+        let has_certificate = peer.certificates.as_deref().is_some_and(|chain| !chain.is_empty());
+        if !login.user.is_empty() && !login.password.is_empty() {
+            if let Some(user) = user(login.user) {
+                return Ok(Claimant::User(user));
+            }
+            let claimant = self.claimed_device(login).await?;
+            let fits = matches!(&claimant, Claimant::Password(Some(it)) if passwords(it).is_some());
+            if fits || !has_certificate {
+                return Ok(claimant);
+            }
+        }
+        if has_certificate {
+            let nameless =
+                Denied::Barred("with a certificate, the client id must be the device id");
+            let device = login.client_id.parse();
+            return Ok(device.map_or(Claimant::Unknown(nameless), Claimant::Certificate));
+        }
+        if !login.user.is_empty() {
+            return self.claimed_device(login).await;
+        }
+        let nothing = Denied::Barred("it has no user name, and mqtt.anonymous_user names no user");
+        let anonymous = self.anonymous_user.as_deref().and_then(user);
+        Ok(anonymous.map_or(Claimant::Unknown(nothing), Claimant::Anonymous))
+    }
+
+    /// With a password the user name is an id, and without one it is a token.
+    pub(super) async fn claimed_device(&self, login: Login<'_>) -> Result<Claimant, Error> {
+        if login.password.is_empty() {
+            let token = secret::token_hash(login.user.as_bytes()).digest;
+            let device = self.cluster.device_with_token(token).await?.map(Box::new);
+            return Ok(device.map_or(Claimant::Unknown(Denied::UnknownToken), Claimant::Token));
+        }
+        let Ok(id) = login.user.parse() else { return Ok(Claimant::Password(None)) };
+        Ok(Claimant::Password(self.cluster.credentials(&id).await?.map(Box::new)))
+    }
+
+    pub(super) async fn prove_claim(
+        &self,
+        peer: &Peer,
+        login: Login<'_>,
+        claimant: &Claimant,
+    ) -> Result<Proved, Failure> {
+        let proved = match claimant {
+            Claimant::User(user) => {
+                let known = user.mqtt_user().and_then(|user| user.passwords.as_ref());
+                self.check_password(peer, login, known, Denied::WrongPassword).await?;
+                Proved::User(Arc::clone(user))
+            }
+            Claimant::Anonymous(user) => Proved::User(Arc::clone(user)),
+            Claimant::Password(device) => {
+                let known = device.as_deref().and_then(passwords);
+                let otherwise = match (device, known) {
+                    (None, _) => Denied::Barred("no device or MQTT user has this name"),
+                    (Some(_), None) => Denied::OtherAuthentication,
+                    (Some(_), Some(_)) => Denied::WrongPassword,
+                };
+                self.check_password(peer, login, known, otherwise).await?;
+                Proved::Device(proof_of(device.as_deref().ok_or(Failure::Denied(otherwise))?)?)
+            }
+            Claimant::Certificate(device) => {
+                return self.prove(peer, device, &[]).await.map(Proved::Device);
+            }
+            Claimant::Token(device) => Proved::Device(proof_of(device)?),
+            Claimant::Unknown(denied) => return Err(Failure::Denied(*denied)),
+        };
+        // From here on, an unauthenticated connection cannot evict this one.
+        peer.permit.prove().map_err(Failure::NoPermit)?;
+        Ok(proved)
+    }
+
+    async fn check_password(
+        &self,
+        peer: &Peer,
+        login: Login<'_>,
+        known: Option<&Secrets>,
+        otherwise: Denied,
+    ) -> Result<(), Failure> {
+        let is_suspect = || self.attempts.is_suspect(peer.address, &login.name(), Instant::now());
+        let mut unanswered = Unanswered(Some((self, peer.address, login.name())));
+        let checked = self.passwords.check(known, login.password, peer.address, is_suspect).await;
+        unanswered.0.take();
+        match checked {
+            Some(true) => Ok(()),
+            Some(false) => Err(Failure::Denied(otherwise)),
+            None => Err(Failure::Unchecked(Error::Busy { what: "the queue of passwords".into() })),
+        }
+    }
+
+    /// Logs and notes a refusal, and delays it after too many failures.
+    pub(super) async fn refuse_login(
+        &self,
+        peer: &Peer,
+        login: Login<'_>,
+        known_name: Option<DeviceId>,
+        failure: Failure,
+    ) -> OpenError {
+        let refused = Refused::from(failure);
+        let who = known_name.as_ref().map_or(client_log::Who::Unknown, |name| refused.who(name));
+        client_log::refused(peer.address, who, None, &refused.reason);
+        if let Some(name) = &known_name {
+            self.note_problem(name, peer.address, &refused.reason);
+        }
+        if refused.error == OpenError::Denied {
+            self.hold_back(peer.address, &login.name()).await;
+        }
+        refused.error
+    }
+}
+
+/// The proof for a device whose secret was right. It does not expire.
+pub(super) fn proof_of(device: &Device) -> Result<DeviceProof, Failure> {
+    let credentials = connectable(Some(device)).map_err(Failure::Denied)?;
+    let proven = ProvenDevice { device: device.id.clone(), credentials };
+    Ok(DeviceProof { proven, expires_s: u64::MAX, grant: None })
+}
+
+fn passwords(device: &Device) -> Option<&Secrets> {
+    if let Authentication::Password(known) = &device.authentication { Some(known) } else { None }
+}
+
+/// Counts a check as failed if its client leaves before the answer.
+struct Unanswered<'a>(Option<(&'a Authenticator, std::net::IpAddr, DeviceId)>);
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some((node, address, name)) = self.0.take() {
+            node.attempts.failed(address, &name, Instant::now());
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Checks passwords without stalling the node, and slows down guessing (S-15).
+//!
+//! A generated password costs one SHA-256, and cannot be guessed. A chosen one costs tens of milliseconds, so it is checked on a
+//! small pool and then cached. A wrong password always costs such a check, so that timing does not reveal which names exist (S-16).
+//!
+//! Delaying a refusal does not stop a guesser: a quick answer would mean success. So a client that has failed too often waits
+//! before its check, in one queue for the node. Addresses from which the password has worked before skip both queues.
+
+use std::collections::HashSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_base::credentials::secret::{self, NO_PASSWORD};
+use drover_cluster::admission::Subnet;
+use drover_core::secret::{SecretHash, Secrets};
+use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+/// Checks at the same time. More would take the cores of a small node from its devices.
+const THREADS: usize = 2;
+/// The time between two checks for clients that have failed too often.
+const SUSPECT_PAUSE: Duration = Duration::from_millis(500);
+/// The longest wait for a check. The waiting sockets are limited by the slots of half-open connections.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+/// Entries in each of the cache's two generations: about 2 MB.
+const CACHED_MAX: usize = 50_000;
+
+type Digest = [u8; 32];
+
+#[derive(Debug)]
+pub(in crate::auth) struct Passwords {
+    pool: Arc<Semaphore>,
+    suspects: Semaphore,
+    /// Digests of passwords that were right, the newer generation first.
+    cache: Mutex<[HashSet<Digest>; 2]>,
+}
+
+impl Default for Passwords {
+    fn default() -> Self {
+        let (pool, suspects) = (Arc::new(Semaphore::new(THREADS)), Semaphore::new(1));
+        Self { pool, suspects, cache: Mutex::default() }
+    }
+}
+
+impl Passwords {
+    /// Whether the password is one of `known`. `None`: the node is too busy to check it.
+    pub(super) async fn check(
+        &self,
+        known: Option<&Secrets>,
+        password: &[u8],
+        address: IpAddr,
+        is_suspect: impl Fn() -> bool,
+    ) -> Option<bool> {
+        let hashes = known.into_iter().flat_map(Secrets::all).cloned();
+        let (mut slow, quick): (Vec<_>, Vec<_>) = hashes.partition(|it| it.stretching.is_some());
+        if quick.iter().any(|hash| secret::is_hash_of(hash, password)) {
+            return Some(true);
+        }
+        if slow.is_empty() {
+            slow.push(NO_PASSWORD);
+        }
+        let anywhere = digest(&slow, password);
+        let subnet = format!("{:?}", Subnet::of(address));
+        let here: Digest = Sha256::new_with_prefix(anywhere).chain_update(subnet).finalize().into();
+        if self.is_cached(&here) {
+            return Some(true);
+        }
+        let permit = timeout(WAIT_MAX, self.turn(is_suspect)).await.ok()??;
+        let password = password.to_vec();
+        // The permit ends with the work, even if the client has gone.
+        let stretch = move || {
+            let _permit = permit;
+            slow.iter().any(|hash| secret::is_hash_of(hash, &password))
+        };
+        let is_right = self.is_cached(&anywhere) || spawn_blocking(stretch).await.ok()?;
+        if is_right {
+            self.remember([anywhere, here]);
+        }
+        Some(is_right)
+    }
+
+    /// A client may become a suspect while it waits, so a burst of guesses leaves the pool after its first failures.
+    async fn turn(&self, is_suspect: impl Fn() -> bool) -> Option<OwnedSemaphorePermit> {
+        let permit = Arc::clone(&self.pool).acquire_owned().await.ok()?;
+        if !is_suspect() {
+            return Some(permit);
+        }
+        drop(permit);
+        let _first_in_line = self.suspects.acquire().await.ok()?;
+        sleep(SUSPECT_PAUSE).await;
+        Arc::clone(&self.pool).acquire_owned().await.ok()
+    }
+
+    fn is_cached(&self, digest: &Digest) -> bool {
+        self.cache.lock().iter().any(|generation| generation.contains(digest))
+    }
+
+    fn remember(&self, digests: [Digest; 2]) {
+        let mut cache = self.cache.lock();
+        if cache[0].len() >= CACHED_MAX {
+            cache[1] = std::mem::take(&mut cache[0]);
+        }
+        cache[0].extend(digests);
+    }
+}
+
+/// It includes the stored hashes, so an entry is worthless once they change.
+fn digest(hashes: &[SecretHash], password: &[u8]) -> Digest {
+    let mut hasher = Sha256::new_with_prefix([hashes.len() as u8]);
+    for hash in hashes {
+        hasher.update(hash.digest);
+    }
+    hasher.chain_update(password).finalize().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use futures::FutureExt as _;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    const HOME: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+    const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
+
+    #[tokio::test(start_paused = true)]
+    async fn a_guesser_waits_for_each_check_and_does_not_delay_the_owner() {
+        let passwords = Passwords::default();
+        let known = Secrets { current: secret::hash("winter"), former: None };
+        let check = |password, address, is_suspect: bool| {
+            passwords.check(Some(&known), password, address, move || is_suspect)
+        };
+        let began = Instant::now();
+        assert_eq!(check(&b"winter"[..], HOME, false).await, Some(true));
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        let guesses =
+            tokio::join!(check(b"summer", ELSEWHERE, true), check(b"winter", ELSEWHERE, true));
+        assert_eq!(guesses, (Some(false), Some(true)));
+        assert!(began.elapsed() >= 2 * SUSPECT_PAUSE, "the cache does not answer a guesser");
+
+        let _busy = passwords.pool.acquire_many(THREADS as u32).await;
+        assert_eq!(check(b"winter", HOME, true).now_or_never(), Some(Some(true)));
+        assert_eq!(check(b"spring", HOME, false).await, None);
+        let changed = Secrets { current: secret::hash("autumn"), former: None };
+        assert_eq!(passwords.check(Some(&changed), b"winter", HOME, || false).await, None);
+    }
+}

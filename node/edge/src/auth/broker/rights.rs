@@ -1,0 +1,298 @@
+//! Decides which topics a client may use, and says why not. Topics are denied by default.
+//!
+//! Each decision reads the definitions of that moment, so a withdrawn grant stops deliveries before the connection has ended (S-6).
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use drover_cluster::{Cluster, Error};
+use drover_core::broker::topic::has_wildcard;
+use drover_core::definitions::{Access, Definition, Role, TopicGrants, Trust};
+use drover_core::ids::DeviceId;
+use drover_types::{Catalog, Catalogs, Class, Type};
+use tokio::sync::watch;
+
+/// The type of a device that names none with topics.
+const GENERIC: &str = "generic";
+/// The start of a topic that the note of a denial shows. The reason must still fit.
+const SHOWN_CHARACTERS_MAX: usize = 120;
+
+/// The permissions of one client. Cheap to clone.
+#[derive(Clone)]
+pub struct Rights(Arc<Client>);
+
+struct Client {
+    cluster: Cluster,
+    catalogs: Arc<Catalogs>,
+    address: IpAddr,
+    sender: DeviceId,
+    holder: Holder,
+}
+
+enum Holder {
+    /// The type that its tag named at login.
+    Device(Option<String>),
+    BackEnd {
+        user: String,
+        trust: watch::Receiver<Arc<Trust>>,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Action {
+    Publish,
+    Subscribe,
+    Receive,
+}
+
+/// What permissions are read from.
+#[derive(Clone, Copy)]
+enum Grants<'a> {
+    Device(&'a DeviceId, &'a Type),
+    BackEnd(&'a TopicGrants),
+    /// The user or the type no longer exists.
+    Gone,
+}
+
+/// The answer to `drover mqtt why`. Each decision comes with its reason.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Explanation {
+    pub identity: String,
+    pub publish: (bool, String),
+    pub subscribe: (bool, String),
+}
+
+impl Rights {
+    pub(super) fn of_device(
+        cluster: Cluster,
+        catalogs: Arc<Catalogs>,
+        address: IpAddr,
+        sender: DeviceId,
+        type_name: Option<String>,
+    ) -> Self {
+        let holder = Holder::Device(type_name);
+        Self(Arc::new(Client { cluster, catalogs, address, sender, holder }))
+    }
+
+    pub(super) fn of_back_end(
+        cluster: Cluster,
+        catalogs: Arc<Catalogs>,
+        address: IpAddr,
+        sender: DeviceId,
+        user: &str,
+    ) -> Self {
+        let holder = Holder::BackEnd { user: user.to_owned(), trust: cluster.watch_trust() };
+        Self(Arc::new(Client { cluster, catalogs, address, sender, holder }))
+    }
+
+    /// The device, or the hidden identity of a back end's session.
+    pub fn sender(&self) -> &DeviceId {
+        &self.0.sender
+    }
+
+    pub fn is_device(&self) -> bool {
+        self.user().is_none()
+    }
+
+    /// `None` for a device, also one of a fleet.
+    pub fn user(&self) -> Option<&str> {
+        if let Holder::BackEnd { user, .. } = &self.0.holder { Some(user) } else { None }
+    }
+
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.0.catalogs.current(&self.0.cluster)
+    }
+
+    /// Notes a denial.
+    pub fn may_publish(&self, topic: &str) -> bool {
+        self.check(Action::Publish, topic, "a publish on")
+    }
+
+    /// Notes a denial. The filter may begin with `$share/GROUP/`.
+    pub fn may_subscribe(&self, filter: &str) -> bool {
+        self.check(Action::Subscribe, unshared(filter), "a subscription to")
+    }
+
+    pub fn may_receive(&self, topic: &str) -> bool {
+        self.decide(|grants, catalog| grants.allow(catalog, Action::Receive, topic))
+    }
+
+    pub(super) fn may_leave_will(&self, topic: &str) -> bool {
+        self.check(Action::Publish, topic, "the will on")
+    }
+
+    /// Notes a publish that other code has denied.
+    pub fn note_denied(&self, topic: &str) {
+        self.note(Action::Publish, topic, "a publish on");
+    }
+
+    fn check(&self, action: Action, topic: &str, what: &str) -> bool {
+        let is_allowed = self.decide(|grants, catalog| grants.allow(catalog, action, topic));
+        if !is_allowed {
+            self.note(action, topic, what);
+        }
+        is_allowed
+    }
+
+    /// The sessions of a user share one list of problems, because client ids are often random.
+    fn note(&self, action: Action, topic: &str, what: &str) {
+        let reason = self.decide(|grants, catalog| grants.objection(catalog, action, topic));
+        let text = format!("{what} {topic:.SHOWN_CHARACTERS_MAX$} was denied: {reason}");
+        let user = self.user().map(|user| DeviceId::client(user, ""));
+        self.0.cluster.note_problem(user.as_ref().unwrap_or(self.sender()), self.0.address, &text);
+    }
+
+    fn decide<T>(&self, decide: impl FnOnce(Grants<'_>, &Catalog) -> T) -> T {
+        let catalog = self.catalog();
+        match &self.0.holder {
+            Holder::Device(name) => {
+                let found = type_in_effect(&catalog, name.as_deref());
+                decide(Grants::of_device(self.sender(), found.as_deref()), &catalog)
+            }
+            Holder::BackEnd { user, trust } => {
+                let user = trust.borrow().mqtt_users.get(user).cloned();
+                decide(user.as_deref().map_or(Grants::Gone, Grants::of_user), &catalog)
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Rights {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Rights").field(self.sender()).finish()
+    }
+}
+
+impl<'a> Grants<'a> {
+    fn of_device(device: &'a DeviceId, device_type: Option<&'a Type>) -> Self {
+        device_type.map_or(Self::Gone, |found| Self::Device(device, found))
+    }
+
+    fn of_user(user: &'a Definition) -> Self {
+        match user.mqtt_user().map(|user| &user.role) {
+            Some(Role::BackEnd(grants)) => Self::BackEnd(grants),
+            Some(Role::Fleet(_)) | None => Self::Gone,
+        }
+    }
+
+    fn allow(self, catalog: &Catalog, action: Action, topic: &str) -> bool {
+        match self {
+            Self::Device(..) if is_of_hub(topic) => false,
+            Self::Device(device, kind) if action == Action::Publish => {
+                catalog.may_publish(kind, device, topic)
+            }
+            Self::Device(device, kind) => catalog.may_subscribe(kind, device, topic),
+            // A private message is never delivered, so a delivery needs no such check.
+            Self::BackEnd(grants) => {
+                access(grants, action, topic).is_granted()
+                    && (action == Action::Receive || !is_private(catalog, topic))
+            }
+            Self::Gone => false,
+        }
+    }
+
+    /// Why a topic is denied.
+    fn objection(self, catalog: &Catalog, action: Action, topic: &str) -> String {
+        match self {
+            Self::Device(..) if is_of_hub(topic) => "only back ends may use $drover".to_owned(),
+            Self::Device(device, kind) => match catalog.classify(topic) {
+                Class::Owned(owner) if owner != *device => {
+                    format!("the topic belongs to the device {owner}")
+                }
+                Class::Owned(_) | Class::Private | Class::Common(_) | Class::Other(_) => {
+                    format!("no topic of the type {} covers it", kind.name)
+                }
+            },
+            Self::BackEnd(grants) => match access(grants, action, topic) {
+                Access::Denied(filter) => format!("deny has {filter}"),
+                Access::NotGranted => format!("no filter in {} grants it", list(action)),
+                Access::Granted(_) => "it is private to each device and the hub".to_owned(),
+            },
+            Self::Gone => "its user or its type no longer exists".to_owned(),
+        }
+    }
+
+    fn explain(self, catalog: &Catalog, action: Action, topic: &str) -> (bool, String) {
+        if action == Action::Publish && has_wildcard(topic) {
+            return (false, "a topic to publish on has no wildcards".to_owned());
+        }
+        let grant = match self {
+            Self::Device(_, kind) => Some(format!("the type {} grants it", kind.name)),
+            Self::BackEnd(grants) => match access(grants, action, topic) {
+                Access::Granted(filter) => Some(format!("{} has {filter}", list(action))),
+                Access::Denied(_) | Access::NotGranted => None,
+            },
+            Self::Gone => None,
+        };
+        match grant.filter(|_| self.allow(catalog, action, topic)) {
+            Some(grant) => (true, grant),
+            None => (false, self.objection(catalog, action, topic)),
+        }
+    }
+}
+
+/// Explains what a user, or else a device, may do with a valid topic or filter. Fails if there is neither of this name.
+pub async fn explain(
+    cluster: &Cluster,
+    catalog: &Catalog,
+    name: &DeviceId,
+    topic: &str,
+) -> Result<Explanation, Error> {
+    let explained = |identity: String, grants: Grants<'_>| Explanation {
+        identity,
+        publish: grants.explain(catalog, Action::Publish, topic),
+        subscribe: grants.explain(catalog, Action::Subscribe, unshared(topic)),
+    };
+    if let Some(user) = cluster.trust().mqtt_users.get(name.as_str()) {
+        let grants @ Grants::BackEnd(_) = Grants::of_user(user) else {
+            let problem = "devices share this login: name one of them".to_owned();
+            return Err(Error::Invalid { field: "user".to_owned(), problem });
+        };
+        return Ok(explained("a back end".to_owned(), grants));
+    }
+    cluster.device(name).await?;
+    let named = cluster.type_name(name).await?;
+    let found = type_in_effect(catalog, named.as_deref());
+    let in_effect = found.as_ref().map_or(GENERIC, |found| found.name.as_str());
+    let identity = match named.filter(|named| named != in_effect) {
+        Some(named) => format!("a {GENERIC} device, because no type {named} has topics"),
+        None => format!("a device of the type {in_effect}"),
+    };
+    Ok(explained(identity, Grants::of_device(name, found.as_deref())))
+}
+
+/// The tag of a device may name a type that only labels readings, or none that exists.
+pub(super) fn type_in_effect(catalog: &Catalog, name: Option<&str>) -> Option<Arc<Type>> {
+    let has_topics = |found: &Arc<Type>| {
+        found.topics().next().is_some()
+            || catalog.document(&found.name).is_some_and(|it| it.contains_key("common"))
+    };
+    name.and_then(|name| catalog.get(name)).filter(has_topics).or_else(|| catalog.get(GENERIC))
+}
+
+pub(super) fn is_of_hub(topic: &str) -> bool {
+    topic.split('/').next() == Some("$drover")
+}
+
+fn is_private(catalog: &Catalog, filter: &str) -> bool {
+    !is_of_hub(filter) && catalog.is_private(filter)
+}
+
+fn unshared(filter: &str) -> &str {
+    let shared = filter.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
+    shared.map_or(filter, |(_group, filter)| filter)
+}
+
+fn access<'a>(grants: &'a TopicGrants, action: Action, topic: &str) -> Access<'a> {
+    match action {
+        Action::Publish => grants.to_publish(topic),
+        Action::Subscribe => grants.to_subscribe(topic),
+        Action::Receive => grants.to_receive(topic),
+    }
+}
+
+/// The key of a user's definition that grants an action.
+fn list(action: Action) -> &'static str {
+    if action == Action::Publish { "publish" } else { "subscribe" }
+}

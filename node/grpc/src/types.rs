@@ -1,0 +1,129 @@
+//! The gRPC service `drover.admin.v1.Types`: device types with the built-in ones, and trials of drafts.
+
+use drover_core::access::Permission;
+use drover_core::change::Condition;
+use drover_core::definitions::{Change, Kind};
+use drover_core::document::Value;
+use drover_core::json;
+use drover_edge::service::authorization::denied;
+use drover_proto::admin::types_server::Types;
+use drover_proto::admin::{
+    DeleteTypeRequest, DeleteTypeResponse, DeviceType, GetTypeRequest, ListTypesRequest,
+    ListTypesResponse, PutTypeRequest, TryTypeRequest, TryTypeResponse,
+};
+use drover_types::{Catalog, changes};
+use tonic::{Request, Response, Status};
+
+use super::auth::caller;
+use super::convert::{condition, documents};
+use super::service::{Reply, Service};
+use super::status;
+use super::type_trial::{Trial, not_found};
+
+#[tonic::async_trait]
+impl Types for Service {
+    async fn list_types(&self, _: Request<ListTypesRequest>) -> Reply<ListTypesResponse> {
+        let catalog = self.catalogs.current(&self.cluster);
+        let names = catalog.types().map(|it| &it.name).chain(catalog.problems().keys());
+        let mut types: Vec<_> = names.map(|name| self.summary(&catalog, name)).collect();
+        types.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(Response::new(ListTypesResponse { types }))
+    }
+
+    async fn get_type(&self, request: Request<GetTypeRequest>) -> Reply<DeviceType> {
+        self.device_type(&request.get_ref().name).map(Response::new)
+    }
+
+    async fn put_type(&self, request: Request<PutTypeRequest>) -> Reply<DeviceType> {
+        let PutTypeRequest { name, document, if_match, force } = request.into_inner();
+        let if_match = condition("if_match", &if_match).map_err(status::of)?;
+        let document = documents::object("document", &document).map_err(status::of)?;
+        let (kind, document) = (Kind::DeviceType, document.unwrap_or_default());
+        let change =
+            Change { kind, name: name.clone(), if_match, document: Some(document.clone()) };
+        self.check_type_or_codec(&change, force).await?;
+        self.cluster.define(kind, &name, if_match, document).await.map_err(status::of)?;
+        self.device_type(&name).map(Response::new)
+    }
+
+    async fn delete_type(&self, request: Request<DeleteTypeRequest>) -> Reply<DeleteTypeResponse> {
+        let DeleteTypeRequest { name, if_match, force } = request.into_inner();
+        let if_match = condition("if_match", &if_match).map_err(status::of)?;
+        let change = Change { kind: Kind::DeviceType, name, if_match, document: None };
+        self.check_type_or_codec(&change, force).await?;
+        let deleted = self.cluster.delete_definition(change.kind, &change.name, if_match).await;
+        deleted.map_err(status::of)?;
+        Ok(Response::new(DeleteTypeResponse {}))
+    }
+
+    async fn try_type(&self, request: Request<TryTypeRequest>) -> Reply<TryTypeResponse> {
+        if !request.get_ref().codecs.is_empty() && !caller(&request).may(Permission::ClusterAdmin) {
+            return Err(denied("drafts of codecs need ClusterAdmin".to_owned()).into());
+        }
+        let request = request.into_inner();
+        let codecs = request.codecs.iter().map(|it| (Kind::Codec, &it.name, &it.document));
+        let own = Some((Kind::DeviceType, &request.name, &request.document));
+        let drafts: Vec<_> = codecs.chain(own.filter(|_| !request.document.is_empty())).collect();
+        let (mut catalog, mut failed) = (self.catalogs.current(&self.cluster), Vec::new());
+        for (kind, name, document) in drafts {
+            let document = documents::object("document", document).map_err(status::of)?;
+            let change = Change { kind, name: name.clone(), if_match: Condition::Any, document };
+            let draft = changes::draft(&catalog, &self.decoders, &change).await;
+            let draft = draft.map_err(status::of)?;
+            failed.extend(draft.failed_examples.into_iter().map(|wrong| (name.clone(), wrong)));
+            catalog = draft.catalog.into();
+        }
+        if request.document.is_empty() {
+            let own = self.decoders.failed_examples_of_type(&catalog, &request.name).await;
+            failed.extend(own.into_iter().map(|wrong| (request.name.clone(), wrong)));
+        }
+        let kind = catalog.get(&request.name).ok_or_else(|| not_found(&request.name))?;
+        let trial = Trial { cluster: &self.cluster, decoders: &self.decoders, kind: &kind };
+        let mut response = trial.run(request).await?;
+        let worded = failed.iter().map(|(name, it)| format!("{name}: {}: {}", it.path, it.problem));
+        response.failed_examples = worded.collect();
+        Ok(Response::new(response))
+    }
+}
+
+impl Service {
+    pub(super) async fn check_type_or_codec(
+        &self,
+        change: &Change,
+        is_forced: bool,
+    ) -> Result<(), Status> {
+        let before = self.catalogs.current(&self.cluster);
+        let after = changes::check(&before, &self.decoders, change).await.map_err(status::of)?;
+        if is_forced {
+            return Ok(());
+        }
+        changes::check_homes(&self.cluster, &before, &after, change).await.map_err(status::of)
+    }
+
+    fn device_type(&self, name: &str) -> Result<DeviceType, Status> {
+        let catalog = self.catalogs.current(&self.cluster);
+        let document = json::render_object(catalog.document(name).ok_or_else(|| not_found(name))?);
+        Ok(DeviceType { document, ..self.summary(&catalog, name) })
+    }
+
+    fn summary(&self, catalog: &Catalog, name: &str) -> DeviceType {
+        let description = catalog.document(name).and_then(|it| it.get("description"));
+        let definition = self.cluster.definition(Kind::DeviceType, name);
+        let problem = catalog.problems().get(name).map(|it| format!("{}: {}", it.path, it.problem));
+        let mut summary = DeviceType {
+            name: name.to_owned(),
+            description: description.and_then(Value::as_text).unwrap_or_default().to_owned(),
+            built_in: Catalog::is_built_in(name),
+            etag: definition.map(|it| it.etag.to_string()).unwrap_or_default(),
+            problem: problem.unwrap_or_default(),
+            ..DeviceType::default()
+        };
+        if let Some(kind) = catalog.get(name) {
+            summary.topics = kind.topics().map(ToString::to_string).collect();
+            summary.dialect = kind.dialect.map(|it| it.name().to_owned()).unwrap_or_default();
+            summary.owner = kind.owner.as_ref().map(ToString::to_string).unwrap_or_default();
+            summary.commands = kind.down.keys().cloned().collect();
+        }
+        summary
+    }
+}

@@ -1,0 +1,145 @@
+//! Carries out the requests of a session in the cluster.
+
+use std::sync::Arc;
+
+use drover_cluster::Error;
+use drover_cluster::hub::session::Session as ClusterSession;
+use drover_cluster::sessions::back_off::patiently;
+use drover_cluster::wire::publication::{Meaning, Publication};
+use drover_core::broker::Post;
+use drover_core::change::Refusal;
+use drover_edge::auth::broker::Rights;
+use drover_types::agent::{Agent, Verdict};
+use futures::future::BoxFuture;
+use tracing::debug;
+
+use super::fanout::{Options, Subscriber, hub_topics};
+use super::packets::{Reason, Subscription};
+use super::session::{Entries, Outcome};
+use crate::context::ServerContext;
+
+/// A request that has ended.
+pub(super) enum Done {
+    Published(Result<Outcome, Error>),
+    /// A change of subscriptions has the subscriber while it runs, so that no message overtakes its acknowledgement.
+    Changed(Box<Subscriber>, Vec<String>, Change, Result<Outcome, Error>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Change {
+    Subscribe,
+    Unsubscribe,
+}
+
+pub(super) async fn subscribe(mut subscriber: Box<Subscriber>, wanted: Vec<Subscription>) -> Done {
+    let filters = wanted.iter().map(|it| it.filter.clone()).collect();
+    let wanted = wanted.into_iter().map(|subscription| {
+        let Subscription { filter, qos, no_local, retain_as_published, retain_handling, id } =
+            subscription;
+        (filter, Options { qos, no_local, retain_as_published, retain_handling, id })
+    });
+    let outcome = subscriber.subscribe(wanted.collect()).await.map(|results| {
+        let reasons = results.into_iter().map(|result| match result {
+            Ok(qos) => Reason::new(qos, ""),
+            Err(refusal) => Reason::with_text(refusal.code(), &refusal),
+        });
+        reasons.collect()
+    });
+    Done::Changed(subscriber, filters, Change::Subscribe, outcome)
+}
+
+pub(super) async fn unsubscribe(mut subscriber: Box<Subscriber>, filters: Vec<String>) -> Done {
+    let reason = |existed| if existed { Reason::SUCCESS } else { Reason::NO_SUBSCRIPTION };
+    let existed = subscriber.unsubscribe(&filters).await;
+    let outcome = existed.map(|existed| existed.into_iter().map(reason).collect());
+    Done::Changed(subscriber, filters, Change::Unsubscribe, outcome)
+}
+
+pub(super) fn publish_of_device(
+    agent: &Agent,
+    rights: Rights,
+    publications: Vec<Publication>,
+    entries: Entries,
+) -> BoxFuture<'static, Done> {
+    let topics: Vec<String> = publications.iter().map(|it| it.topic.clone()).collect();
+    let verdicts = agent.publish(publications, entries);
+    let reason = move |(verdict, topic): (Verdict, String)| match verdict {
+        Verdict::Accepted => Reason::SUCCESS,
+        Verdict::Denied => {
+            rights.note_denied(&topic);
+            Reason::PUBLISH_DENIED
+        }
+        Verdict::OverQuota => Reason::OVER_QUOTA,
+    };
+    Box::pin(async move {
+        Done::Published(verdicts.await.map(|all| all.into_iter().zip(topics).map(reason).collect()))
+    })
+}
+
+/// Publishes for a back end.
+pub(super) struct BackEnd {
+    pub(super) shared: Arc<ServerContext>,
+    pub(super) session: Arc<ClusterSession>,
+    pub(super) rights: Rights,
+}
+
+impl BackEnd {
+    pub(super) async fn publish(self, publications: Vec<Publication>, entries: Entries) -> Done {
+        Done::Published(match &publications[..] {
+            [only] if hub_topics::is_hub_topic(&only.topic) => self.ask_hub(only, entries).await,
+            all => self.post(all, entries).await,
+        })
+    }
+
+    async fn post(&self, publications: &[Publication], entries: Entries) -> Result<Outcome, Error> {
+        let (catalog, mut reasons, mut posts) = (self.rights.catalog(), Vec::new(), Vec::new());
+        for publication in publications {
+            let is_denied = !self.rights.may_publish(&publication.topic);
+            reasons.push(if is_denied { Reason::PUBLISH_DENIED } else { Reason::SUCCESS });
+            let meaning = Meaning { is_denied, ..Meaning::default() };
+            posts.push(catalog.posts(self.rights.sender(), false, publication, &meaning));
+        }
+        match self.commit(&posts.concat(), &entries).await {
+            Err(Error::Refused(Refusal::RetainedQuota { .. })) => {}
+            done => return done.map(|()| reasons),
+        }
+        // Only some of the messages may be beyond the quota.
+        for (posts, reason) in posts.iter().zip(&mut reasons) {
+            match self.commit(posts, &Entries::new()).await {
+                Err(Error::Refused(Refusal::RetainedQuota { .. })) => *reason = Reason::OVER_QUOTA,
+                done => done?,
+            }
+        }
+        self.commit(&[], &entries).await.map(|()| reasons)
+    }
+
+    async fn ask_hub(&self, publication: &Publication, entries: Entries) -> Result<Outcome, Error> {
+        let Self { shared, session, rights } = self;
+        let asking = || hub_topics::publish(&shared.feeds, session, rights, publication);
+        let reason = match patiently(asking, || true).await {
+            Ok(true) => Reason::SUCCESS,
+            Ok(false) => Reason::PUBLISH_DENIED,
+            // The refusal is about the device that the topic names, and not about this session.
+            Err(error @ (Error::Refused(_) | Error::Invalid { .. })) => {
+                Reason::with_text(0x83, &error)
+            }
+            Err(error) => return Err(error),
+        };
+        self.commit(&[], &entries).await.map(|()| vec![reason])
+    }
+
+    async fn commit(&self, posts: &[Post], entries: &Entries) -> Result<(), Error> {
+        if posts.is_empty() && entries.is_empty() {
+            return Ok(());
+        }
+        let publish = || self.session.publish(posts.to_vec(), Vec::new(), entries.clone());
+        patiently(publish, || true).await.map(drop)
+    }
+}
+
+/// Commits the end of a connection.
+pub(super) async fn end(session: &ClusterSession, publishes_will: bool, expiry_s: Option<u32>) {
+    if let Err(error) = session.end(publishes_will, expiry_s).await {
+        debug!(%error, "a session was not closed in order: the next connection replaces it");
+    }
+}

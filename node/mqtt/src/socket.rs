@@ -1,0 +1,186 @@
+//! The socket of a connection, with the bytes that wait on either side of it.
+//!
+//! An idle socket has no buffer: all sockets of a thread read into a shared one. Only incomplete packets, and packets
+//! that the session cannot take yet, are kept.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::time::{Instant, Sleep, timeout};
+use tracing::trace;
+
+/// Bytes in one read: about 80 messages of 200 bytes.
+const READ_BYTES: usize = 16 * 1024;
+
+/// No more packets are encoded while this many bytes wait for the socket.
+pub(crate) const OUTPUT_BYTES_MAX: usize = 64 * 1024;
+
+/// Time for sending the last packets and closing TLS. A client that is gone does not answer.
+const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
+
+/// Time for a client to read the last packets and close its side.
+const LINGER_MAX: Duration = Duration::from_secs(1);
+
+thread_local! {
+    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into());
+}
+
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for S {}
+
+pub(crate) struct Socket<S> {
+    stream: S,
+    /// Received bytes that are not parsed yet.
+    input: Vec<u8>,
+    /// Encoded bytes that are not written yet.
+    output: Vec<u8>,
+    written: usize,
+    /// When the stream last accepted bytes.
+    taken: Instant,
+    /// The client no longer reads, so the output is dropped. Packets that it sent before may still arrive.
+    is_mute: bool,
+}
+
+impl<S: Stream> Socket<S> {
+    pub(crate) fn new(stream: S, now: Instant) -> Self {
+        let (input, output) = (Vec::new(), Vec::new());
+        Self { stream, input, output, written: 0, taken: now, is_mute: false }
+    }
+
+    pub(crate) fn boxed(self) -> Socket<Box<dyn Stream>> {
+        let Self { stream, input, output, written, taken, is_mute } = self;
+        Socket { stream: Box::new(stream), input, output, written, taken, is_mute }
+    }
+
+    pub(crate) fn input(&self) -> &[u8] {
+        &self.input
+    }
+
+    /// Removes parsed bytes from the input.
+    pub(crate) fn consume(&mut self, parsed: usize) {
+        if parsed == self.input.len() {
+            self.input = Vec::new();
+        } else if parsed > 0 {
+            self.input.drain(..parsed);
+        }
+    }
+
+    /// The buffer to encode packets into, so that they are sent with one system call. `None` if the client is gone.
+    pub(crate) fn output(&mut self, now: Instant) -> Option<&mut Vec<u8>> {
+        if self.output.is_empty() {
+            self.taken = now;
+        }
+        (!self.is_mute).then_some(&mut self.output)
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.output.len() < OUTPUT_BYTES_MAX
+    }
+
+    /// Whether more output can be expected to reach the client.
+    pub(crate) fn takes_more(&self) -> bool {
+        self.has_room() && !self.is_mute
+    }
+
+    /// Since when the stream has accepted nothing. `None` if no output waits.
+    pub(crate) fn blocked_since(&self) -> Option<Instant> {
+        (!self.output.is_empty()).then_some(self.taken)
+    }
+
+    /// Ready with `true` when bytes were added to the input, and with `false` when the client has hung up.
+    pub(crate) fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<bool> {
+        SCRATCH.with_borrow_mut(|scratch| {
+            let mut buffer = ReadBuf::new(scratch);
+            let read = ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer));
+            let is_open = read.is_ok() && !buffer.filled().is_empty();
+            if is_open {
+                self.input.extend_from_slice(buffer.filled());
+            } else {
+                self.is_mute = true;
+                self.clear_output();
+            }
+            Poll::Ready(is_open)
+        })
+    }
+
+    /// Ready when the output has become empty: the stream has taken it, or has failed. Pending without output.
+    pub(crate) fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if self.output.is_empty() {
+            return Poll::Pending;
+        }
+        self.is_mute = ready!(self.poll_flush(context)).is_err();
+        self.clear_output();
+        Poll::Ready(())
+    }
+
+    fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.written < self.output.len() {
+            let rest = &self.output[self.written..];
+            let count = ready!(Pin::new(&mut self.stream).poll_write(context, rest))?;
+            if count == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.written += count;
+            self.taken = Instant::now();
+        }
+        // TLS buffers bytes until it is flushed.
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn clear_output(&mut self) {
+        self.output = Vec::new();
+        self.written = 0;
+    }
+
+    /// Sends the rest of the output, and closes the stream.
+    pub(crate) async fn close(&mut self) {
+        if self.is_mute {
+            return;
+        }
+        let last = async {
+            poll_fn(|context| self.poll_flush(context)).await?;
+            self.stream.shutdown().await
+        };
+        if let Ok(Err(error)) = timeout(SHUTDOWN_MAX, last).await {
+            trace!(%error, "the peer was gone already");
+        }
+    }
+
+    /// Discards input until the client closes too. A socket that is dropped with unread input is reset, and the client may
+    /// then lose the packet that says why.
+    pub(crate) async fn linger(&mut self) {
+        let deadline = Instant::now() + LINGER_MAX;
+        let discard = async {
+            while !self.is_mute
+                && Instant::now() < deadline
+                && poll_fn(|context| self.poll_read(context)).await
+            {
+                self.input.clear();
+            }
+        };
+        timeout(LINGER_MAX, discard).await.ok();
+    }
+}
+
+/// Ready when the deadline has passed. The timer is reset only when it fires or the deadline becomes earlier, so that a busy
+/// connection does not reset it for each packet.
+pub(crate) fn poll_deadline(
+    mut timer: Pin<&mut Sleep>,
+    deadline: Instant,
+    context: &mut Context<'_>,
+) -> Poll<()> {
+    if deadline < timer.deadline() {
+        timer.as_mut().reset(deadline);
+    }
+    ready!(timer.as_mut().poll(context));
+    if deadline <= Instant::now() {
+        return Poll::Ready(());
+    }
+    timer.as_mut().reset(deadline);
+    timer.poll(context)
+}

@@ -1,0 +1,200 @@
+//! Sends the commands, calls and desired properties of one session, in the order in which they came.
+//!
+//! A command waits some time for a subscription that matches its topic. A call does not: its caller is told at once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_cluster::Error;
+use drover_cluster::sessions::commands::is_settled;
+use drover_cluster::wire::message::Content;
+use drover_core::delivery::SentCommand;
+use drover_core::document::{Object, Value};
+use drover_core::ids::{CommandSequence, DeviceId};
+use drover_core::method::{Call, CallReport};
+use drover_core::operations::HoldCommand;
+use drover_core::twin::Twin;
+
+use super::encoder::Encoder;
+use super::hub::{Hub, patiently};
+use super::link::{self, Link};
+use super::orders::Origin;
+use super::queues::End;
+use crate::device_type::Type;
+use crate::dialects::{Change, Completion, Dialect, Outgoing, values};
+use crate::down::command_value;
+use crate::keys;
+use crate::rows::NAME;
+use crate::up::Reply;
+
+/// Calls that wait for a reply without an id to an earlier order.
+const CALLS_MAX: usize = 16;
+
+pub(super) struct Courier<'a> {
+    pub(super) hub: &'a Hub,
+    /// The connected device, and its type.
+    pub(super) device: DeviceId,
+    pub(super) kind: &'a Arc<Type>,
+    pub(super) dialect: &'a mut Option<Box<dyn Dialect>>,
+    pub(super) link: &'a mut Link,
+}
+
+impl Courier<'_> {
+    pub(super) fn encoder(&self) -> Encoder<'_> {
+        Encoder::new(self.hub, (&self.device, self.kind), self.dialect.as_deref(), self.link)
+    }
+
+    pub(super) fn take_command(&mut self, sent: Box<SentCommand>) {
+        let is_new = !self.link.orders.has_seen(sent.command.sequence);
+        if is_new && self.link.commands.push(sent).is_err() {
+            self.hub.queues.end(End::Unread);
+        }
+    }
+
+    pub(super) async fn take_call(&mut self, call: Call) {
+        if self.link.calls.len() < CALLS_MAX {
+            self.link.calls.push_back(call);
+        } else {
+            self.link.report(call.id, CallReport::NotSent).await;
+        }
+    }
+
+    /// Sends the desired properties of a patch. Without one, it sends those that differ from the reported ones.
+    pub(super) async fn desire(&mut self, twin: &Twin, patch: Option<&Object>) {
+        let (desired, reported) = (&twin.desired.properties, &twin.reported.properties);
+        self.link.note_tags(twin);
+        let kind = self.encoder().kind;
+        for (name, row) in &kind.down {
+            let Some(member) = row.desired.as_ref().filter(|_| self.encoder().applies(row)) else {
+                continue;
+            };
+            let wanted = member.find(desired);
+            let is_due = match patch {
+                Some(patch) => member.find(patch).is_some(),
+                None => member.find(reported) != wanted,
+            };
+            self.link.owed.retain(|(owed, _)| owed != name || (!is_due && wanted.is_some()));
+            let Some(wanted) = wanted.filter(|_| is_due).cloned().map(keys::restored) else {
+                continue;
+            };
+            let encoded = self.encoder().encode(Origin::Desired, Some(name), &wanted).await;
+            match encoded {
+                Ok(outgoing) => self.link.owed.push((name.clone(), outgoing)),
+                Err(error) => {
+                    let reason = format!("the desired property of {name} was not sent: {error}");
+                    self.link.note(&self.hub.cluster, &reason);
+                }
+            }
+        }
+        if let Some(dialect) = self.dialect.as_mut().filter(|it| patch.is_some() || it.catches_up())
+        {
+            let changed = match patch {
+                Some(patch) => values::members(patch),
+                None => values::members(&values::delta(desired, reported)),
+            };
+            let (child, now) = (self.link.child.as_deref(), self.hub.cluster.now());
+            self.hub.queues.answer(&dialect.desired(&Change { child, changed, twin, now }));
+        }
+    }
+
+    /// Sends everything that can be sent now.
+    pub(super) async fn send(&mut self) -> Result<(), Error> {
+        let owed = std::mem::take(&mut self.link.owed).into_iter();
+        let owed = owed.filter(|(_, outgoing)| !self.queue(Origin::Desired, outgoing)).collect();
+        self.link.owed = owed;
+        // Terminates, because each round removes a call or a command.
+        loop {
+            let now = self.hub.cluster.now();
+            let command = self.link.commands.next(now.get());
+            let command = command.map(|sent| (sent.command.sequence, sent.message.clone()));
+            if command.is_none() && self.link.calls.is_empty() {
+                self.remind(self.link.commands.held_for(now.get()));
+                return Ok(());
+            }
+            if let Some(wait) = self.link.orders.blocked_for(now) {
+                self.remind(Some(wait));
+                return Ok(());
+            }
+            if self.encoder().kind.needs_variables() {
+                self.link.refresh_tags(&self.hub.cluster).await?;
+            }
+            if let Some(call) = self.link.calls.pop_front() {
+                self.send_call(call).await;
+            } else if let Some((sequence, message)) = command {
+                let content = Content::decode(message).unwrap_or_default();
+                if !self.send_command(sequence, content).await? {
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    async fn send_call(&mut self, call: Call) {
+        let (origin, value) = (Origin::Call(call.id), command_value(&call.payload));
+        let encoded = self.encoder().encode(origin, Some(call.name.as_str()), &value).await;
+        let refusal = |status, error: String| {
+            link::answer(status, &Value::Object([("error".to_owned(), Value::Text(error))].into()))
+        };
+        let report = match encoded {
+            Err(error) => refusal(400, error),
+            Ok(outgoing) if outgoing.completion == Completion::Receipt => {
+                refusal(501, format!("{} has no reply: send it as a command", call.name))
+            }
+            Ok(outgoing) if self.queue(origin, &outgoing) => return,
+            Ok(_) => CallReport::NotSent,
+        };
+        self.link.report(call.id, report).await;
+    }
+
+    /// Sends or rejects the first command. `false`: it must wait for a subscription.
+    async fn send_command(
+        &mut self,
+        sequence: CommandSequence,
+        content: Content,
+    ) -> Result<bool, Error> {
+        let (origin, cluster) = (Origin::Command(sequence), &self.hub.cluster);
+        let name = content.application.iter().find(|(key, _)| key == NAME);
+        let (name, value) = (name.and_then(|(_, it)| it.as_deref()), command_value(&content.body));
+        let mut encoded = self.encoder().encode(origin, name, &value).await;
+        if let Some(unheard) = encoded.as_ref().ok().filter(|it| !self.queue(origin, it)) {
+            if let Some(wait) = self.link.orders.unheard(sequence, cluster.now()) {
+                self.remind(Some(wait));
+                return Ok(false);
+            }
+            encoded = Err(format!("the device has not subscribed to {}", unheard.topic));
+        }
+        self.link.commands.pop();
+        match encoded {
+            Err(error) => {
+                self.link.orders.ended(sequence);
+                let reply = Reply { id: None, value: Value::Null, error: Some(error) };
+                self.link.finish(cluster, origin, Some(&reply)).await?;
+            }
+            Ok(outgoing) if outgoing.completion == Completion::LateReply => {
+                let session = &self.link.session;
+                let hold = HoldCommand { epoch: session.epoch(), sequence };
+                let held = patiently(|| cluster.ask(session.device(), hold)).await;
+                if !is_settled(&held) {
+                    held?;
+                }
+            }
+            Ok(_) => {}
+        }
+        Ok(true)
+    }
+
+    /// `false`: no subscription matches.
+    fn queue(&mut self, origin: Origin, outgoing: &Outgoing) -> bool {
+        let command_of = matches!(origin, Origin::Command(_)).then_some(self.link.serial);
+        let Some(token) = self.hub.queues.send(outgoing, command_of) else { return false };
+        self.link.orders.sent(origin, token, outgoing.completion, self.hub.cluster.now());
+        true
+    }
+
+    fn remind(&mut self, wait: Option<Duration>) {
+        if let Some(wait) = wait.filter(|_| !self.link.is_reminded) {
+            self.link.is_reminded = true;
+            self.hub.queues.remind(self.link.serial, wait);
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The node, as an agent uses it, and the two ways in which an agent waits for the cluster.
+
+use std::sync::Arc;
+
+use drover_cluster::sessions::back_off;
+use drover_cluster::{Cluster, Error};
+use futures::future::join_all;
+
+use super::queues::Queues;
+use crate::catalogs::Catalogs;
+use crate::formats::Decoders;
+
+/// Requests for children that are in flight at once. They share the entries of their shard's log.
+const TOGETHER_MAX: usize = 64;
+
+pub(super) struct Hub {
+    pub(super) cluster: Cluster,
+    pub(super) catalogs: Arc<Catalogs>,
+    pub(super) decoders: Arc<Decoders>,
+    pub(super) queues: Arc<Queues>,
+}
+
+/// Repeats a request while it is throttled.
+pub(super) async fn patiently<T, F>(request: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    back_off::patiently(request, || true).await
+}
+
+/// Runs one request for each of many children. The results keep the order.
+pub(super) async fn together<F: Future>(requests: Vec<F>) -> Vec<F::Output> {
+    let (mut left, mut results) = (requests.into_iter(), Vec::new());
+    while !left.as_slice().is_empty() {
+        let some: Vec<F> = left.by_ref().take(TOGETHER_MAX).collect();
+        results.extend(join_all(some).await);
+    }
+    results
+}

@@ -1,0 +1,256 @@
+//! Stores a batch of the device's messages, and then acts on them: replies, requests for twins, presence of children.
+//!
+//! Children are committed before their gateway. So once the gateway's entry exists, which recognises a repeat at QoS 2, no child
+//! lacks its data. Messages that name no child cost one entry and no read.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_cluster::Error;
+use drover_cluster::wire::message::Content;
+use drover_cluster::wire::publication::Publication;
+use drover_core::change::Refusal;
+use drover_core::ids::ShardId;
+use drover_core::operations::PatchShadow;
+use drover_core::twin::check_reported;
+use tokio::time::Instant;
+
+use super::courier::Courier;
+use super::hub::{patiently, together};
+use super::link::Link;
+use super::queues::{OWN, Serial};
+use super::roster::{self, Refused};
+use super::uplink::{Reader, Share, Uplink, Verdict, Writes};
+use super::worker::Worker;
+use crate::catalog::Catalog;
+use crate::dialects::Response;
+
+/// Decoded messages can be much larger than their packets. A batch is committed in parts of about this size.
+const PART_BYTES: usize = 512 * 1024;
+/// After this much decoding, other connections of the thread get their turn.
+const TURN: Duration = Duration::from_millis(5);
+
+type Entries = Vec<(Box<str>, Option<Bytes>)>;
+
+impl Worker {
+    pub(super) async fn publish(
+        &mut self,
+        publications: Vec<Publication>,
+        entries: Entries,
+    ) -> Result<Vec<Verdict>, Error> {
+        let catalog = self.catalog();
+        self.prepare().await?;
+        if self.kind.needs_variables() {
+            self.own.refresh_tags(&self.hub.cluster).await?;
+        }
+        let (mut verdicts, mut part) = (Vec::new(), Vec::with_capacity(publications.len()));
+        let (now, mut bytes, mut turn) = (self.hub.cluster.now(), 0, Instant::now());
+        for publication in publications {
+            if bytes >= PART_BYTES {
+                let full = std::mem::take(&mut part);
+                verdicts.extend(Box::pin(self.store(&catalog, full, Entries::new())).await?);
+                bytes = 0;
+            }
+            if self.dialect.is_some() && turn.elapsed() >= TURN {
+                tokio::task::yield_now().await;
+                turn = Instant::now();
+            }
+            let reader = Reader { catalog: &catalog, decoders: &self.hub.decoders, now };
+            let uplink =
+                reader.read(&self.kind, &self.own.tags, &mut self.dialect, publication).await;
+            bytes += uplink.bytes();
+            part.push(uplink);
+        }
+        verdicts.extend(self.store(&catalog, part, entries).await?);
+        Ok(verdicts)
+    }
+
+    /// Tells a new dialect what earlier connections have left, and connects the children that it expects.
+    pub(super) async fn resume(&mut self) -> Result<(), Error> {
+        let catalog = self.catalog();
+        let Self { hub, kind, dialect, own, family, .. } = self;
+        let (cluster, device) = (&hub.cluster, own.session.device());
+        let mut children = Vec::new();
+        if let Some(topic) = dialect.as_ref().and_then(|dialect| dialect.retained_topic()) {
+            let shard =
+                ShardId::of(device, cluster.meta().ok_or(Error::NotInitialized)?.shard_count);
+            let page = patiently(|| cluster.retained(shard, &topic, None)).await?;
+            let content = page.messages.into_iter().find_map(|it| Content::decode(it.message).ok());
+            if let Some(stored) = content.and_then(|content| Publication::read(&content, device)) {
+                let reader =
+                    Reader { catalog: &catalog, decoders: &hub.decoders, now: cluster.now() };
+                let publication = Publication { sender: device.clone(), ..stored };
+                let uplink = reader.read(kind, &own.tags, dialect, publication).await;
+                let names = roster::wanted(&[uplink], |_| false).into_keys();
+                children = names.filter_map(|name| device.child(&name).ok()).collect();
+            }
+        }
+        let wakes_all = dialect.as_ref().is_some_and(|dialect| dialect.wakes_children());
+        if wakes_all || !children.is_empty() {
+            children.sort();
+            let mut existing = patiently(|| cluster.children(device)).await?;
+            existing.retain(|child| wakes_all || children.binary_search(child).is_ok());
+            let family = family.get_or_insert_default();
+            family.connect(hub, (&own.session, dialect), &existing, &mut Refused::new()).await?;
+        }
+        let serials = self.serials();
+        self.serve(serials).await
+    }
+
+    async fn store(
+        &mut self,
+        catalog: &Catalog,
+        mut uplinks: Vec<Uplink>,
+        entries: Entries,
+    ) -> Result<Vec<Verdict>, Error> {
+        if uplinks.iter().any(|uplink| uplink.children().next().is_some()) {
+            Box::pin(self.store_children(catalog, &mut uplinks)).await?;
+        }
+        let mut verdicts: Vec<_> = uplinks.iter().map(Uplink::verdict).collect();
+        if !self.commit(catalog, &uplinks, &entries).await? {
+            // Only some of the messages may be beyond the quota.
+            for (index, verdict) in verdicts.iter_mut().enumerate() {
+                if !Box::pin(self.commit(catalog, &uplinks[index..=index], &Entries::new())).await?
+                {
+                    *verdict = Verdict::OverQuota;
+                }
+            }
+            Box::pin(self.commit(catalog, &[], &entries)).await?;
+        }
+        if uplinks.iter().any(|uplink| !uplink.shares.is_empty() || !uplink.answers.is_empty()) {
+            Box::pin(self.act(&uplinks)).await?;
+        }
+        Ok(verdicts)
+    }
+
+    /// `false`: nothing was stored, because of the quota of retained messages.
+    async fn commit(
+        &self,
+        catalog: &Catalog,
+        uplinks: &[Uplink],
+        entries: &Entries,
+    ) -> Result<bool, Error> {
+        let mut writes = Writes::default();
+        for uplink in uplinks {
+            uplink.write(catalog, &mut writes);
+        }
+        if writes.posts.is_empty() && entries.is_empty() {
+            return Ok(true);
+        }
+        let (session, Writes { posts, reported }) = (&self.own.session, writes);
+        match patiently(|| session.publish(posts.clone(), reported.clone(), entries.clone())).await
+        {
+            Err(Error::Refused(Refusal::RetainedQuota { .. })) => Ok(false),
+            published => published.map(|_| true),
+        }
+    }
+
+    /// Creates and connects the children, and commits their shares. Marks the uplinks of those that are refused.
+    async fn store_children(
+        &mut self,
+        catalog: &Catalog,
+        uplinks: &mut [Uplink],
+    ) -> Result<(), Error> {
+        let Self { hub, kind, dialect, own, family, .. } = self;
+        let (cluster, family) = (&hub.cluster, family.get_or_insert_default());
+        let wanted = roster::wanted(uplinks, |name| family.serial(name).is_some());
+        let mut refused = Refused::new();
+        if !wanted.is_empty() {
+            let gateway = (own.session.device(), &**kind);
+            let admitted = family.roster.admit(cluster, gateway, &wanted, &mut refused).await?;
+            family.connect(hub, (&own.session, dialect), &admitted, &mut refused).await?;
+        }
+        let reader = Reader { catalog, decoders: &hub.decoders, now: cluster.now() };
+        let mut writes = BTreeMap::<Serial, Writes>::new();
+        for Uplink { shares, publication, .. } in &*uplinks {
+            for share in shares {
+                let Some(name) = share.child.as_deref() else { continue };
+                let Some(link) = family.link(name) else { continue };
+                if share.needs_codec() {
+                    // The former tags will do. If the child is gone, its commit is refused.
+                    link.refresh_tags(cluster).await.ok();
+                }
+                if let Some((dialect, reported)) = dialect.as_mut().zip(share.reported.as_ref()) {
+                    dialect.recall(name, reported);
+                }
+                let (child, writes) =
+                    (link.session.device(), writes.entry(link.serial).or_default());
+                reader.write((child, &link.tags), share, publication, writes).await;
+            }
+        }
+        family.commit(writes, &mut refused).await?;
+        roster::mark(uplinks, &refused, |name| family.serial(name).is_some());
+        Ok(())
+    }
+
+    /// Does what committed uplinks ask for.
+    async fn act(&mut self, uplinks: &[Uplink]) -> Result<(), Error> {
+        let mut is_offline = BTreeMap::new();
+        for Uplink { publication, shares, answers, .. } in uplinks {
+            self.hub.queues.answer(answers);
+            for share in shares {
+                let serial = match (&share.child, &self.family) {
+                    (None, _) => Some(OWN),
+                    (Some(name), family) => family.as_ref().and_then(|family| family.serial(name)),
+                };
+                let Some(serial) = serial else { continue };
+                is_offline.insert(serial, share.is_offline && serial != OWN);
+                let Some(courier) = self.courier(serial) else { continue };
+                let acted = act(courier, share, publication).await;
+                self.tolerate(serial, acted)?;
+            }
+        }
+        let (mut online, mut closing) = (Vec::new(), Vec::new());
+        for (serial, is_offline) in is_offline {
+            match self.family.as_mut().filter(|_| is_offline) {
+                Some(family) => closing.extend(family.remove(serial).map(Link::close)),
+                None => online.push(serial),
+            }
+        }
+        together(closing).await;
+        self.serve(online).await
+    }
+}
+
+/// Ends the order that a share replies to, and answers its request for the twin.
+async fn act(courier: Courier<'_>, share: &Share, request: &Publication) -> Result<(), Error> {
+    let Courier { hub, dialect, link, .. } = courier;
+    let (cluster, session) = (&hub.cluster, &link.session);
+    if let Some(reply) = &share.reply {
+        let untaken = hub.queues.first_untaken();
+        if let Some(origin) = link.orders.replied(reply.id.as_deref(), untaken, cluster.now()) {
+            link.finish(cluster, origin, Some(reply)).await?;
+        }
+    }
+    let Some(dialect) = dialect.as_mut().filter(|_| share.asks) else { return Ok(()) };
+    let Publication { topic, payload, .. } = request;
+    let twin = patiently(|| session.twin()).await?;
+    let answers = match dialect.answer(topic, payload, &twin, cluster.now()) {
+        Response::Send(answers) => answers,
+        Response::Write { expected, desired, reported } => {
+            // Both sections have the same limits. An invalid patch must not reach the log.
+            let checked = desired.iter().chain(&reported).try_for_each(check_reported);
+            let patch = PatchShadow {
+                epoch: session.epoch(),
+                expected_desired: expected,
+                desired,
+                reported,
+            };
+            let written = match checked {
+                Ok(()) => patiently(|| cluster.ask(session.device(), patch.clone())).await,
+                Err(refusal) => Err(refusal.into()),
+            };
+            let written = match &written {
+                Ok(twin) => Ok(&**twin),
+                Err(Error::Refused(
+                    refusal @ (Refusal::VersionMismatch { .. } | Refusal::InvalidTwin { .. }),
+                )) => Err(refusal),
+                Err(error) => return Err(error.clone()),
+            };
+            dialect.confirm(topic, payload, written, cluster.now())
+        }
+    };
+    hub.queues.answer(&answers);
+    Ok(())
+}

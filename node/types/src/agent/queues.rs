@@ -1,0 +1,245 @@
+//! The queues between a connection and its worker: events go in, and downlinks come out. Empty queues hold no memory.
+
+use std::collections::VecDeque;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_cluster::Error;
+use drover_core::broker::topic;
+use drover_core::delivery::{Delivery, EndReason};
+use futures::stream::{self, BoxStream, SelectAll, StreamExt};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use crate::dialects::{Completion, Outgoing};
+
+/// While this many events wait, deliveries stay in the queues of their sessions.
+const EVENTS_MAX: usize = 64;
+/// A device that leaves more unread is cut off.
+const DOWNLINK_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Numbers the sessions of a connection: 0 is the device's own, and a child gets a new number each time it connects.
+pub(super) type Serial = u64;
+pub(super) const OWN: Serial = 0;
+
+pub(super) type Deliveries = mpsc::Receiver<Box<Delivery>>;
+
+/// A message for this connection only.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Downlink {
+    pub topic: String,
+    pub payload: Bytes,
+    /// 0 or 1.
+    pub qos: u8,
+    pub token: Token,
+}
+
+/// Names a downlink when it is written or acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Token {
+    pub(super) number: u64,
+    /// The session whose command is complete once the device has the downlink.
+    pub(super) completes: Option<Serial>,
+}
+
+/// Why the connection must be closed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum End {
+    Ended(EndReason),
+    /// Too many downlinks or commands wait for the device.
+    Unread,
+    Failed(Error),
+}
+
+#[derive(Debug)]
+pub(super) enum Event {
+    Subscribed,
+    /// A downlink was written at QoS 0, or acknowledged.
+    Received(Serial, Token),
+    /// `None`: the queue of the session was dropped.
+    Delivery(Serial, Option<Box<Delivery>>),
+    /// A command may have stopped waiting.
+    Due(Serial),
+}
+
+#[derive(Default)]
+pub(super) struct Queues(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// With the granted QoS.
+    filters: Vec<(Box<str>, u8)>,
+    has_new_filters: bool,
+    events: VecDeque<Event>,
+    /// A task is taking the events.
+    is_working: bool,
+    /// The deliveries of children, and timers.
+    sources: Option<Box<SelectAll<BoxStream<'static, Event>>>>,
+    downlinks: VecDeque<Downlink>,
+    downlink_bytes: usize,
+    last_token: u64,
+    end: Option<End>,
+    waker: Option<Waker>,
+}
+
+/// The connection's side.
+impl Queues {
+    /// Replaces a filter, or without a QoS removes it.
+    pub(super) fn set_filter(&self, filter: &str, qos: Option<u8>) {
+        let mut state = self.0.lock();
+        state.filters.retain(|(known, _)| **known != *filter);
+        let Some(qos) = qos else { return };
+        state.filters.reserve_exact(1);
+        state.filters.push((filter.into(), qos));
+        if !std::mem::replace(&mut state.has_new_filters, true) {
+            state.events.push_back(Event::Subscribed);
+        }
+    }
+
+    pub(super) fn push(&self, event: Event) {
+        self.0.lock().events.push_back(event);
+    }
+
+    /// Turns deliveries and timers into events. Returns the end, once there is one.
+    pub(super) fn collect(&self, own: &mut Deliveries, context: &mut Context<'_>) -> Option<End> {
+        let mut state = self.0.lock();
+        if state.waker.as_ref().is_none_or(|waker| !waker.will_wake(context.waker())) {
+            state.waker = Some(context.waker().clone());
+        }
+        while state.end.is_none() && state.events.len() < EVENTS_MAX {
+            let Poll::Ready(delivery) = own.poll_recv(context) else { break };
+            match delivery.as_deref() {
+                None => state.end = Some(End::Ended(EndReason::Gap)),
+                Some(Delivery::End(reason)) => state.end = Some(End::Ended(*reason)),
+                Some(_) => state.events.push_back(Event::Delivery(OWN, delivery)),
+            }
+        }
+        while state.end.is_none() && state.events.len() < EVENTS_MAX {
+            match state.sources.as_mut().map(|sources| sources.poll_next_unpin(context)) {
+                Some(Poll::Ready(Some(event))) => state.events.push_back(event),
+                Some(Poll::Ready(None)) => state.sources = None,
+                Some(Poll::Pending) | None => break,
+            }
+        }
+        state.end.clone()
+    }
+
+    /// Whether the caller must start a task for the events.
+    pub(super) fn needs_task(&self) -> bool {
+        let mut state = self.0.lock();
+        let needs = !state.is_working && !state.events.is_empty() && state.end.is_none();
+        state.is_working |= needs;
+        needs
+    }
+
+    pub(super) fn next_downlink(&self) -> Option<Downlink> {
+        let mut state = self.0.lock();
+        let downlink = state.downlinks.pop_front()?;
+        state.downlink_bytes -= downlink.bytes();
+        if state.downlinks.is_empty() {
+            state.downlinks = VecDeque::new();
+        }
+        Some(downlink)
+    }
+
+    pub(super) fn take_events(&self) -> VecDeque<Event> {
+        std::mem::take(&mut self.0.lock().events)
+    }
+}
+
+/// The worker's side.
+impl Queues {
+    /// `None`: the task must end.
+    pub(super) fn next_event(&self) -> Option<Event> {
+        let mut state = self.0.lock();
+        if state.events.len() >= EVENTS_MAX {
+            state.wake();
+        }
+        let event = if state.end.is_none() { state.events.pop_front() } else { None };
+        if state.events.is_empty() {
+            state.events = VecDeque::new();
+        }
+        state.is_working = event.is_some();
+        event
+    }
+
+    pub(super) fn take_new_filters(&self) -> bool {
+        std::mem::take(&mut self.0.lock().has_new_filters)
+    }
+
+    /// Whether the device has subscribed to a topic of this filter.
+    pub(super) fn listens_to(&self, filter: &str) -> bool {
+        self.0.lock().filters.iter().any(|(known, _)| topic::overlaps(known, filter))
+    }
+
+    /// Queues a downlink. `command_of` is the session whose command it carries. `None`: no subscription matches.
+    pub(super) fn send(&self, outgoing: &Outgoing, command_of: Option<Serial>) -> Option<Token> {
+        let mut state = self.0.lock();
+        let matching = state.filters.iter().filter(|(it, _)| topic::matches(it, &outgoing.topic));
+        let qos = matching.map(|(_, qos)| *qos).max()?.min(outgoing.qos);
+        state.last_token += 1;
+        let completes = command_of.filter(|_| outgoing.completion == Completion::Receipt);
+        let token = Token { number: state.last_token, completes };
+        let (topic, payload) = (outgoing.topic.clone(), outgoing.payload.clone());
+        let downlink = Downlink { topic, payload, qos, token };
+        if state.downlink_bytes > DOWNLINK_BYTES_MAX {
+            state.end.get_or_insert(End::Unread);
+        } else {
+            state.downlink_bytes += downlink.bytes();
+            state.downlinks.push_back(downlink);
+        }
+        state.wake();
+        Some(token)
+    }
+
+    /// Queues answers. Those that no subscription matches are dropped, as by any broker.
+    pub(super) fn answer(&self, answers: &[Outgoing]) {
+        for answer in answers {
+            self.send(answer, None);
+        }
+    }
+
+    /// The number of the first downlink that the connection has not taken.
+    pub(super) fn first_untaken(&self) -> u64 {
+        self.0.lock().downlinks.front().map_or(u64::MAX, |first| first.token.number)
+    }
+
+    pub(super) fn add_child(&self, serial: Serial, mut deliveries: Deliveries) {
+        let delivered = stream::poll_fn(move |context| deliveries.poll_recv(context));
+        let all = delivered.map(Some).chain(stream::iter([None]));
+        self.add_source(all.map(move |delivery| Event::Delivery(serial, delivery)).boxed());
+    }
+
+    pub(super) fn remind(&self, serial: Serial, wait: Duration) {
+        self.add_source(stream::once(sleep(wait)).map(move |()| Event::Due(serial)).boxed());
+    }
+
+    /// The first reason counts.
+    pub(super) fn end(&self, end: End) {
+        let mut state = self.0.lock();
+        state.end.get_or_insert(end);
+        state.wake();
+    }
+
+    fn add_source(&self, source: BoxStream<'static, Event>) {
+        let mut state = self.0.lock();
+        state.sources.get_or_insert_default().push(source);
+        state.wake();
+    }
+}
+
+impl State {
+    fn wake(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+impl Downlink {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.topic.len() + self.payload.len()
+    }
+}

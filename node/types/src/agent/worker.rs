@@ -1,0 +1,189 @@
+//! The state of one connection's agent, and its handling of events. Messages from the device are in `publish`.
+
+use std::sync::Arc;
+
+use drover_cluster::Error;
+use drover_cluster::hub::session::Session;
+use drover_core::delivery::{Delivery, EndReason};
+use drover_core::device::Channel;
+use drover_core::method::CallReport;
+
+use super::courier::Courier;
+use super::family::Family;
+use super::hub::{Hub, patiently, together};
+use super::link::{self, Link};
+use super::queues::{End, Event, OWN, Serial};
+use crate::catalog::Catalog;
+use crate::device_type::Type;
+use crate::dialects::{self, Dialect};
+
+const CHANNELS: [Channel; 3] = [Channel::Commands, Channel::Methods, Channel::DesiredPatches];
+
+pub(super) struct Worker {
+    pub(super) hub: Hub,
+    pub(super) kind: Arc<Type>,
+    /// It stays for the whole connection, even if the type changes.
+    pub(super) dialect: Option<Box<dyn Dialect>>,
+    pub(super) own: Link,
+    /// `None` until the device names a child.
+    pub(super) family: Option<Box<Family>>,
+    /// The dialect has not yet learnt what earlier connections have left.
+    pub(super) is_new: bool,
+}
+
+impl Worker {
+    pub(super) fn new(hub: Hub, session: Arc<Session>, kind: Arc<Type>) -> Self {
+        let dialect = dialects::start(&kind, session.device());
+        let is_new = dialect.is_some();
+        Self { hub, kind, dialect, own: Link::new(OWN, session), family: None, is_new }
+    }
+
+    /// Takes up a changed type. A deleted one stays in effect until the connection ends.
+    pub(super) fn catalog(&mut self) -> Arc<Catalog> {
+        let catalog = self.hub.catalogs.current(&self.hub.cluster);
+        if let Some(kind) = catalog.get(&self.kind.name) {
+            self.kind = kind;
+        }
+        catalog
+    }
+
+    pub(super) async fn handle(&mut self, event: Event) -> Result<(), Error> {
+        self.catalog();
+        let serial = match &event {
+            Event::Subscribed => return self.prepare().await,
+            Event::Received(serial, _) | Event::Delivery(serial, _) | Event::Due(serial) => *serial,
+        };
+        let handled = self.handle_for(serial, event).await;
+        self.tolerate(serial, handled)
+    }
+
+    /// Does what must be done before the device's next message is answered.
+    pub(super) async fn prepare(&mut self) -> Result<(), Error> {
+        if std::mem::take(&mut self.is_new) {
+            Box::pin(self.resume()).await?;
+        }
+        if self.hub.queues.take_new_filters() {
+            let serials = self.serials();
+            Box::pin(self.serve(serials)).await?;
+        }
+        Ok(())
+    }
+
+    /// Subscribes these sessions to the channels that the device now listens to, and sends what waits for them.
+    pub(super) async fn serve(&mut self, serials: Vec<Serial>) -> Result<(), Error> {
+        let (mut changed, mut requests) = (Vec::new(), Vec::new());
+        for &serial in &serials {
+            let Some(courier) = self.courier(serial) else { continue };
+            let mut channels = CHANNELS.to_vec();
+            channels.retain(|it| {
+                !courier.link.channels.contains(it) && courier.encoder().is_heard(*it)
+            });
+            if !channels.is_empty() {
+                courier.link.channels.extend(&channels);
+                requests.push(link::subscribe(Arc::clone(&courier.link.session), channels));
+                changed.push(serial);
+            }
+        }
+        let subscribed = together(requests).await;
+        for (serial, subscribed) in changed.into_iter().zip(subscribed) {
+            match (subscribed, self.courier(serial)) {
+                (Ok(Some(twin)), Some(mut courier)) => courier.desire(&twin, None).await,
+                (Ok(_), _) => {}
+                (Err(error), _) => self.tolerate(serial, Err(error))?,
+            }
+        }
+        for serial in serials {
+            let Some(mut courier) = self.courier(serial) else { continue };
+            let sent = courier.send().await;
+            self.tolerate(serial, sent)?;
+        }
+        Ok(())
+    }
+
+    /// `None`: the child has been disconnected.
+    pub(super) fn courier(&mut self, serial: Serial) -> Option<Courier<'_>> {
+        let Self { hub, kind, dialect, own, family, .. } = self;
+        let device = own.session.device().clone();
+        let link = if serial == OWN { own } else { family.as_mut()?.links.get_mut(&serial)? };
+        Some(Courier { hub, device, kind, dialect, link })
+    }
+
+    /// A refusal for a child disconnects the child, and not its gateway.
+    pub(super) fn tolerate(
+        &mut self,
+        serial: Serial,
+        result: Result<(), Error>,
+    ) -> Result<(), Error> {
+        if serial == OWN || !matches!(result, Err(Error::Refused(_))) {
+            return result;
+        }
+        self.lose(serial);
+        Ok(())
+    }
+
+    pub(super) async fn close(mut self) -> Result<(), Error> {
+        for event in self.hub.queues.take_events() {
+            match event {
+                Event::Received(serial, token) => {
+                    let Some(Courier { hub, link, .. }) = self.courier(serial) else { continue };
+                    let Some(origin) = link.orders.received(token) else { continue };
+                    let finished = link.finish(&hub.cluster, origin, None).await;
+                    self.tolerate(serial, finished)?;
+                }
+                Event::Delivery(serial, Some(delivery)) => {
+                    if let (Delivery::Call(call), Some(courier)) = (*delivery, self.courier(serial))
+                    {
+                        courier.link.report(call.id, CallReport::NotSent).await;
+                    }
+                }
+                Event::Subscribed | Event::Delivery(_, None) | Event::Due(_) => {}
+            }
+        }
+        let children = self.family.map(|family| family.links).unwrap_or_default();
+        let closing: Vec<_> = children.into_values().chain([self.own]).map(Link::close).collect();
+        together(closing).await;
+        Ok(())
+    }
+
+    async fn handle_for(&mut self, serial: Serial, event: Event) -> Result<(), Error> {
+        let Some(mut courier) = self.courier(serial) else { return Ok(()) };
+        let hub = courier.hub;
+        match event {
+            Event::Subscribed => {}
+            Event::Due(_) => courier.link.is_reminded = false,
+            Event::Received(_, token) => {
+                if let Some(origin) = courier.link.orders.received(token) {
+                    courier.link.finish(&hub.cluster, origin, None).await?;
+                }
+            }
+            Event::Delivery(_, delivery) => match delivery.map(|delivery| *delivery) {
+                Some(Delivery::Command(sent)) => courier.take_command(sent),
+                Some(Delivery::Call(call)) => courier.take_call(call).await,
+                Some(Delivery::Desired { patch, .. }) => {
+                    let session = &courier.link.session;
+                    let twin = patiently(|| session.twin()).await?;
+                    courier.desire(&twin, Some(&patch)).await;
+                }
+                Some(Delivery::End(EndReason::Replaced | EndReason::Revoked)) => {
+                    self.lose(serial);
+                    return Ok(());
+                }
+                // Only a new connection makes the gateway move, or ask again for what a child has missed.
+                Some(Delivery::End(reason)) => hub.queues.end(End::Ended(reason)),
+                None => hub.queues.end(End::Ended(EndReason::Gap)),
+            },
+        }
+        courier.send().await
+    }
+
+    fn lose(&mut self, serial: Serial) {
+        if let Some(family) = &mut self.family {
+            family.lose(serial);
+        }
+    }
+
+    pub(super) fn serials(&self) -> Vec<Serial> {
+        let children = self.family.iter().flat_map(|family| family.links.keys().copied());
+        children.chain([OWN]).collect()
+    }
+}

@@ -1,0 +1,181 @@
+//! The types that are in effect at one moment. They give each topic its class, and each device its permissions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use drover_core::broker::topic::key_of;
+use drover_core::definitions::violation;
+use drover_core::document::{Object, Violation};
+use drover_core::ids::DeviceId;
+
+use crate::built_in;
+use crate::codec::{Codec, Codecs};
+use crate::device_type::Type;
+use crate::homes::{Home, Homes};
+use crate::template::Template;
+
+/// Names and documents of types.
+pub(crate) type Documents = Vec<(String, Arc<Object>)>;
+
+#[derive(Debug)]
+pub struct Catalog {
+    types: BTreeMap<String, Arc<Type>>,
+    /// The types that are not in effect. A put refuses them, but two puts at the same time do not see each other.
+    problems: BTreeMap<String, Violation>,
+    pub(crate) homes: Homes,
+    /// The definitions, oldest change first.
+    defined: Documents,
+    pub(crate) codecs: Codecs,
+}
+
+/// The class of a topic, with its key. The shard of the key is the topic's home.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Class {
+    /// Between a connection and the hub. It is never delivered to a subscriber.
+    Private,
+    Common(DeviceId),
+    /// The key is the owner, which need not exist.
+    Owned(DeviceId),
+    /// No device may use it.
+    Other(DeviceId),
+}
+
+impl Class {
+    pub fn key(&self) -> Option<&DeviceId> {
+        match self {
+            Self::Private => None,
+            Self::Common(key) | Self::Owned(key) | Self::Other(key) => Some(key),
+        }
+    }
+}
+
+impl Catalog {
+    /// Of two types that conflict, the first stays in effect. Built-in types come last, so an upgrade disables no definition.
+    pub(crate) fn new(defined: Documents, codecs: Codecs) -> Self {
+        let (mut types, mut problems, mut homes) =
+            (BTreeMap::new(), BTreeMap::new(), Homes::default());
+        let is_replaced = |name: &str| defined.iter().any(|(other, _)| other == name);
+        let built_in = built_in::all().iter().filter(|(name, _)| !is_replaced(name));
+        for (name, document) in defined.iter().chain(built_in) {
+            match Type::read(name, document, &codecs).and_then(|it| homes.add(&it).map(|()| it)) {
+                Ok(read) => drop(types.insert(name.clone(), Arc::new(read))),
+                Err(problem) => drop(problems.insert(name.clone(), problem)),
+            }
+        }
+        Self { types, problems, homes, defined, codecs }
+    }
+
+    /// The catalog of a cluster without definitions.
+    pub fn built_in() -> Self {
+        Self::new(Vec::new(), Codecs::new())
+    }
+
+    /// The catalog after a put, or without a document after a deletion. Fails if that breaks this type or another one.
+    pub fn with_type(&self, name: &str, document: Option<&Object>) -> Result<Self, Violation> {
+        let mut defined = self.defined.clone();
+        defined.retain(|(other, _)| other != name);
+        defined.extend(document.map(|document| (name.to_owned(), Arc::new(document.clone()))));
+        let mut changed = Self::new(defined, self.codecs.clone());
+        match changed.problems.remove(name) {
+            Some(problem) => Err(problem),
+            None => self.unharmed_in(changed),
+        }
+    }
+
+    /// The same for a codec.
+    pub fn with_codec(&self, name: &str, document: Option<&Object>) -> Result<Self, Violation> {
+        let mut codecs = self.codecs.clone();
+        match document {
+            Some(document) => codecs.insert(name.to_owned(), Codec::read(document)?),
+            None => codecs.remove(name),
+        };
+        self.unharmed_in(Self::new(self.defined.clone(), codecs))
+    }
+
+    fn unharmed_in(&self, changed: Self) -> Result<Self, Violation> {
+        let mut problems = changed.problems.iter();
+        match problems.find(|(name, _)| self.types.contains_key(*name)) {
+            Some((name, Violation { path, problem })) => Err(violation(
+                "",
+                format!("the type {name} would stop working ({path}: {problem})"),
+            )),
+            None => Ok(changed),
+        }
+    }
+
+    pub fn get(&self, name: &str) -> Option<Arc<Type>> {
+        self.types.get(name).cloned()
+    }
+
+    /// In the order of their names.
+    pub fn types(&self) -> impl Iterator<Item = &Arc<Type>> {
+        self.types.values()
+    }
+
+    /// The types that are not in effect, each with the reason.
+    pub fn problems(&self) -> &BTreeMap<String, Violation> {
+        &self.problems
+    }
+
+    /// The document of a type, even if it is not in effect.
+    pub fn document(&self, name: &str) -> Option<&Object> {
+        let mut all = self.defined.iter().chain(built_in::all());
+        all.find(|(known, _)| known == name).map(|(_, document)| &**document)
+    }
+
+    /// Whether Drover has a type of this name. A definition may have replaced it.
+    pub fn is_built_in(name: &str) -> bool {
+        built_in::all().iter().any(|(known, _)| known == name)
+    }
+
+    /// `topic` must be valid.
+    pub fn classify(&self, topic: &str) -> Class {
+        match self.homes.of(topic) {
+            Home::Private | Home::Wide => Class::Private,
+            Home::Common(root) => Class::Common(key_of(root)),
+            Home::Owned(id) => Class::Owned(key_of(&id)),
+            Home::Other(root) => Class::Other(key_of(root)),
+        }
+    }
+
+    /// The key of all topics of a filter. `None`: the filter is wide. A private filter has the key of its first level.
+    pub fn key_of_filter(&self, filter: &str) -> Option<DeviceId> {
+        match self.homes.of(filter) {
+            Home::Wide => None,
+            Home::Private => filter.split('/').next().map(key_of),
+            Home::Common(root) | Home::Other(root) => Some(key_of(root)),
+            Home::Owned(id) => Some(key_of(&id)),
+        }
+    }
+
+    /// Whether all topics of a filter are private.
+    pub fn is_private(&self, filter: &str) -> bool {
+        self.homes.of(filter) == Home::Private
+    }
+
+    pub fn may_publish(&self, kind: &Type, device: &DeviceId, topic: &str) -> bool {
+        self.permits(kind, &kind.common.publish, device, topic)
+    }
+
+    /// The filter must lie within one template of the type, so it is never wide.
+    pub fn may_subscribe(&self, kind: &Type, device: &DeviceId, filter: &str) -> bool {
+        self.permits(kind, &kind.common.subscribe, device, filter)
+    }
+
+    fn permits(&self, kind: &Type, common: &[Template], device: &DeviceId, filter: &str) -> bool {
+        let allows = |template: &Template| template.allows(device, filter);
+        match self.homes.of(filter) {
+            Home::Private => kind.private.iter().any(allows),
+            Home::Common(_) => common.iter().any(allows),
+            Home::Owned(id) if id == device.as_str() => {
+                // A device that is called `tele` gets nothing from `{device}/#`.
+                let is_reserved = self.homes.is_reserved(filter);
+                kind.own.iter().filter(|it| it.root().is_some() == is_reserved).any(allows)
+            }
+            Home::Owned(_) | Home::Other(_) | Home::Wide => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,119 @@
+//! Starts the decoder's process, and kills it when a call takes too long.
+//!
+//! The limit counts CPU time, so a busy machine delays a codec and does not make it fail.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::process::Stdio;
+use std::time::Duration;
+
+use metrics::counter;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+use tokio::process::{Child, Command};
+use tokio::time::{sleep, timeout};
+
+use super::frames::{OUTPUT_BYTES_MAX, OVERRUN, RETURNED, frame};
+use crate::metrics::DECODER_STARTS;
+
+/// The hidden subcommand that runs codecs.
+pub const DECODER_COMMAND: &str = "decoder";
+/// Unlike the program's path, this still names the running version after a package upgrade.
+const THIS_PROGRAM: &str = "/proc/self/exe";
+#[cfg(not(test))]
+const ARGUMENTS: [&str; 1] = [DECODER_COMMAND];
+/// In the tests of this package, a test stands in for the subcommand.
+#[cfg(test)]
+const ARGUMENTS: [&str; 2] = ["a_codec_has_the_globals_of_node_and_a_fixed_clock", "--nocapture"];
+
+const CPU_MS_MAX: u64 = 200;
+/// The unit of times in `/proc`, on every Linux.
+const TICK_MS: u64 = 10;
+const CHECK_EVERY: Duration = Duration::from_millis(20);
+/// For a process that gets no CPU at all.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// Dropping it kills the process.
+#[derive(Debug)]
+pub(super) struct Process {
+    child: Child,
+    socket: UnixStream,
+}
+
+#[derive(Debug)]
+pub(super) enum Answer {
+    /// JSON.
+    Returned(Vec<u8>),
+    Thrown(String),
+    /// Names the limit that the codec broke. The process must not be used again.
+    Overrun(String),
+}
+
+impl Process {
+    pub(super) async fn start() -> io::Result<Self> {
+        let (mut socket, theirs) = UnixStream::pair()?;
+        let theirs = theirs.into_std()?;
+        theirs.set_nonblocking(false)?;
+        let child = Command::new(THIS_PROGRAM)
+            .arg0("drover")
+            .args(ARGUMENTS)
+            // The environment may have secrets.
+            .env_clear()
+            .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"))
+            .env("TZ", "UTC0")
+            .stdin(OwnedFd::from(theirs))
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            // Ctrl-C is for the node.
+            .process_group(0)
+            .kill_on_drop(true)
+            .spawn()?;
+        counter!(DECODER_STARTS).increment(1);
+        // The CPU time of its start must not count for the first codec.
+        timeout(SILENCE_MAX, socket.read_u32()).await??;
+        Ok(Self { child, socket })
+    }
+
+    pub(super) fn is_running(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(None))
+    }
+
+    /// Fails if the process ends or stays silent.
+    pub(super) async fn call(&mut self, source: &str, input: &str) -> io::Result<Answer> {
+        let stat = format!("/proc/{}/stat", self.child.id().unwrap_or_default());
+        let allowed = cpu_ms(&stat)? + CPU_MS_MAX;
+        let watching = async {
+            while cpu_ms(&stat)? <= allowed {
+                sleep(CHECK_EVERY).await;
+            }
+            Ok(Answer::Overrun(format!("{CPU_MS_MAX} ms of CPU time")))
+        };
+        tokio::select! {
+            biased;
+            answer = timeout(SILENCE_MAX, self.exchange(source, input)) => answer?,
+            overrun = watching => overrun,
+        }
+    }
+
+    async fn exchange(&mut self, source: &str, input: &str) -> io::Result<Answer> {
+        self.socket.write_all(&[source, input].map(|it| frame(it.as_bytes())).concat()).await?;
+        let length = (self.socket.read_u32().await? as usize).checked_sub(1);
+        let length = length.filter(|length| *length <= OUTPUT_BYTES_MAX);
+        let mut content = vec![0; length.ok_or(io::ErrorKind::InvalidData)?];
+        let mark = self.socket.read_u8().await?;
+        self.socket.read_exact(&mut content).await?;
+        Ok(match mark {
+            RETURNED => Answer::Returned(content),
+            OVERRUN => Answer::Overrun(String::from_utf8_lossy(&content).into_owned()),
+            _ => Answer::Thrown(String::from_utf8_lossy(&content).into_owned()),
+        })
+    }
+}
+
+/// The sum of the fields `utime` and `stime`. Reading `/proc` does not wait for a disk.
+fn cpu_ms(stat: &str) -> io::Result<u64> {
+    let text = std::fs::read_to_string(stat)?;
+    let after_name = text.rsplit(')').next().unwrap_or_default();
+    let ticks = after_name.split_whitespace().skip(11).take(2).map(str::parse::<u64>);
+    Ok(ticks.sum::<Result<u64, _>>().map_err(io::Error::other)? * TICK_MS)
+}

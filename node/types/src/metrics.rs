@@ -1,0 +1,14 @@
+//! The metrics of this package. A label has a small, fixed set of values, never a device, client or topic.
+
+drover_cluster::declare_metrics! {
+    /// Messages that the type of their device could not decode. They are stored as they came.
+    pub const DECODE_ERRORS: Counter = "drover_types_decode_errors_total";
+    /// Calls of JavaScript codecs that broke a limit of time, memory or output.
+    pub const CODEC_OVERRUNS: Counter = "drover_types_codec_overruns_total";
+    /// Children that gateways have created.
+    pub const CHILDREN_CREATED: Counter = "drover_types_children_created_total";
+    /// Messages of gateways with data of a child that is disabled or cannot be created.
+    pub const CHILDREN_REFUSED: Counter = "drover_types_children_refused_total";
+    /// Starts of the process that runs JavaScript codecs.
+    pub const DECODER_STARTS: Counter = "drover_types_decoder_starts_total";
+}

@@ -1,0 +1,55 @@
+//! Where a publication is stored: as the telemetry of its sender, at the home of its topic, or both.
+
+use drover_cluster::wire::publication::{Meaning, Publication};
+use drover_core::broker::Post;
+use drover_core::broker::topic::key_of;
+use drover_core::ids::DeviceId;
+
+use crate::catalog::Catalog;
+use crate::homes::Home;
+
+impl Catalog {
+    /// Only the copy at home is delivered. It is the device's telemetry itself if the device owns the topic.
+    pub fn posts(
+        &self,
+        sender: &DeviceId,
+        is_device: bool,
+        publication: &Publication,
+        meaning: &Meaning,
+    ) -> Vec<Post> {
+        let telemetry = |is_home| publication.post(None, meaning, is_home);
+        let key = match self.homes.of(&publication.topic) {
+            _ if meaning.is_denied => return vec![telemetry(false)],
+            Home::Private | Home::Wide => return vec![telemetry(false)],
+            Home::Owned(id) if is_device && id == sender.as_str() => return vec![telemetry(true)],
+            Home::Owned(id) => key_of(&id),
+            Home::Common(root) | Home::Other(root) => key_of(root),
+        };
+        let at_home = publication.post(Some(key), &Meaning::default(), true);
+        if is_device { vec![telemetry(false), at_home] } else { vec![at_home] }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exactly_one_copy_of_a_permitted_publication_is_at_home() {
+        let (catalog, plug) = (Catalog::built_in(), "plug".parse::<DeviceId>().expect("legal"));
+        for (topic, is_device, is_denied, expected) in [
+            ("tele/plug/STATE", true, false, &[(None, true)][..]),
+            ("tasmota/discovery/7", true, false, &[(None, false), (Some("tasmota"), true)]),
+            ("cmnd/plug/POWER", false, false, &[(Some("plug"), true)]),
+            ("tele/plug/STATE", true, true, &[(None, false)]),
+            ("$iothub/x", true, false, &[(None, false)]),
+        ] {
+            let sent = Publication { retain: true, ..Publication::new(plug.clone(), topic, "1") };
+            let meaning = Meaning { is_denied, ..Meaning::default() };
+            let posts = catalog.posts(&plug, is_device, &sent, &meaning);
+            let found =
+                posts.iter().map(|it| (it.key.as_ref().map(DeviceId::as_str), it.retain.is_some()));
+            assert_eq!(found.collect::<Vec<_>>(), expected, "{topic}");
+        }
+    }
+}

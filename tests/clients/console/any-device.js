@@ -1,0 +1,53 @@
+// The scenario of a device that does not speak Azure's dialect: adding it, the broker's page, and editing its type.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { inspect, say, signedIn } = require('./person');
+
+module.exports = {
+  /** A device posts with the password that the page shows. A draft of its type is tried, saved, and makes it a gateway. */
+  async anyDevice(browser, given) {
+    const page = await signedIn(browser, given, { bypassCSP: true });
+    say('signed in');
+    await page.link('Connect a device that you have').click();
+    await page.getByRole('radio', { name: 'Any MQTT device', checked: true }).waitFor();
+    await page.getByLabel('Device id').fill('boiler');
+    await page.button('Add device').click();
+    await page.answer('Waiting for its first message');
+    const password = await page.getByRole('row', { name: /^Password/ }).getByRole('cell').first().innerText();
+    const headers = { authorization: `Basic ${btoa(`boiler:${password}`)}` };
+    const post = async (topic, data) => (await page.request.post(`${given.url}/ingest/${topic}`, { headers, data: Buffer.from(data) })).status();
+    assert.equal(await post('kitchen/light', 'on'), 403);
+    await page.getByText('Denied: the sender may not publish').waitFor();
+    assert.equal(await post('boiler/mode', 'eco'), 204);
+    await page.answer('^The first message from boiler has arrived');
+    say('arrived');
+    const found = await inspect(page, 'add-device');
+    say('heard');
+
+    await page.link('Broker').click();
+    await page.getByRole('region', { name: 'Topics' }).getByRole('listitem').filter({ hasText: /mode\s+eco/ }).waitFor();
+    await page.getByText('kitchen/light was denied: the topic belongs to the device kitchen').waitFor();
+    say('broker');
+
+    await page.link('Device types').click();
+    await page.link('generic').click();
+    await page.getByText('1 message tried. None fails, and none would change.').waitFor();
+    const draft = { own: ['{device}/#'], children: {}, up: [{ topic: '{device}/probes/{child}' }, { decode: 'json' }] };
+    await page.getByRole('textbox', { name: 'The type, as JSON' }).fill(JSON.stringify(draft));
+    await page.getByText('1 message tried. 1 fails, and 1 would change.').waitFor();
+    say('tried');
+    found.push(...(await inspect(page, 'type')));
+    await page.button('Save').click();
+    await page.answer('^generic is in effect.$');
+    say('saved');
+
+    assert.deepEqual([await post('boiler/mode', 'eco'), await post('boiler/probes/top', '{"level": 3}')], [204, 204]);
+    await page.at('/devices/boiler/messages');
+    await page.getByText('Not decoded:').waitFor();
+    await page.link('Children').click();
+    await page.link('top').click();
+    await page.answer('^Level was 3 at boiler~top');
+    assert.deepEqual([...found, ...page.errors], []);
+  },
+};

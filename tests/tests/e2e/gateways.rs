@@ -1,0 +1,340 @@
+//! Tests gateways, their children and the dialects: with the real clients, and with scripts for what those never send.
+
+use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use drover_proto::admin::authentication::Kind;
+use drover_proto::admin::{
+    CommandState, GetDeviceRequest, Message, Property, PutDefinitionRequest, SendCommandRequest,
+    Thumbprints,
+};
+use drover_tests::certificates::Identity;
+use drover_tests::clients::Admin;
+use drover_tests::clients::broker::{self, Client, PASSWORD};
+use drover_tests::https::Https;
+use drover_tests::nodes::Nodes;
+use drover_tests::programs::{self, Running};
+use drover_tests::until;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+/// A hub with a rule that answers a high temperature with the command `cooler`.
+async fn hub_with_rule() -> Result<Nodes> {
+    let nodes = Nodes::start(1).await?;
+    let rule =
+        ["rules", "put", "warm", "--when", "temperature > 25", "--alarm", "high", "--enable"];
+    nodes.drover(0, &[&rule[..], &["--command", r#"{"cooler":-5}"#]].concat()).await?;
+    Ok(nodes)
+}
+
+/// Runs a client that reports a `model`, and sends `temperature` until the rule's command arrives. Then changes its twin.
+async fn whole_way(nodes: &Nodes, client: &mut Command, device: &str) -> Result<()> {
+    let admin = nodes.admin(0)?;
+    let mut client = Running::start(client.current_dir(nodes.folder()))?;
+    assert_eq!(client.says("command").await.context(device.to_owned())?, "-5");
+    let states = async || {
+        let mailbox = admin.mailbox(device).await.unwrap_or_default();
+        mailbox.iter().map(drover_proto::admin::Command::state).collect::<Vec<_>>()
+    };
+    until(device, states, |states| states == &[CommandState::Completed]).await;
+    let readings = nodes.drover(0, &["readings", device]).await?;
+    ensure!(readings.contains("temperature"), "{device}: {readings}");
+    until(device, async || reported(&admin, device).await, |it| !it["model"].is_null()).await;
+    admin.patch_desired(device, &json!({"interval": 7})).await?;
+    assert_eq!(client.says("desired").await.context(device.to_owned())?, "7");
+    Ok(())
+}
+
+/// A script that has a Python environment of its own.
+fn python_in(environment: &str, script: &str) -> Command {
+    let mut python = Command::new(programs::clients().join(environment).join("bin/python"));
+    python.arg("-u").arg(programs::checkout().join("tests/clients/gateways").join(script));
+    python
+}
+
+async fn create_with_token(nodes: &Nodes, id: &str) -> Result<()> {
+    let create = ["devices", "create", id, "--type", "thingsboard", "--token", PASSWORD];
+    nodes.drover(0, &create).await.map(drop)
+}
+
+async fn put(admin: &Admin, kind: &str, name: &str, document: Value) -> Result<()> {
+    let (kind, name, document) = (kind.to_owned(), name.to_owned(), document.to_string());
+    let request = PutDefinitionRequest { kind, name, document, if_match: String::new() };
+    admin.definitions.clone().put_definition(request).await?;
+    Ok(())
+}
+
+/// Sends a command whose id is also its body.
+async fn send(admin: &Admin, device: &str, name: &str, id: &str) -> Result<()> {
+    let request = SendCommandRequest {
+        device_id: device.to_owned(),
+        message_id: id.to_owned(),
+        body: id.into(),
+        application_properties: vec![Property { key: "name".into(), value: Some(name.into()) }],
+        ..SendCommandRequest::default()
+    };
+    admin.commands.clone().send_command(request).await?;
+    Ok(())
+}
+
+async fn until_state(admin: &Admin, device: &str, id: &str, state: CommandState) {
+    let look = async || admin.command(device, id).await.ok().map(|command| command.state());
+    until(&format!("command {id} to be {state:?}"), look, |seen| *seen == Some(state)).await;
+}
+
+/// `None`: there is no such device.
+async fn is_connected(admin: &Admin, id: &str) -> Option<bool> {
+    let request = GetDeviceRequest { id: id.to_owned() };
+    Some(admin.devices.clone().get_device(request).await.ok()?.into_inner().connected)
+}
+
+async fn reported(admin: &Admin, device: &str) -> Value {
+    let section = admin.twin(device).await.ok().and_then(|twin| twin.reported);
+    section.and_then(|it| it.properties.parse().ok()).unwrap_or_default()
+}
+
+async fn telemetry(admin: &Admin, device: &str) -> Result<Vec<Message>> {
+    let mut messages = admin.messages_of(device).await?;
+    messages.retain(|message| message.source == "telemetry");
+    Ok(messages)
+}
+
+async fn last_body(admin: &Admin, device: &str) -> Result<Value> {
+    Ok(serde_json::from_slice(&telemetry(admin, device).await?.pop().context("no message")?.body)?)
+}
+
+async fn last_error(admin: &Admin, device: &str) -> Result<String> {
+    let properties = telemetry(admin, device).await?.pop().context("no message")?.system_properties;
+    let error = properties.into_iter().find(|property| property.key == "mqtt-decode-error");
+    Ok(error.and_then(|error| error.value).unwrap_or_default())
+}
+
+/// The next message as `TOPIC PAYLOAD`. It is acknowledged.
+async fn next(client: &mut Client) -> Result<String> {
+    let message = client.receive().await?;
+    Ok(format!("{} {}", message.topic, message.text()))
+}
+
+#[tokio::test]
+async fn the_clients_of_thingsboard_aws_and_sparkplug_get_readings_twins_and_commands() -> Result<()>
+{
+    let nodes = hub_with_rule().await?;
+    let port = nodes.mqtt(0).port().to_string();
+    create_with_token(&nodes, "meter").await?;
+    let mut thingsboard = python_in("thingsboard", "thingsboard_device.py");
+    whole_way(&nodes, thingsboard.args([&port, PASSWORD]), "meter").await?;
+
+    let identity = Identity::self_signed("thing")?;
+    let thumbprints = Thumbprints { primary: identity.sha256()?, secondary: String::new() };
+    nodes.admin(0)?.create_device_with("thing", Kind::SelfSigned(thumbprints)).await?;
+    nodes.drover(0, &["twins", "patch", "thing", "--tags", r#"{"deviceType":"aws"}"#]).await?;
+    let (certificate, key) = identity.write(nodes.folder(), "thing")?;
+    let mut aws = programs::python("gateways/aws_thing.py");
+    aws.arg(nodes.mqtts(0).port().to_string()).args([nodes.ca(), certificate, key]);
+    whole_way(&nodes, &mut aws, "thing").await?;
+
+    broker::create_device(&nodes, "plant:python", "sparkplug").await?;
+    let mut python = programs::python("gateways/sparkplug_node.py");
+    whole_way(&nodes, python.args([&port, PASSWORD]), "plant:python~oven").await?;
+    broker::create_device(&nodes, "plant:tahu", "sparkplug").await?;
+    let mut tahu = programs::node("gateways/sparkplug_node.js");
+    whole_way(&nodes, tahu.args([&port, PASSWORD]), "plant:tahu").await
+}
+
+/// A gateway without a dialect: `{child}` in its rows names the children.
+fn bus() -> Value {
+    json!({
+        "own": ["bus/{device}/#"], "children": {"createAtMost": 2},
+        "up": [
+            {"topic": "bus/{device}/up/{child}", "to": ["readings", "reported"]},
+            {"topic": "bus/{device}/online/{child}", "decode": "text", "to": ["presence"]},
+            {"topic": "bus/{device}/re/{child}", "to": ["reply"], "id": "id", "error": "IS_DEFINED($body.error)"},
+        ],
+        "down": {
+            "set": {"topic": "bus/{device}/down/{child}/set", "encode": "text", "desired": "level"},
+            "beep": {"topic": "bus/{device}/down/{child}/beep", "encode": "text", "qos": 0},
+            "ask": {"topic": "bus/{device}/down/{child}/ask/{id}", "encode": "text", "reply": true},
+            "poke": {"topic": "bus/{device}/down/{child}/poke", "encode": "text", "reply": true},
+        },
+    })
+}
+
+#[tokio::test]
+async fn a_gateway_has_children_within_its_limit_and_their_commands_end_as_their_rows_say()
+-> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let admin = nodes.admin(0)?;
+    put(&admin, "device-type", "bus", bus()).await?;
+    let login = broker::create_device(&nodes, "gw", "bus").await?;
+    let mut gateway = Client::connect(nodes.mqtt(0), &login).await?;
+    for child in ["a", "b b", "c", "d"] {
+        gateway.publish(&format!("bus/gw/up/{child}"), r#"{"level":1}"#).await?;
+    }
+    assert_eq!(last_body(&admin, "gw~b%20b").await?, json!({"level": 1}));
+    assert_eq!(reported(&admin, "gw~a").await, json!({"level": 1}));
+    assert_eq!(is_connected(&admin, "gw~a").await, Some(true));
+    assert_eq!(is_connected(&admin, "gw~c").await, None);
+    assert!(last_error(&admin, "gw").await?.contains("child d: it does not exist"));
+    assert_eq!(telemetry(&admin, "gw").await?.len(), 4, "the gateway keeps every message");
+
+    nodes.drover(0, &["devices", "disable", "gw~b%20b"]).await?;
+    gateway.publish("bus/gw/up/b b", r#"{"level":2}"#).await?;
+    assert!(last_error(&admin, "gw").await?.starts_with("child b b: "));
+    assert_eq!(telemetry(&admin, "gw~b%20b").await?.len(), 1);
+
+    // Both wait for the subscription.
+    admin.patch_desired("gw~a", &json!({"level": 5})).await?;
+    send(&admin, "gw~a", "beep", "b").await?;
+    gateway.subscribe("bus/gw/down/#", 1).await?;
+    assert_eq!(next(&mut gateway).await?, "bus/gw/down/a/set 5");
+    assert_eq!(next(&mut gateway).await?, "bus/gw/down/a/beep b");
+    until_state(&admin, "gw~a", "b", CommandState::Completed).await;
+    replies(&admin, &mut gateway).await?;
+
+    // Only the new connection repeats a command that was not acknowledged.
+    send(&admin, "gw~a", "set", "s").await?;
+    assert_eq!(gateway.receive_unacknowledged().await?.text(), "s");
+    let mut successor = Client::connect(nodes.mqtt(0), &login).await?;
+    gateway.until_closed().await?;
+    successor.subscribe("bus/gw/down/#", 1).await?;
+    successor.publish("bus/gw/up/a", r#"{"level":5}"#).await?;
+    assert_eq!(next(&mut successor).await?, "bus/gw/down/a/set s");
+    until_state(&admin, "gw~a", "s", CommandState::Completed).await;
+
+    successor.publish("bus/gw/online/a", "offline").await?;
+    assert_eq!(is_connected(&admin, "gw~a").await, Some(false));
+    successor.publish("bus/gw/online/a", "online").await?;
+    assert_eq!(is_connected(&admin, "gw~a").await, Some(true));
+    drop(successor);
+    until(
+        "the child to leave",
+        async || is_connected(&admin, "gw~a").await,
+        |it| *it == Some(false),
+    )
+    .await;
+    Ok(())
+}
+
+/// The child `a` has had one command before.
+async fn replies(admin: &Admin, gateway: &mut Client) -> Result<()> {
+    for (name, id) in [("ask", "q"), ("poke", "p1"), ("poke", "p2"), ("unknown", "u")] {
+        send(admin, "gw~a", name, id).await?;
+    }
+    assert_eq!(next(gateway).await?, "bus/gw/down/a/ask/2 q");
+    assert_eq!(next(gateway).await?, "bus/gw/down/a/poke p1");
+    gateway.publish("bus/gw/re/a", r#"{"id":2,"error":"busy"}"#).await?;
+    assert_eq!(admin.command("gw~a", "q").await?.state(), CommandState::Rejected);
+    assert_eq!(admin.command("gw~a", "p1").await?.state(), CommandState::Locked);
+    gateway.publish("bus/gw/re/a", "{}").await?;
+    assert_eq!(next(gateway).await?, "bus/gw/down/a/poke p2");
+    gateway.publish("bus/gw/re/a", "{}").await?;
+    until_state(admin, "gw~a", "p2", CommandState::Completed).await;
+    until_state(admin, "gw~a", "u", CommandState::Rejected).await;
+
+    let answering = async {
+        let call = gateway.receive().await?;
+        let id = call.topic.rsplit('/').next().context("no id")?;
+        gateway.publish("bus/gw/re/a", json!({"id": id, "level": 3}).to_string()).await
+    };
+    let calling = admin.invoke_within("gw~a", "ask", "1", drover_tests::PATIENCE);
+    let (answer, answered) = tokio::join!(calling, answering);
+    answered?;
+    assert_eq!(answer?.payload.parse::<Value>()?["level"], 3);
+    Ok(())
+}
+
+const CODEC: &str = "
+function decodeUplink(input) { return { data: { level: input.bytes[0], port: input.fPort } }; }
+function encodeDownlink(input) { return { bytes: [input.data], fPort: 9 }; }";
+
+#[tokio::test]
+async fn lorawan_sensors_use_the_codecs_of_their_own_types() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let admin = nodes.admin(0)?;
+    put(&admin, "codec", "probe", json!({ "javascript": CODEC })).await?;
+    let probe = json!({"up": [{"decode": "js:probe"}], "down": {"*": {"encode": "js:probe"}}});
+    put(&admin, "device-type", "probe", probe).await?;
+    let server = json!({
+        "dialect": "chirpstack", "own": ["application/#"], "owner": "chirpstack",
+        "children": {"types": {"Probe": "probe"}},
+    });
+    put(&admin, "device-type", "chirpstack", server).await?;
+    let login = broker::create_device(&nodes, "chirpstack", "chirpstack").await?;
+    let (eui, sensor) = ("0102030405060708", "chirpstack~0102030405060708");
+    let topic = format!("application/farm/device/{eui}");
+    let mut server = Client::connect(nodes.mqtt(0), &login).await?;
+    let up = json!({
+        "deviceInfo": {"deviceProfileName": "Probe"}, "fPort": 2, "data": "Kg==", "rxInfo": [{"rssi": -60}],
+    });
+    server.publish(&format!("{topic}/event/up"), up.to_string()).await?;
+    assert_eq!(last_body(&admin, sensor).await?, json!({"level": 42, "port": 2, "rssi": -60}));
+    server.disconnect().await?;
+
+    // The command reaches a new connection before the sensor's next uplink.
+    send(&admin, sensor, "interval", "7").await?;
+    let mut server = Client::connect(nodes.mqtt(0), &login).await?;
+    server.subscribe("$share/chirpstack/application/+/device/+/command/+", 1).await?;
+    let down = server.receive().await?;
+    let (down_topic, down) = (down.topic.clone(), down.json()?);
+    assert_eq!(down_topic, format!("{topic}/command/down"));
+    assert_eq!((&down["data"], &down["fPort"]), (&json!("Bw=="), &json!(9)));
+    let lock = async || admin.command(sensor, "7").await.map(|it| (it.locked_until, it.expires));
+    until("a lock until the expiry", lock, |it| it.as_ref().is_ok_and(|it| it.0 == it.1)).await?;
+    let sent = json!({"queueItemId": down["id"]});
+    server.publish(&format!("{topic}/event/txack"), sent.to_string()).await?;
+    assert_eq!(admin.command(sensor, "7").await?.state(), CommandState::Completed);
+
+    broker::create_device(&nodes, "things", "ttn").await?;
+    let mut webhook = Https::connect(nodes.https(0), &nodes.tls()?).await?;
+    let login = format!("Authorization: Basic {}", STANDARD.encode(format!("things:{PASSWORD}")));
+    for level in [1, 2] {
+        let message =
+            json!({"f_port": 1, "frm_payload": "Kg==", "decoded_payload": {"level": level}});
+        let up =
+            json!({"end_device_ids": {"dev_eui": "00000000000000AB"}, "uplink_message": message});
+        let answer =
+            webhook.ask("POST /ingest/things/up", &[&login], up.to_string().as_bytes()).await?;
+        assert_eq!(answer.outcome(), (204, ""));
+        assert_eq!(last_body(&admin, "things~00000000000000ab").await?, json!({ "level": level }));
+    }
+    Ok(())
+}
+
+/// These clients are large. `make large-clients` installs and runs them.
+mod large {
+    use super::*;
+
+    fn is_installed(file: &str) -> bool {
+        let is_installed = programs::clients().join(file).exists();
+        if !is_installed {
+            drover_chaos::skip::report("the gateways are not installed: run `make large-clients`");
+        }
+        is_installed
+    }
+
+    #[tokio::test]
+    async fn a_modbus_register_rises_and_a_rule_writes_another_through_thingsboard_gateway()
+    -> Result<()> {
+        if !is_installed("thingsboard-gateway/installed.txt") {
+            return Ok(());
+        }
+        let nodes = hub_with_rule().await?;
+        create_with_token(&nodes, "hall").await?;
+        let mut gateway = python_in("thingsboard-gateway", "thingsboard_modbus.py");
+        gateway.arg(nodes.mqtt(0).port().to_string()).arg(PASSWORD);
+        whole_way(&nodes, &mut gateway, "hall~Boiler%201").await
+    }
+
+    #[tokio::test]
+    async fn the_devices_of_zigbee2mqtt_get_readings_twins_and_commands() -> Result<()> {
+        if !is_installed("zigbee2mqtt/installed.json") {
+            return Ok(());
+        }
+        let nodes = hub_with_rule().await?;
+        broker::create_device(&nodes, "zigbee2mqtt", "zigbee2mqtt").await?;
+        let mut bridge = programs::node("gateways/zigbee_bridge.js");
+        bridge.env("NODE_PATH", programs::clients().join("zigbee2mqtt/node_modules"));
+        bridge.arg(nodes.mqtt(0).port().to_string()).arg(PASSWORD);
+        whole_way(&nodes, &mut bridge, "zigbee2mqtt~0x00124b0012345678").await
+    }
+}
