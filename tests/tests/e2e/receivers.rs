@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, ensure};
 use drover_tests::clients::Device;
+use drover_tests::clients::broker::CALM;
 use drover_tests::needs;
 use drover_tests::nodes::Nodes;
 use drover_tests::receivers::{Kafka, Mosquitto, Postgres};
@@ -76,7 +77,7 @@ fn without_repeats(events: impl Iterator<Item = (String, String, i64)>) -> Arriv
 #[tokio::test]
 async fn postgresql_has_each_message_once_when_nodes_and_the_database_are_killed() -> Result<()> {
     needs!("postgres", "psql");
-    let mut nodes = Nodes::start(3).await?;
+    let mut nodes = Nodes::start_with(3, &CALM).await?;
     let mut database = Postgres::start().await?;
     put(&nodes, "sql", &database.arguments("readings")).await?;
     let mut fleet = Fleet::new(&nodes).await?;
@@ -108,7 +109,7 @@ async fn postgresql_has_each_message_once_when_nodes_and_the_database_are_killed
 #[tokio::test]
 async fn another_broker_gets_all_messages_in_order_when_it_and_a_node_end() -> Result<()> {
     needs!("mosquitto", "mosquitto_pub");
-    let mut nodes = Nodes::start(3).await?;
+    let mut nodes = Nodes::start_with(3, &CALM).await?;
     let mut broker = Mosquitto::start().await?;
     let (filter, format) = ("plant/#", "%t %p %P");
     let mut reader = broker.subscribe(filter, format).await?;
@@ -143,7 +144,7 @@ async fn another_broker_gets_all_messages_in_order_when_it_and_a_node_end() -> R
 
 #[tokio::test]
 async fn kafka_gets_all_messages_in_order_behind_a_login_as_event_hubs_has_it() -> Result<()> {
-    let mut nodes = Nodes::start(3).await?;
+    let mut nodes = Nodes::start_with(3, &CALM).await?;
     let kafka = Kafka::start("telemetry").await?;
     put(&nodes, "kafka", &kafka.arguments("telemetry")).await?;
     let mut fleet = Fleet::new(&nodes).await?;
