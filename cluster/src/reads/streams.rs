@@ -51,8 +51,9 @@ impl Read for ReadStream {
 
     async fn serve(&self, view: &ShardView<'_>) -> Response<StreamPage> {
         let mut rest = *self;
-        // Each attempt begins where the last one ended, so unwanted items are skipped only once.
-        let read = || view.run(&rest).inspect(|page| rest.from = page.next);
+        // Each attempt begins where the last one ended, so unwanted items are skipped only once. It never begins earlier: the
+        // reader may come from a follower that has applied more than this leader.
+        let read = || view.run(&rest).inspect(|page| rest.from = rest.from.max(page.next));
         let is_empty = |page: &StreamPage, end| page.messages.is_empty() && page.next >= end;
         view.long_poll(self.limits.wait_ms, |growth| growth.messages, read, is_empty).await
     }
@@ -86,7 +87,7 @@ pub struct StreamState {
     pub erased: Option<CutCount>,
 }
 
-#[derive(Debug, Encode, Decode)]
+#[derive(Debug, Clone, Encode, Decode)]
 pub(crate) struct GetStreamState;
 
 impl Read for GetStreamState {
