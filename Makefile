@@ -56,7 +56,7 @@ e2e: clients ## run the tests of whole processes: make e2e ARGS=failover
 	$(LINTED) build --workspace --profile test --bin drover --example drover-newer
 	$(NEXTEST) --test e2e $(ARGS)
 
-large-clients: build ## install and run the clients that are too large for `make test`: JDBC, Go, ODBC, DuckDB
+large-clients: build ## install and run the clients that are too large for `make test`: JDBC, Go, ODBC, DuckDB, gateways, Home Assistant, Node-RED
 	@.ci/setup large
 	$(NEXTEST) --test e2e --ignore-default-filter ::large::
 

@@ -19,6 +19,7 @@
 pub mod amqp;
 #[cfg(feature = "sim")]
 pub mod bench;
+pub mod broker;
 pub mod command;
 pub mod disk;
 pub mod faketime;

@@ -22,6 +22,7 @@ mod presence;
 mod queries;
 mod requests;
 mod retention;
+mod subscriptions;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -293,6 +294,27 @@ async fn a_reader_at_the_end_of_a_stream_is_woken_by_the_next_message() {
     let (page, stored) = tokio::join!(waiting, session.append(vec![message("a")]));
     assert_eq!(stored, Ok(Offset::new(2)));
     assert_eq!(page.expect("a page").messages.len(), 1);
+}
+
+/// A reader is ahead of the leader if a follower has applied an entry first.
+#[tokio::test(start_paused = true)]
+async fn a_reader_beyond_the_end_of_a_stream_gets_no_earlier_message() {
+    let Node { cluster, .. } = start_in_memory(1).await.remove(0);
+    let device = id("pump-7");
+    create(&cluster, &device).await;
+    let (session, _queue) = open(&cluster, &device).await;
+    let from = session.append(vec![message("a")]).await.expect("stored").plus(3);
+    let limits = ReadLimits { wait_ms: 30_000, ..PAGE };
+    let waiting = Box::pin(cluster.read_stream(shard(&cluster, &device), from, limits));
+    let growing = Box::pin(async {
+        for text in ["b", "c", "d"] {
+            session.append(vec![message(text)]).await.expect("stored");
+        }
+    });
+    let (page, ()) = tokio::join!(waiting, growing);
+    let page = page.expect("a page");
+    let offsets: Vec<_> = page.messages.iter().map(|stored| stored.offset).collect();
+    assert_eq!((offsets, page.next), (vec![from], from.next()));
 }
 
 #[tokio::test]

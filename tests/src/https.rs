@@ -6,13 +6,11 @@ use anyhow::{Context, Result};
 use drover_chaos::mqtt::link::Tls;
 use drover_chaos::sas;
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufStream};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::time::timeout;
 
+use crate::Stream;
 use crate::clients::{ANSWER_TIMEOUT, HOST};
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// A kept connection of a device or of a storage client.
 pub struct Https {

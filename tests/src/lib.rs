@@ -15,11 +15,16 @@ pub mod websocket;
 use std::fmt::Debug;
 use std::time::Duration;
 
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep};
 
 /// Time for a condition on a machine whose two cores are busy with other tests.
 pub const PATIENCE: Duration = Duration::from_mins(1);
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// A connection over TCP, TLS or a WebSocket.
+trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
 
 /// Calls `look` until `is_met` accepts the state, and returns that state. Tests wait for conditions, never for a duration. After
 /// a time-out, the panic shows the last state.

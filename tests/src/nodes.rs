@@ -22,7 +22,9 @@ use crate::{PATIENCE, PAUSE, until_ok};
 /// Without the port for AMQP. Those follow the other ports of all nodes.
 const PORTS_A_NODE: u16 = 7;
 /// Enough to test spreading and forwarding, and few enough that three nodes start in a second or two.
-const SHARDS: u32 = 4;
+pub const SHARDS: u32 = 4;
+/// Twice the default timers, for clusters of several nodes. Other tests may stall a node, and an election would close connections.
+const ELECTIONS: [(&str, &str); 2] = [("raft.election_min", "1s"), ("raft.election_max", "1500ms")];
 
 /// A cluster of real processes.
 pub struct Nodes {
@@ -161,7 +163,8 @@ impl Nodes {
     fn prepare_as(count: usize, settings: &[(&str, &str)], build: Build) -> Result<Self> {
         let folder = TempDir::with_prefix("drover-test-")?;
         let base = prepare_folder(folder.path(), count, build)?;
-        let settings: Vec<_> = settings.iter().map(|(key, value)| variable(key, value)).collect();
+        let settings = ELECTIONS.iter().filter(|_| count > 1).chain(settings);
+        let settings: Vec<_> = settings.map(|(key, value)| variable(key, value)).collect();
         let node = |number: usize| Node {
             home: folder.path().join(format!("node-{number}")),
             ports: base + (number - 1) as u16 * PORTS_A_NODE,

@@ -4,12 +4,10 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result, bail, ensure};
 use drover_chaos::mqtt::link::Tls;
-use tokio::io::{
-    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex,
-    split,
-};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::time::timeout;
 
+use crate::Stream;
 use crate::clients::{ANSWER_TIMEOUT, HOST};
 
 pub const PATH: &str = "/$iothub/websocket";
@@ -26,9 +24,6 @@ pub enum Opcode {
     Ping = 9,
     Pong = 10,
 }
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// An upgraded connection.
 pub struct WebSocket {

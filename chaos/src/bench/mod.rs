@@ -7,6 +7,7 @@
 mod amqp;
 mod analysis;
 mod beside;
+mod broker;
 mod commands;
 mod console;
 mod definitions;
@@ -128,6 +129,18 @@ pub enum Row {
     Campaign,
     /// Memory of the nodes while an image of 2 GB is uploaded and served.
     Image,
+    /// 100 devices publish on their own topics, with and without a persistent subscriber, beside Azure's dialect and NATS.
+    Owned,
+    /// The same with 100,000 offline sessions that have subscribed to these topics.
+    Sessions,
+    /// Telemetry as JSON, CBOR and Sparkplug B.
+    Decoders,
+    /// One publisher and 5,000 subscribers at one node, beside mosquitto.
+    Broadcast,
+    /// Memory of 10,000 idle devices: in Azure's dialect, and at the broker with and without three filters.
+    Filters,
+    /// A million retained messages: memory, a subscription to all, and the latency of telemetry meanwhile.
+    Retained,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -208,6 +221,7 @@ impl Sitting {
         hub::all(&mut sitting).await;
         https::all(&mut sitting).await;
         amqp::all(&mut sitting).await;
+        broker::all(&mut sitting).await;
         registrations::all(&mut sitting).await;
         commands::all(&mut sitting).await;
         queries::all(&mut sitting).await;

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::broker::{publishing, retained, subscribing};
 use super::figures::{Figure, Figures, System};
 use super::{Row, amqp, analysis, console, firmware, https, jobs, registrations, rules, sealing};
 
@@ -45,6 +46,8 @@ pub fn markdown(figures: &Figures) -> String {
         .into_iter()
         .chain(cost_claims(figures))
         .chain(amqp_claims(figures))
+        .chain(publishing_claims(figures))
+        .chain(subscribing_claims(figures))
         .chain(query_claims(figures))
         .chain(analysis_claims(figures))
         .chain(device_time_claims(figures))
@@ -157,6 +160,75 @@ fn amqp_claims(figures: &Figures) -> [Claim; 5] {
         claim(waiting, AtMost(1.0), Row::Consumer, amqp::DELAYS),
         idle("idle AMQP device to MQTT", 1.5, amqp::IDLE_ALONE),
         idle("idle device on a shared AMQP connection to MQTT", 0.5, amqp::IDLE_SHARED),
+    ]
+}
+
+/// Claims about publishers of the MQTT broker.
+fn publishing_claims(figures: &Figures) -> [Claim; 7] {
+    use Row::{Decoders, Owned, Sessions};
+    use publishing::{AZURE, CBOR, JSON, Metrics, OWNED, SPARKPLUG, SUBSCRIBED};
+    let ours = |row, [rate, _]: Metrics| figures.get(row, System::Drover3, rate);
+    let ratio = |what, bound, over: Option<f64>, under: Option<f64>| {
+        let value = over.zip(under).map(|(over, under)| over / under);
+        Claim { what, bar: Bar::AtLeast(bound), value, unit: " ×" }
+    };
+    let claim =
+        |what, bound, row, over, under| ratio(what, bound, ours(row, over), ours(row, under));
+    let nats = figures.get(Owned, System::Nats, SUBSCRIBED[0]);
+    [
+        ratio(
+            "100 publishers to a persistent subscriber, to NATS",
+            2.0,
+            ours(Owned, SUBSCRIBED),
+            nats,
+        ),
+        claim("a device's own topic to Azure's dialect", 0.9, Owned, OWNED, AZURE),
+        claim("the same with a subscriber to #", 0.6, Owned, SUBSCRIBED, AZURE),
+        claim(
+            "100,000 offline sessions: own topic to Azure's dialect",
+            0.9,
+            Sessions,
+            OWNED,
+            AZURE,
+        ),
+        claim("100,000 offline sessions: with a subscriber to #", 0.6, Sessions, SUBSCRIBED, AZURE),
+        claim("telemetry from CBOR to JSON", 0.7, Decoders, CBOR, JSON),
+        claim("telemetry from Sparkplug to JSON", 0.7, Decoders, SPARKPLUG, JSON),
+    ]
+}
+
+/// Claims about subscribers of the MQTT broker, and about its retained messages.
+fn subscribing_claims(figures: &Figures) -> [Claim; 7] {
+    let delivered = |what, metric| {
+        let get = |system| figures.get(Row::Broadcast, system, metric);
+        let value = get(System::Drover1).zip(get(System::Mosquitto)).map(|(ours, its)| ours / its);
+        Claim { what, bar: Bar::AtLeast(1.0), value, unit: " ×" }
+    };
+    let [azure, bare, filters] =
+        subscribing::IDLE.map(|metric| figures.get(Row::Filters, System::Drover3, metric));
+    let more = |what, other: Option<f64>| {
+        let value = filters.zip(other).map(|(filters, other)| filters - other);
+        Claim { what, bar: Bar::AtMost(1.0), value, unit: " KB" }
+    };
+    let slowed = |what, metric| {
+        let get = |metric| figures.get(Row::Retained, System::Drover3, metric);
+        let value = get(metric).zip(get(retained::QUIET)).map(|(with, without)| with / without);
+        Claim { what, bar: Bar::AtMost(2.0), value, unit: " ×" }
+    };
+    [
+        delivered(
+            "deliveries to 5,000 subscribers at QoS 0, to mosquitto",
+            subscribing::DELIVERED[0],
+        ),
+        delivered("the same at QoS 1", subscribing::DELIVERED[1]),
+        more("idle device with three filters, more than in Azure's dialect", azure),
+        more("idle device with three filters, more than without", bare),
+        slowed(
+            "p99 of an acknowledgement with a million retained messages, to without",
+            retained::STORED,
+        ),
+        slowed("the same while they are stored", retained::STORING),
+        slowed("the same while a subscriber gets them all", retained::READING),
     ]
 }
 

@@ -91,7 +91,7 @@ impl Run {
         if self.lying_disks {
             // This run only counts lost messages. It must not wait for commands, campaigns and offsets that the hub has lost.
             (plan.workload.recipients, plan.workload.has_rollouts) = (0, false);
-            plan.workload.has_amqp = false;
+            (plan.workload.has_amqp, plan.workload.has_broker) = (false, false);
         }
         Plan {
             is_single: self.single,

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::plan::{Plan, Target};
 use crate::nodes::Nodes;
+use crate::peers::until_ok;
 
 /// A restarted node must serve within this time.
 const RETURN_TIMEOUT: Duration = Duration::from_mins(1);
@@ -37,14 +38,9 @@ pub(super) async fn run(
         if begin.elapsed() + fault.down >= plan.duration {
             break;
         }
-        let status = nodes.admin().status().await.context("before a kill")?;
-        let node = match fault.target {
-            Target::Node(node) => node,
-            Target::LeaderOf(shard) => {
-                let leader = leader_of(&status, shard).with_context(|| format!("shard {shard}"))?;
-                usize::try_from(leader)? - 1
-            }
-        };
+        // A shard has no leader during a hand-over, and each restart causes some.
+        let look = async || aim(nodes, fault.target).await;
+        let (node, status) = until_ok("a kill has its target", RETURN_TIMEOUT, look).await?;
         let number = node as u32 + 1;
         nodes.check_alive()?;
         let at_ms = begin.elapsed().as_millis() as u64;
@@ -64,6 +60,19 @@ pub(super) async fn run(
     }
     sleep(plan.duration.saturating_sub(begin.elapsed())).await;
     Ok(kills)
+}
+
+/// The node to kill, counted from 0, and the status that it was chosen by.
+async fn aim(nodes: &Nodes, target: Target) -> anyhow::Result<(usize, ClusterStatus)> {
+    let status = nodes.admin().status().await?;
+    let node = match target {
+        Target::Node(node) => node,
+        Target::LeaderOf(shard) => {
+            let leader = leader_of(&status, shard).with_context(|| format!("shard {shard}"))?;
+            usize::try_from(leader)? - 1
+        }
+    };
+    Ok((node, status))
 }
 
 fn leader_of(status: &ClusterStatus, shard: u32) -> Option<u32> {

@@ -2,7 +2,7 @@
 //!
 //! [`plan`] draws a run from a seed. [`device`] is a device that only sends. [`talk`] runs commands and methods ([`recipient`],
 //! [`backend`], [`caller`]), and [`rollouts`] campaigns and jobs. A [`gateway`] sends over AMQP, and [`consumers`] read at the
-//! Event Hubs endpoint.
+//! Event Hubs endpoint. [`brokered`] has the clients of the broker, which only [`crate::run`] turns on.
 //! [`faults`] kills and restarts, [`readback`] reads what the cluster has kept, and [`report`] gives
 //! the verdict. The same seed gives the same timetable and the same devices, but real processes interleave differently each time.
 //!
@@ -10,6 +10,7 @@
 //! [`crate::run`] drop unsynced data, too.
 
 mod backend;
+mod brokered;
 mod caller;
 mod clock;
 mod consumers;
@@ -44,6 +45,7 @@ use crate::promises::p1_telemetry::Streams;
 use crate::promises::p3_commands::{self, Terms};
 use crate::promises::{Checked, Violation, p1_telemetry, p2_twin, p4_methods};
 use crate::rollouts::Record;
+use brokered::Brokered;
 use clock::Clock;
 use consumers::Consumers;
 use failover::Failover;
@@ -163,6 +165,7 @@ async fn check(
         rules: ruled::check(nodes, &kept.told, histories).await?,
         rollouts: crate::promises::rollouts::check(rolled, &kept.rollouts),
         amqp: Amqp { confirmed: talked.confirmed(), ..readers.consumers.check(&kept.events).await },
+        ..Checked::default()
     };
     Ok((checked, kept.streams))
 }
@@ -174,6 +177,7 @@ struct Devices {
     stop: watch::Sender<bool>,
     talk: Talk,
     rolling: Rolling,
+    brokered: Brokered,
     clock: Clock,
 }
 
@@ -182,23 +186,26 @@ impl Devices {
         let senders = Fleet { clean_session: false, ..nodes.fleet("kill-{n}") };
         nodes.admin().create_devices(&senders, 0..plan.devices).await?;
         let rolling = Rolling::start(plan, nodes).await?;
+        let brokered = Brokered::start(plan, nodes).await?;
         let (stop, stopped) = watch::channel(false);
         let senders = start_senders(plan, senders, clock.begin(), &stopped)?;
         let gateways = start_gateways(plan, nodes, clock.begin(), &stopped).await?;
         let talk = Talk::start(plan, nodes, clock).await?;
-        Ok(Self { senders, gateways, stop, talk, rolling, clock })
+        Ok(Self { senders, gateways, stop, talk, rolling, brokered, clock })
     }
 
     /// Call this after the faults. Waits until all clients have their answers, then checks the promises.
     async fn finish(mut self, plan: &Plan, nodes: &mut Nodes, readers: &Readers) -> Driven {
         let mut driven = Driven::default();
         driven.note(nodes.until_led(HEAL_TIMEOUT).await);
+        self.brokered.stop();
         let talked = driven.note(self.talk.finish().await);
         let told = self.stop.send(true);
         driven.note(told.context("every device has ended before it was told to"));
         let senders = driven.note(joined(&mut self.senders).await);
         let gateways = driven.note(joined(&mut self.gateways).await).unwrap_or_default();
         let rolled = driven.note(Box::pin(self.rolling.finish()).await).unwrap_or_default();
+        let broker = self.brokered.finish().await;
         driven.note(nodes.check_alive());
         let mut talked = talked.unwrap_or_default();
         if Duration::from_millis(plan.skew_ms) >= LOCK_MAX {
@@ -214,6 +221,7 @@ impl Devices {
                 check(plan, nodes, readers, &driven.histories, &talked, &rolled, self.clock).await;
             (driven.checked, driven.streams) = driven.note(checked).unwrap_or_default();
         }
+        driven.checked.broker = broker;
         for devices in &gateways {
             let amqp = &mut driven.checked.amqp;
             let count = if devices.len() == 1 {

@@ -22,6 +22,8 @@ pub struct Plan {
     pub has_rollouts: bool,
     /// Whether further devices send and get commands over AMQP, and consumers read at the Event Hubs endpoint.
     pub has_amqp: bool,
+    /// Whether clients of the broker publish and subscribe.
+    pub has_broker: bool,
     /// Messages a second from each device. All together are half of what two busy cores can do; more would only produce
     /// time-outs.
     pub rate: u32,
@@ -44,6 +46,7 @@ impl Plan {
             recipients: 12,
             has_rollouts: true,
             has_amqp: true,
+            has_broker: false,
             rate,
             // Nodes share our clock. The margin covers adjustments by `adjtime` during a run.
             skew_ms: 50,

@@ -174,7 +174,7 @@ impl fmt::Display for Report {
 
 impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Checked { telemetry, twins, commands, methods, routes, rules, rollouts, amqp } =
+        let Checked { telemetry, twins, commands, methods, routes, rules, rollouts, amqp, .. } =
             &self.checked;
         let lost = telemetry.lost;
         writeln!(
@@ -273,6 +273,7 @@ mod tests {
                     resumed: 1,
                     violations: Vec::new(),
                 },
+                ..Checked::default()
             },
             under_way_at_kills: 1,
             ..Findings::default()
@@ -301,7 +302,7 @@ mod tests {
     #[test]
     fn a_violation_of_any_promise_makes_a_run_invalid() {
         let broken = || vec![Violation::new("I-0", "a", "b")];
-        let breaks: [fn(&mut Checked) -> &mut Vec<Violation>; 8] = [
+        let breaks: [fn(&mut Checked) -> &mut Vec<Violation>; 9] = [
             |checked| &mut checked.telemetry.violations,
             |checked| &mut checked.twins.violations,
             |checked| &mut checked.commands.violations,
@@ -310,6 +311,7 @@ mod tests {
             |checked| &mut checked.rules.violations,
             |checked| &mut checked.rollouts.violations,
             |checked| &mut checked.amqp.violations,
+            |checked| &mut checked.broker.violations,
         ];
         for violations in breaks {
             let mut findings = busy();

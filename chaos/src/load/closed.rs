@@ -91,6 +91,11 @@ impl Connections {
         ensure!(!elapsed.is_zero(), "nothing was measured: {failed:?}");
         Ok(total.report(elapsed, failed))
     }
+
+    /// The requests of the last run, including those that were answered after its end.
+    pub fn sent(&self) -> u64 {
+        self.0.iter().map(|connection| connection.sent).sum()
+    }
 }
 
 #[derive(Clone, Copy)]

@@ -3,11 +3,12 @@
 //! The closed loop ([`closed`]) measures the highest throughput: each connection keeps a window full. The open loop ([`open`])
 //! measures latency at a fixed rate, counted from when a message should have been sent. [`idle`] only connects, and [`herd`]
 //! reconnects. [`amqp`] uses AMQP, [`https`] sends single requests, and [`downloads`] fetches files. [`commands`] and [`methods`] act as back ends for
-//! [`recipients`]. [`steady`] keeps sending while the cluster changes.
+//! [`recipients`]. [`steady`] keeps sending while the cluster changes. [`subscribers`] count what a broker delivers.
 //!
 //! The generator runs on one thread, beside the nodes that it measures. Downloads have a second one.
 
 pub mod amqp;
+mod binary;
 pub mod closed;
 pub mod commands;
 pub mod downloads;
@@ -21,6 +22,7 @@ pub mod recipients;
 pub mod report;
 mod request;
 pub mod steady;
+pub mod subscribers;
 
 pub use payload::Payload;
 pub(crate) use payload::Sensor;

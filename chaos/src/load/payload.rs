@@ -13,6 +13,8 @@ use rand::distr::Alphanumeric;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
+use super::binary;
+
 /// Hourly temperatures of one year, in hundredths of a degree Celsius.
 static SEATTLE: LazyLock<Vec<f64>> = LazyLock::new(|| {
     let lines = include_str!("../../../tests/data/seattle-temps.csv").lines();
@@ -27,7 +29,7 @@ const FAULT_HEAT: i32 = 1_500;
 const MEMBERS: [&str; 4] =
     [r#"{"temperature":"#, r#","humidity":"#, r#","pressure":"#, r#","battery":"#];
 
-/// The content of a body. All bodies are JSON objects.
+/// The content of a body. It is a JSON object, unless the variant names another format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Payload {
     /// Temperature, humidity, pressure and battery voltage: about 73 bytes.
@@ -39,6 +41,10 @@ pub enum Payload {
     WithTimeAndId,
     /// One random string, in a body of this many bytes.
     Random(usize),
+    /// The default content as a map of CBOR.
+    Cbor,
+    /// The default content as metrics of Sparkplug B. The first body is the birth.
+    Sparkplug,
 }
 
 /// Generates the bodies of one device.
@@ -50,6 +56,8 @@ pub(crate) struct Sensor {
     pressure_pa: i32,
     battery_mv: i32,
     body: Vec<u8>,
+    /// The number of binary bodies so far.
+    count: usize,
 }
 
 impl Sensor {
@@ -63,6 +71,7 @@ impl Sensor {
             battery_mv: random.random_range(3_300..4_100),
             random,
             body: Vec::new(),
+            count: 0,
         }
     }
 
@@ -90,42 +99,67 @@ impl Sensor {
             self.body.extend((&mut self.random).sample_iter(Alphanumeric).take(length));
             return self.body.write_all(br#""}"#);
         }
+        if matches!(self.payload, Payload::Cbor | Payload::Sparkplug) {
+            return self.write_binary(time);
+        }
         self.write_readings(MEMBERS)?;
         if self.payload != Payload::Readings {
             write!(self.body, r#","time":"{}""#, rfc_3339(time))?;
         }
         if self.payload == Payload::WithTimeAndId {
-            let (first, second, third, fourth, fifth): (u32, u16, u16, u16, u64) =
-                self.random.random();
-            let (third, fourth, fifth) = (third >> 4, (fourth >> 2) | 0x8000, fifth >> 16);
-            write!(
-                self.body,
-                r#","messageId":"{first:08x}-{second:04x}-4{third:03x}-{fourth:04x}-{fifth:012x}""#
-            )?;
+            self.body.extend(br#","messageId":""#);
+            write_uuid(&mut self.random, &mut self.body)?;
+            self.body.push(b'"');
         }
         self.body.write_all(b"}")
     }
 
+    fn write_binary(&mut self, time: LogTime) -> io::Result<()> {
+        let readings = self.next_readings();
+        let readings =
+            readings.map(|(value, decimals)| value as f32 / 10_f32.powi(decimals.into()));
+        let (mut id, mut text) = ([0; 36], [0; 24]);
+        write_uuid(&mut self.random, &mut id[..])?;
+        if self.payload == Payload::Cbor {
+            write!(&mut text[..], "{}", rfc_3339(time))?;
+            binary::cbor(&mut self.body, readings, &text, &id);
+        } else {
+            binary::sparkplug(&mut self.body, self.count, readings, time, &id);
+        }
+        self.count += 1;
+        Ok(())
+    }
+
     /// Formats integers, which is faster than formatting floats. All values are positive.
     fn write_readings(&mut self, prefixes: [&str; 4]) -> io::Result<()> {
+        for (prefix, (value, decimals)) in prefixes.into_iter().zip(self.next_readings()) {
+            write!(self.body, "{prefix}{value}")?;
+            self.body.insert(self.body.len() - usize::from(decimals), b'.');
+        }
+        Ok(())
+    }
+
+    /// Each reading as its digits, and the number of its decimals.
+    fn next_readings(&mut self) -> [(i32, u8); 4] {
         self.minute += 1;
         let [from, to] = [0, 1].map(|next| SEATTLE[(self.minute / 60 + next) % SEATTLE.len()]);
         let air = (from + (to - from) * (self.minute % 60) as f64 / 60.0) as i32;
         let heat = if self.minute % FAULT_EVERY_MINUTES < FAULT_MINUTES { FAULT_HEAT } else { 0 };
         let mut noise = |most: i32| self.random.random_range(-most..=most);
         self.pressure_pa = (self.pressure_pa + noise(3)).clamp(95_000, 105_000);
-        let values = [
+        [
             (air + heat + noise(20), 2),
             (9_500 - 2 * air + noise(100), 2),
             (self.pressure_pa + noise(12), 2),
             (self.battery_mv + noise(8), 3),
-        ];
-        for (prefix, (value, decimals)) in prefixes.into_iter().zip(values) {
-            write!(self.body, "{prefix}{value}")?;
-            self.body.insert(self.body.len() - decimals, b'.');
-        }
-        Ok(())
+        ]
     }
+}
+
+fn write_uuid(random: &mut SmallRng, mut out: impl io::Write) -> io::Result<()> {
+    let (first, second, third, fourth, fifth): (u32, u16, u16, u16, u64) = random.random();
+    let (third, fourth, fifth) = (third >> 4, (fourth >> 2) | 0x8000, fifth >> 16);
+    write!(out, "{first:08x}-{second:04x}-4{third:03x}-{fourth:04x}-{fifth:012x}")
 }
 
 #[expect(clippy::disallowed_methods, reason = "a device has a wall clock")]

@@ -113,7 +113,7 @@ pub fn take_packet(buffer: &mut BytesMut) -> Result<Option<Packet>, Malformed> {
 }
 
 /// The lengths of the fixed header and of what follows it.
-fn frame(buffer: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
+pub(super) fn frame(buffer: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
     let mut length = 0;
     for index in 0..4 {
         let Some(byte) = buffer.get(1 + index) else { return Ok(None) };
@@ -152,7 +152,7 @@ fn parse_publish(first: u8, mut body: Bytes) -> Result<Packet, Malformed> {
     Ok(Packet::Publish { topic, id, dup: first & 8 != 0, payload: body })
 }
 
-fn put_length(out: &mut Vec<u8>, mut length: usize) {
+pub(super) fn put_length(out: &mut Vec<u8>, mut length: usize) {
     assert!(length <= PACKET_BYTES_MAX, "the generator builds small packets");
     loop {
         let digit = (length & 0x7F) as u8;
@@ -164,7 +164,7 @@ fn put_length(out: &mut Vec<u8>, mut length: usize) {
     }
 }
 
-fn put_text(out: &mut Vec<u8>, text: &[u8]) {
+pub(super) fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     let length = u16::try_from(text.len()).expect("topics and names are short");
     out.extend_from_slice(&length.to_be_bytes());
     out.extend_from_slice(text);

@@ -23,7 +23,7 @@ use super::codec::{self, Connect, Packet};
 /// Connections are local, so a hub that has not answered by then will not.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// The TLS settings: the trusted authority and the hub's name.
@@ -94,7 +94,7 @@ fn trusting(
 /// One connection of a device.
 pub struct Link {
     stream: Pin<Box<dyn Stream>>,
-    inbound: BytesMut,
+    pub(super) inbound: BytesMut,
     /// Packets that arrived while the caller waited for another one.
     ahead: VecDeque<Packet>,
     /// Bytes to be written by the next [`Link::flush`].
@@ -138,9 +138,13 @@ impl Link {
         timeout(CONNECT_TIMEOUT, Self::log_in(Box::pin(stream), connect)).await?
     }
 
+    /// A link on which nothing was sent yet.
+    pub(super) fn new(stream: Pin<Box<dyn Stream>>) -> Self {
+        Self { stream, inbound: BytesMut::new(), ahead: VecDeque::new(), out: Vec::new() }
+    }
+
     async fn log_in(stream: Pin<Box<dyn Stream>>, connect: &Connect<'_>) -> anyhow::Result<Self> {
-        let mut link =
-            Self { stream, inbound: BytesMut::new(), ahead: VecDeque::new(), out: Vec::new() };
+        let mut link = Self::new(stream);
         connect.encode(&mut link.out);
         link.flush().await?;
         let answer = link.next().await?;

@@ -18,9 +18,11 @@ use drover_proto::admin::twins_client::TwinsClient;
 use drover_proto::admin::{
     Authentication, BulkCreateDevicesRequest, ClusterStatus, CopyGroupRequest, CreateDeviceRequest,
     GetProgressRequest, GetStatusRequest, GetTwinRequest, InitializeRequest, Member, Message,
-    Permission, PutDefinitionRequest, ReadStreamRequest, ShardProgress, SymmetricKeys, Twin,
+    Permission, PutDefinitionRequest, ReadStreamRequest, Secret, ShardProgress, SymmetricKeys,
+    Twin,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde_json::{Value, json};
 use tokio::time::timeout;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
@@ -31,6 +33,7 @@ use super::backup::connection_string;
 use super::files::Layout;
 use super::{DEVICE_KEY, HOST};
 use crate::fleet::Fleet;
+use crate::mqtt::broker::PASSWORD;
 use crate::peers::until_ok;
 use crate::sas;
 
@@ -225,6 +228,32 @@ impl Admin {
             self.create_batch(batch.map(device).collect())
         });
         stream::iter(calls).buffer_unordered(BULK_CALLS).try_collect().await
+    }
+
+    /// Registers devices of a type that log in to the broker with their ids and [`PASSWORD`].
+    pub async fn create_with_password(
+        &self,
+        ids: impl IntoIterator<Item = String>,
+        device_type: &str,
+    ) -> anyhow::Result<()> {
+        let kind = Kind::Password(Secret { secret: PASSWORD.to_owned(), ..Secret::default() });
+        let device = |id| CreateDeviceRequest {
+            id,
+            authentication: Some(Authentication { kind: Some(kind.clone()) }),
+            tags: json!({ "deviceType": device_type }).to_string(),
+            ..CreateDeviceRequest::default()
+        };
+        let devices: Vec<_> = ids.into_iter().map(device).collect();
+        let calls = devices.chunks(BULK).map(|batch| self.create_batch(batch.to_vec()));
+        stream::iter(calls).buffer_unordered(BULK_CALLS).try_collect().await
+    }
+
+    /// Creates a user of the broker with these grants and [`PASSWORD`]. Other nodes learn of it a moment later.
+    pub async fn create_user(&self, name: &str, mut grants: Value) -> anyhow::Result<()> {
+        grants["password"] = PASSWORD.into();
+        let document = grants.to_string();
+        let define = async || self.define("mqtt-user", name, &document).await;
+        until_ok("a user is created", CALL_TIMEOUT * 3, define).await
     }
 
     /// An existing device counts as created, because a batch is retried, for example after a leader change.

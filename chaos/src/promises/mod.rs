@@ -4,6 +4,7 @@
 //! found.
 
 pub mod amqp;
+pub mod broker;
 pub mod linearizable;
 pub mod p1_telemetry;
 pub mod p2_twin;
@@ -18,6 +19,7 @@ pub mod twin_section;
 use serde::Serialize;
 
 use amqp::Amqp;
+use broker::Broker;
 use p1_telemetry::Telemetry;
 use p2_twin::Twins;
 use p3_commands::Commands;
@@ -37,15 +39,18 @@ pub struct Checked {
     pub rules: Rules,
     pub rollouts: Rollouts,
     pub amqp: Amqp,
+    pub broker: Broker,
 }
 
 impl Checked {
     pub fn violations(&self) -> impl Iterator<Item = &Violation> {
-        let Self { telemetry, twins, commands, methods, routes, rules, rollouts, amqp } = self;
+        let Self { telemetry, twins, commands, methods, routes, rules, rollouts, amqp, broker } =
+            self;
         let of_state = telemetry.violations.iter().chain(&twins.violations);
         let of_talk = commands.violations.iter().chain(&methods.violations);
         let of_tasks = routes.violations.iter().chain(&rules.violations);
-        of_state.chain(of_talk).chain(of_tasks).chain(&rollouts.violations).chain(&amqp.violations)
+        let of_protocols = amqp.violations.iter().chain(&broker.violations);
+        of_state.chain(of_talk).chain(of_tasks).chain(&rollouts.violations).chain(of_protocols)
     }
 
     /// If no acknowledged message was lost, the true loss rate is at most this, at 95 % confidence.

@@ -180,28 +180,32 @@ mod tests {
 
     const BYTES: usize = 64;
 
+    /// Time for bytes that must arrive, and for those that must not.
+    const LONG: Duration = Duration::from_secs(30);
+    const SHORT: Duration = Duration::from_millis(150);
+
     /// Whether bytes arrive at the other end.
-    async fn passes(from: &mut TcpStream, to: &mut TcpStream) -> bool {
+    async fn passes(from: &mut TcpStream, to: &mut TcpStream, within: Duration) -> bool {
         from.write_all(&[7; BYTES]).await.unwrap();
         let mut bytes = [0; BYTES];
-        let read = timeout(Duration::from_millis(150), to.read_exact(&mut bytes)).await;
+        let read = timeout(within, to.read_exact(&mut bytes)).await;
         matches!(read, Ok(Ok(_)))
     }
 
     #[tokio::test]
     async fn each_direction_of_a_link_is_cut_for_itself_and_says_what_it_hit() {
         let (network, mut second, mut first) = linked().await;
-        assert!(passes(&mut second, &mut first).await);
+        assert!(passes(&mut second, &mut first, LONG).await);
         network.cut(0, &[1], Cut::Silence).await.unwrap();
-        assert!(!passes(&mut second, &mut first).await, "the first hears nothing");
-        assert!(passes(&mut first, &mut second).await, "the second hears the first");
+        assert!(!passes(&mut second, &mut first, SHORT).await, "the first hears nothing");
+        assert!(passes(&mut first, &mut second, LONG).await, "the second hears the first");
         assert!(network.cut(0, &[], Cut::Silence).await.unwrap() > 0);
 
         let mut late = [0; BYTES];
         first.read_exact(&mut late).await.expect("what was held back comes when it is over");
         network.cut(1, &[0], Cut::Silence).await.unwrap();
-        assert!(!passes(&mut first, &mut second).await);
-        assert!(passes(&mut second, &mut first).await);
+        assert!(!passes(&mut first, &mut second, SHORT).await);
+        assert!(passes(&mut second, &mut first, LONG).await);
         assert!(network.cut(1, &[], Cut::Silence).await.unwrap() > 0);
         assert_eq!(network.cut(1, &[], Cut::Silence).await.unwrap(), 0);
     }
@@ -218,8 +222,8 @@ mod tests {
     async fn a_slow_node_sends_slowly_and_the_others_do_not() {
         let (network, mut second, mut first) = linked().await;
         network.throttle(1, Some(1)).await.unwrap();
-        assert!(!passes(&mut second, &mut first).await, "they take half a second");
-        assert!(passes(&mut first, &mut second).await);
+        assert!(!passes(&mut second, &mut first, SHORT).await, "they take half a second");
+        assert!(passes(&mut first, &mut second, LONG).await);
         assert!(network.throttle(1, None).await.unwrap() > 0);
     }
 }

@@ -86,6 +86,8 @@ fn counts(page: &mut String, report: &Report) {
         ("messages acknowledged over AMQP", amqp.acknowledged_alone + amqp.acknowledged_shared),
         ("completions confirmed over AMQP", amqp.confirmed),
         ("messages read at the Event Hubs endpoint", amqp.consumed),
+        ("messages acknowledged by the broker", report.checked.broker.acknowledged),
+        ("deliveries of the broker", report.checked.broker.delivered),
         ("faults", report.faults.len() as u64),
         ("growth of all terms", report.terms),
         ("take-overs with messages under way", report.takeovers_in_flight),

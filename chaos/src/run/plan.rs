@@ -75,6 +75,7 @@ impl Plan {
         // Half the load of a kill test, because the simulated disks and networks cost time and the cluster is down for longer.
         workload.rate /= 2;
         workload.acknowledged_min /= 10;
+        workload.has_broker = true;
         if nemeses.contains(&Nemesis::Clock) {
             // A node trusts its own clock while it differs from the others by at most this much.
             workload.skew_ms += 2 * APART_MS_MAX;

@@ -174,7 +174,8 @@ pub(super) async fn stand_by(
     over: &watch::Receiver<bool>,
 ) -> Result<(), String> {
     let link = timeout(ANSWER_MAX, fleet.connect_to(device, fleet.addresses[node])).await;
-    let Ok(Ok(mut link)) = link else { return Err("a bystander cannot connect".to_owned()) };
+    let link = link.unwrap_or_else(|late| Err(late.into()));
+    let mut link = link.map_err(|error| format!("a bystander cannot connect: {error:#}"))?;
     publish_in_peace(&mut link, &fleet.topic(device), over).await
 }
 

@@ -146,7 +146,7 @@ fn violations(faults: &[Fault], driven: &Driven) -> Vec<String> {
 
 /// Events that the run needs to prove anything and that did not happen.
 fn too_little(plan: &Plan, faults: &[Fault], driven: &Driven) -> Vec<String> {
-    let Checked { telemetry, twins, commands, methods, routes, rules, rollouts, amqp } =
+    let Checked { telemetry, twins, commands, methods, routes, rules, rollouts, amqp, broker } =
         &driven.checked;
     let least = plan.workload.acknowledged_min;
     let deposed = faults.iter().filter(|fault| fault.nemesis.deposes() && !fault.shards.is_empty());
@@ -163,8 +163,10 @@ fn too_little(plan: &Plan, faults: &[Fault], driven: &Driven) -> Vec<String> {
         ("leader changed", driven.terms, u64::from(deposed.count() > 0)),
     ];
     let of_amqp = amqp.needed().map(|(what, count)| (what, count, plan.workload.has_amqp.into()));
-    let missing = needed.into_iter().chain(of_amqp).filter(|(_, count, least)| count < least);
-    missing
+    let of_broker =
+        broker.needed().map(|(what, count)| (what, count, plan.workload.has_broker.into()));
+    let all = needed.into_iter().chain(of_amqp).chain(of_broker);
+    all.filter(|(_, count, least)| count < least)
         .map(|(what, count, least)| format!("{count} times a {what}, of {least} at least"))
         .collect()
 }
@@ -179,7 +181,7 @@ pub(super) fn never_hit(plan: &Plan, faults: &[Fault]) -> Vec<Nemesis> {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Checked { telemetry, twins, commands, methods, routes, rules, rollouts, amqp } =
+        let Checked { telemetry, twins, commands, methods, routes, rules, rollouts, amqp, broker } =
             &self.checked;
         writeln!(
             f,
@@ -215,7 +217,7 @@ impl fmt::Display for Report {
             "methods    {} called, {} answered, {} unknown; {} commands and calls under way at a fault",
             methods.called, methods.answered, methods.unknown, self.under_way_at_faults
         )?;
-        writeln!(f, "{routes}\n{rules}\n{rollouts}\n{amqp}")?;
+        writeln!(f, "{routes}\n{rules}\n{rollouts}\n{amqp}\n{broker}")?;
         if self.restored.owed > 0 {
             let Restored { messages, owed, .. } = self.restored;
             writeln!(f, "restored   {messages} messages, {owed} changes owed by the last backup")?;

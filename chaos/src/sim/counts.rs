@@ -118,6 +118,12 @@ counters! {
         desired_delivered,
         /// Devices that published to another device's topic and were disconnected without an acknowledgement (I-27).
         offenders_cut_off,
+        /// Messages that the broker has acknowledged.
+        publications_acknowledged,
+        /// Messages that a subscriber got again at QoS 1.
+        publications_repeated,
+        /// Connections that continued a persistent session of the broker.
+        sessions_resumed,
     }
 }
 
@@ -201,6 +207,12 @@ counters! {
         command_stories,
         /// Deliveries, compared with the end, order and times of their commands (I-17 to I-20).
         command_deliveries,
+        /// Deliveries of the broker, compared with the earlier ones and with the grants.
+        publications,
+        /// Retained messages, compared with what was committed before their subscription.
+        retained_messages,
+        /// Deliveries of wills, checked for a second one.
+        wills,
         /// States of replicas that had applied the same entries (I-15).
         equal_states,
         /// Devices that are connected after the faults, compared with the presence that is shown for them.

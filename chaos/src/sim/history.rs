@@ -104,6 +104,8 @@ pub(super) struct Inner {
     pub(super) rollouts: Record,
     /// Whether all campaigns and jobs have ended, and no more will begin.
     pub(super) has_rolled_out: bool,
+    /// Whether the clients of the broker have received everything, and have ended.
+    pub(super) has_brokered: bool,
     pub(super) counts: Counts,
     pub(super) violations: Vec<Violation>,
     /// Nodes that have finished the final phase.
@@ -137,6 +139,7 @@ impl History {
             mailboxes: Mailboxes::default(),
             rollouts: Record::default(),
             has_rolled_out: false,
+            has_brokered: false,
             counts: Counts::default(),
             violations: Vec::new(),
             finished: BTreeMap::new(),

@@ -1,13 +1,15 @@
 //! The simulation: a cluster of whole nodes in one process on virtual time, with power losses and partitions.
 //!
 //! [`plan`] draws a run from a seed. `node` is a machine that runs the unchanged product above its storage, and `workload` has
-//! its clients. `sockets` has devices that use MQTT, `operator` changes the members, and `faults` injects faults. `observe`
-//! checks the disks during the run, and [`verdict`] compares what clients saw with what the disks contain at the end.
+//! its clients. `sockets` has devices that use MQTT, and `broker` the clients of the broker. `operator` changes the members, and
+//! `faults` injects faults. `observe` checks the disks during the run, and [`verdict`] compares what clients saw with what the
+//! disks contain at the end.
 //!
 //! A seed always gives the same run, event by event. Static variables of some libraries would carry over from one run to the
 //! next, so [`seeds`] starts a process for each seed.
 
 mod batches;
+mod broker;
 mod clock;
 mod counts;
 mod faults;
@@ -34,8 +36,10 @@ use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use drover_core::mutants::{Mutation, is_planted};
+use futures::future::{OptionFuture, join};
 use turmoil::Sim;
 
+use crate::broker::Workload;
 use crate::promises::Violation;
 use faults::Faults;
 use history::{History, Phase};
@@ -57,6 +61,8 @@ const ORDERS_MS_MAX: u64 = 60_000;
 const HEAL_MS_MAX: u64 = 30_000;
 /// Time for the campaigns and jobs that have begun. It does not count towards [`HEAL_MS_MAX`].
 const ROLLOUTS_MS_MAX: u64 = 180_000;
+/// Time for the clients of the broker to receive everything. It does not count either.
+const BROKER_MS_MAX: u64 = 60_000;
 /// Buffer size of a socket, in segments.
 const SOCKET_SEGMENTS: usize = 4_096;
 
@@ -75,6 +81,7 @@ struct Run {
     devices: Rc<Vec<drover_cluster::core::ids::DeviceId>>,
     operator: Operator,
     observer: Observer,
+    broker: Option<Rc<Workload<broker::Machines>>>,
     sim: Sim<'static>,
 }
 
@@ -106,9 +113,17 @@ impl Run {
         }
         let speakers = devices[devices.len() - plan.socket_devices..].to_vec();
         let fleet = Fleet::new(Rc::clone(&plan), history.clone(), &speakers);
-        sim.host(sockets::HOST, move || fleet.clone().live());
+        let broker = broker::workload(&plan, &history).map(Rc::new);
+        let clients = broker.clone();
+        sim.host(sockets::HOST, move || {
+            let (fleet, clients) = (fleet.clone(), clients.clone());
+            async move {
+                let brokering = OptionFuture::from(clients.as_deref().map(broker::run));
+                join(fleet.live(), Box::pin(brokering)).await.0
+            }
+        });
         let observer = Observer::new(history.clone(), &plan, directory);
-        Self { plan, history, machines, devices, operator, observer, sim }
+        Self { plan, history, machines, devices, operator, observer, broker, sim }
     }
 
     fn now_ms(&self) -> u64 {
@@ -118,7 +133,7 @@ impl Run {
     fn carry_out(&mut self) {
         let started = |run: &mut Self| {
             let finished = run.history.lock().finished.len();
-            finished > run.plan.nodes as usize
+            finished > run.plan.nodes as usize && run.broker.iter().all(|it| it.has_begun())
         };
         if !self.step_until(START_MS_MAX, None, started) {
             return self.give_up("I-38 start", "the cluster did not start");
@@ -149,6 +164,10 @@ impl Run {
             && !self.step_until(ROLLOUTS_MS_MAX, Some(faults), has_rolled_out)
         {
             return self.give_up("I-38 heal", "a campaign or a job does not end");
+        }
+        let has_brokered = |run: &mut Self| run.history.lock().has_brokered;
+        if self.broker.is_some() && !self.step_until(BROKER_MS_MAX, Some(faults), has_brokered) {
+            return self.give_up("I-38 heal", "the clients of the broker do not finish");
         }
         let until_ms = self.now_ms() + spare_ms;
         let left_ms = |run: &Self| until_ms.saturating_sub(run.now_ms());
@@ -206,7 +225,9 @@ impl Run {
 
     /// The first violation proves that a planted mistake is found. A real one runs to its end, which may show more of it.
     fn has_found_mutant(&self) -> bool {
-        Mutation::ALL.into_iter().any(is_planted) && !self.history.lock().violations.is_empty()
+        Mutation::ALL.into_iter().any(is_planted)
+            && (self.broker.iter().any(|it| it.has_violations())
+                || !self.history.lock().violations.is_empty())
     }
 
     /// Whether the members are as the operator wants them and every group has its replicas in the right places.
@@ -231,6 +252,9 @@ impl Run {
 
     fn judge(self) -> Verdict {
         let simulated_ms = self.now_ms();
+        if let Some(clients) = &self.broker {
+            broker::judge(clients);
+        }
         let mut history = self.history.lock();
         let evidence = Evidence {
             plan: &self.plan,

@@ -28,6 +28,7 @@ use futures::future::join;
 use rand::Rng;
 use tokio::time::sleep;
 
+use super::broker;
 use super::clock::WallClock;
 use super::history::{History, Phase};
 use super::network::{Directory, SimulatedNetwork, address, serve_devices};
@@ -235,6 +236,12 @@ impl Machine {
     async fn create_devices(&self, cluster: &Cluster) {
         while let Err(error) = cluster.define(Kind::Rule, "level", Condition::Any, rule()).await {
             self.history.note(format_args!("the rule is not defined: {error}"));
+            sleep(POLL).await;
+        }
+        while self.plan.has_broker()
+            && let Err(error) = broker::create_identities(cluster).await
+        {
+            self.history.note(format_args!("the broker has no identities: {error}"));
             sleep(POLL).await;
         }
         for device in self.devices.iter() {

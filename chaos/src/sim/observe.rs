@@ -45,6 +45,8 @@ pub(super) struct Observer {
     arrived: BTreeSet<(ReplicaId, GroupId)>,
     /// Stopped replicas, in the state in which they were first seen stopped.
     stopped: BTreeMap<(ReplicaId, GroupId), Standing>,
+    /// How many snapshots a machine had installed when its log of a group last reached the applied entry.
+    imported: BTreeMap<(u32, GroupId), u64>,
     /// The newest state of the cluster that any node has applied.
     meta: Option<Meta>,
 }
@@ -79,8 +81,19 @@ impl Observer {
     pub(super) fn new(history: History, plan: &Plan, directory: Directory) -> Self {
         let claims = Claims::new(history.clone(), directory.clone());
         let (plan, seen, arrived) = (plan.clone(), BTreeMap::new(), BTreeSet::new());
-        let (stopped, sums) = (BTreeMap::new(), BTreeMap::new());
-        Self { history, plan, directory, claims, seen, sums, arrived, stopped, meta: None }
+        let (stopped, sums, imported) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self {
+            history,
+            plan,
+            directory,
+            claims,
+            seen,
+            sums,
+            arrived,
+            stopped,
+            imported,
+            meta: None,
+        }
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
@@ -137,7 +150,7 @@ impl Observer {
             let storage = machine.disk.inspect();
             self.look_at_meta(&storage);
             for group in self.groups() {
-                match self.look_at(machine.number, node, &storage, group) {
+                match self.look_at(machine, node, &storage, group) {
                     Ok((standing, tail)) => {
                         tails.insert((group, machine.number), tail);
                         standings.entry(group).or_default().insert(machine.number, standing);
@@ -191,11 +204,12 @@ impl Observer {
 
     fn look_at(
         &mut self,
-        machine: u32,
+        machine: &Machine,
         node: NodeId,
         storage: &SimulatedStorage,
         group: GroupId,
     ) -> Result<(Standing, Tail), storage::Error> {
+        let (machine, imported) = (machine.number, machine.disk.snapshots_imported());
         let incarnation = log_record::mark_key(group, Mark::Incarnation);
         let replica = replica(node, storage.get(Table::Log, &incarnation)?.as_ref());
         let place = Place { machine, replica, group };
@@ -204,7 +218,7 @@ impl Observer {
         let applied = stored.last.as_ref().map_or(0, |last| last.index);
         let before = self.seen.get(&(replica, group)).copied().unwrap_or_default();
         self.claims.see_applied(machine, group, before.applied, applied);
-        let (last, tail) = self.look_at_log(place, storage, before.applied, applied)?;
+        let (last, tail) = self.look_at_log(place, storage, before.applied, applied, imported)?;
         self.look_at_voters(place, stored)?;
         self.look_at_leadership(machine, storage, group)?;
         let state = self.state_hash(replica, storage, group)?;
@@ -288,6 +302,7 @@ impl Observer {
         storage: &SimulatedStorage,
         from: u64,
         applied: u64,
+        imported: u64,
     ) -> Result<(u64, Tail), storage::Error> {
         let Place { machine, group, .. } = place;
         // Start with the last entry of the previous look, to know what the first new entry follows.
@@ -319,7 +334,15 @@ impl Observer {
         self.note_arrival(place, purged);
         let last = previous.map_or(0, |(index, _)| index).max(purged);
         // Entries from the previous look may have been purged since.
-        self.claims.see_extent(machine, group, purged, applied, last.max(from));
+        let mut end = last.max(from);
+        let known = self.imported.entry((machine, group)).or_default();
+        if applied <= last {
+            *known = imported;
+        } else if imported > *known {
+            // A snapshot is durable before the purge that follows it. If a crash loses the purge, the next start repeats it.
+            end = applied;
+        }
+        self.claims.see_extent(machine, group, purged, applied, end);
         Ok((last, tail))
     }
 

@@ -153,6 +153,11 @@ impl Plan {
         self.latency_max < SLOW_NETWORK && stream(self.seed, "rollouts", 0).random_bool(ROLLOUTS)
     }
 
+    /// Whether clients of the broker publish and subscribe. They make a run longer, so only every fourth seed has them.
+    pub fn has_broker(&self) -> bool {
+        self.seed % 4 == 3
+    }
+
     /// Whether a lock can expire before its connection ends. A wrong clock does not cause that.
     pub fn locks_may_run_out(&self) -> bool {
         self.lock_ms < LOCK_MS_NEVER

@@ -28,7 +28,7 @@ use super::plan::Plan;
 use super::sockets::speaks_mqtt;
 use super::workload::content::is_high;
 use super::{batches, panics, samples};
-use crate::history::{DeviceHistory, StoredCopy, Transmission};
+use crate::history::{DeviceHistory, GUEST, StoredCopy, Transmission};
 use crate::promises::Violation;
 use crate::promises::linearizable::{Judgement, Timed, check};
 use crate::promises::p1_telemetry::{self, Streams};
@@ -142,7 +142,7 @@ fn streams(
 fn copies(streams: &BTreeMap<u32, Vec<StoredMessage>>) -> Streams {
     let copy = |stored: &StoredMessage| {
         let offset = stored.offset.get();
-        if stored.source != Source::Telemetry {
+        if stored.source != Source::Telemetry || stored.device.as_str().starts_with(GUEST) {
             return Ok(StoredCopy::foreign(offset, stored.source.name()));
         }
         copy_of(stored).ok_or_else(|| (offset, "nobody sent this".to_owned()))

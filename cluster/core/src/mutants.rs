@@ -47,6 +47,16 @@ named! {
         RulesApart = "rules-apart",
         /// A leader that takes over a running campaign decides before it has counted the devices, and so skips a phase.
         PhaseSkipped = "phase-skipped",
+        /// A resumed session of the broker continues at the end of the stream, and not at its checkpoint.
+        ResumeAtEnd = "resume-at-end",
+        /// The home of a topic appends a parcel again that it has already received.
+        RelayedTwice = "relayed-twice",
+        /// A retained message is not replaced by a newer one.
+        RetainedStays = "retained-stays",
+        /// The will of a session of the broker is published twice.
+        WillTwice = "will-twice",
+        /// A subscriber gets all that its filter matches, whatever its grants are (S-6).
+        DeliveryUnchecked = "delivery-unchecked",
     }
 }
 

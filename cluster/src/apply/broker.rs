@@ -7,9 +7,11 @@ use drover_core::broker::{BrokerRecords, BrokerWrite, Retained, Timer, Usage};
 use drover_core::change::DeviceChange;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
+use drover_core::mutants::{Mutation, is_planted};
 
 use crate::storage::Error;
 use crate::storage::broker::{Ledger, Name};
+use crate::wire::publication::date_will;
 use crate::wire::record;
 
 /// `None`: the change needs no records.
@@ -18,6 +20,7 @@ pub(super) fn load(
     shard: ShardId,
     device: &Device,
     change: &DeviceChange,
+    at: LogTime,
 ) -> Result<Option<Box<BrokerRecords>>, Error> {
     if let DeviceChange::Publish(publish) = change {
         let Some(claims) = publish.claims(&device.id).remove(&shard) else { return Ok(None) };
@@ -28,11 +31,17 @@ pub(super) fn load(
     if !(has_will && change.facts().will) {
         return Ok(None);
     }
-    Ok(Some(BrokerRecords { will: ledger.will(&device.id)?, ..BrokerRecords::default() }.into()))
+    let mut will = ledger.will(&device.id)?;
+    for post in &mut will {
+        date_will(post, at);
+    }
+    Ok(Some(BrokerRecords { will, ..BrokerRecords::default() }.into()))
 }
 
 pub(super) fn write(ledger: &mut Ledger, id: &DeviceId, write: BrokerWrite) -> Result<(), Error> {
     match write {
+        BrokerWrite::Retain(topic, _)
+            if is_planted(Mutation::RetainedStays) && ledger.retained(&topic)?.is_some() => {}
         BrokerWrite::Retain(topic, retained) => retain(ledger, &topic, retained)?,
         BrokerWrite::DropRetained => drop_retained(ledger, id)?,
         BrokerWrite::Parcel(home, number, parcel) => {

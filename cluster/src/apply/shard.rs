@@ -193,7 +193,7 @@ impl ShardState {
     ) -> Result<(Outcome, Vec<Effect>), Error> {
         let records = self.records.load(id, change, at)?;
         if let Some(device) = records.device.as_ref() {
-            records.broker = broker::load(&self.ledger, self.shard, device, change)?;
+            records.broker = broker::load(&self.ledger, self.shard, device, change, at)?;
         }
         let (next, feedback_from) = (self.stream.next, self.stream.feedback.next);
         let origin =

@@ -38,7 +38,7 @@ impl Publisher {
 
     /// `entry_bytes`: the size of the log entry, which the messages of the chunk keep in memory.
     pub(crate) fn add(&mut self, chunk: Chunk, entry_bytes: usize) {
-        if entry_bytes <= ENTRY_BYTES_MAX && self.readers.0.receiver_count() > 0 {
+        if entry_bytes <= ENTRY_BYTES_MAX && self.readers.exist() {
             self.unstored.push(Arc::new(chunk));
         }
     }
@@ -53,6 +53,10 @@ impl Publisher {
 }
 
 impl Readers {
+    pub(crate) fn exist(&self) -> bool {
+        self.0.receiver_count() > 0
+    }
+
     pub(crate) fn subscribe(&self) -> StreamTail {
         StreamTail { chunks: self.0.subscribe(), oldest: None }
     }

@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use drover_core::ids::Offset;
 use drover_core::meta::Meta;
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use super::definitions::Definitions;
@@ -19,12 +20,14 @@ pub struct View {
     pub(crate) tail: Readers,
     /// Set if apply has stopped at data that only a newer build can read.
     pub unsupported: Arc<OnceLock<String>>,
+    /// Locked for writing while a snapshot replaces the group's records.
+    pub(crate) records: Arc<RwLock<()>>,
 }
 
 impl Default for View {
     fn default() -> Self {
         let (meta, stream_end) = (watch::channel(None).1, watch::channel(Offset::default()).1);
-        let (definitions, unsupported) = Default::default();
-        Self { meta, definitions, stream_end, tail: Publisher::new().1, unsupported }
+        let (definitions, unsupported, records) = Default::default();
+        Self { meta, definitions, stream_end, tail: Publisher::new().1, unsupported, records }
     }
 }

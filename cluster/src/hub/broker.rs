@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_core::access::ProvenDevice;
 use drover_core::broker::{self, Account, Entry, Post, RelayNumber};
-use drover_core::change::{Refusal, Sender};
+use drover_core::change::{DeviceSpec, Refusal, Sender};
 use drover_core::device::Device;
 use drover_core::document::{Object, json_size};
-use drover_core::ids::{DeviceId, LogTime, NodeId, Offset, ShardId};
-use drover_core::operations::{Publish, Published};
+use drover_core::ids::{DeviceId, GenerationId, LogTime, NodeId, Offset, ShardId};
+use drover_core::operations::{Create, CreateChild, Publish, Published};
 use drover_core::shard_operations::PutHint;
 use drover_core::twin::check_reported;
 use futures::future::try_join_all;
@@ -70,6 +70,13 @@ impl Cluster {
     pub fn check_broker(&self) -> Result<(), Error> {
         let group = self.shared.groups.group_of(ShardId::FIRST);
         self.shared.check_level(broker::LEVEL).map_err(|failure| error_of(group, failure))
+    }
+
+    /// Whether this node leads the shard of a device.
+    pub fn leads(&self, device: &DeviceId) -> bool {
+        let replicas = self.shared.router.replicas();
+        let replica = self.shard_of(device).ok().and_then(|shard| replicas.get(&shard));
+        replica.is_some_and(|replica| replica.leadership.borrow().serving)
     }
 
     /// The longest expiry of a session. It is the age at which retention deletes the messages that the session waits for.
@@ -202,6 +209,17 @@ impl Cluster {
         let read = |after, limit| ListClients { user: user.map(str::to_owned), after, limit };
         let (found, next) = self.scan(from, limit, read).await?;
         Ok((found.into_iter().filter_map(ClientSession::of).collect(), next))
+    }
+
+    /// Registers a child on behalf of its gateway. `spec` has no credential.
+    pub async fn create_child(
+        &self,
+        gateway: Sender,
+        child: &DeviceId,
+        spec: DeviceSpec,
+    ) -> Result<(), Error> {
+        let create = Create { generation: GenerationId::new(self.shared.draw()), spec };
+        self.ask(child, Box::new(CreateChild { gateway, create })).await.map(drop)
     }
 
     /// The ids of a gateway's children, sorted.

@@ -136,7 +136,7 @@ impl Cluster {
 
     /// Grows with each change of a definition at this node. A cache reads it before it reads the definitions.
     pub fn definitions_version(&self) -> u64 {
-        self.shared.groups.definitions().version()
+        self.shared.groups.definitions_version()
     }
 
     /// How far the consumer of a definition is in each shard.

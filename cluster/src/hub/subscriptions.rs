@@ -1,32 +1,37 @@
 //! What MQTT subscribers need from the cluster: following a stream, catching up, and shared subscriptions.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use bytes::Bytes;
 use drover_core::broker::Post;
 use drover_core::change::Sender;
 use drover_core::ids::{DeviceId, Offset, SessionEpoch, ShardId};
 use drover_core::message::{Sources, StoredMessage, StreamPage};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::apply::stream_tail::StreamTail;
 use crate::error::Error;
-use crate::hub::broker::Publisher;
+use crate::hub::broker::{ClientSession, Publisher};
 use crate::hub::cluster::Cluster;
 use crate::hub::streams::ReadLimits;
+use crate::reads;
+use crate::reads::streams::GetStreamState;
 use crate::reads::subscriptions::ReadSelection;
 use crate::shard::serve::local_page;
 use crate::storage::{at_length, selection};
 use crate::wire::record;
 use crate::wire::selection::{Deal, Dealt, Selection};
-use crate::wire::subscription::{self, SHARE};
+use crate::wire::subscription::{self, Lag};
 
 /// A follower waits this long for its own replica. Then it asks the leader, because the replica may be cut off.
 const PATIENCE: Duration = Duration::from_secs(2);
 const PAGE: ReadLimits =
     ReadLimits { messages_max: 1_000, bytes_max: 1 << 20, wait_ms: 0, sources: Sources::ALL };
+/// Sessions whose entries are read at the same time.
+const LAGS_AT_ONCE: usize = 16;
 
 /// Reads all items of a stream as they are committed, without gaps.
 ///
@@ -102,10 +107,12 @@ impl Cluster {
         within: Range<Offset>,
         selection: Selection,
     ) -> Result<StreamPage, Error> {
-        let replica = self.shared.router.replica(shard);
-        if replica.is_some_and(|replica| *replica.group.stream_end().borrow() >= within.end)
+        let read = |store| at_length(|| selection::read(store, shard, &within, &selection));
+        if let Some(replica) = self.shared.router.replica(shard)
+            && *replica.group.stream_end().borrow() >= within.end
             && let Some(store) = self.local_store(shard)
-            && let Ok(page) = at_length(|| selection::read(store, shard, &within, &selection))
+            && let Some(Ok(page)) = replica.group.unless_installing(|| read(store))
+            && page.next > within.start
         {
             return Ok(page);
         }
@@ -113,8 +120,12 @@ impl Cluster {
     }
 
     /// Reports to the dealer of a shared subscription, and returns the member's next messages. The rules are in `sessions::dealer`.
+    ///
+    /// Members wait here all the time. So a deal keeps none of the node's permits, and the caller limits their number (P6).
     pub async fn deal(&self, shard: ShardId, deal: Deal) -> Result<Dealt, Error> {
-        self.read(shard, Deal { wait_ms: self.bounded_wait(deal.wait_ms), ..deal }).await
+        drop(self.enter(0)?);
+        let deal = Deal { wait_ms: self.bounded_wait(deal.wait_ms), ..deal };
+        Box::pin(reads::route(&self.shared, shard, &deal, self.deadline())).await
     }
 
     /// Publishes an answer for a back end's connection, if that is still the live one. The caller need not keep its session.
@@ -129,14 +140,24 @@ impl Cluster {
         Box::pin(self.publish_as(publisher, posts, Vec::new(), Vec::new())).await.map(drop)
     }
 
-    /// How many items the streams of a persistent session have after its checkpoint, whether or not its filters match them. Shared
-    /// subscriptions do not count.
-    pub async fn subscription_lag(&self, entries: &[(Box<str>, Bytes)]) -> Result<u64, Error> {
-        let mut lag = 0;
-        for (shard, position) in subscription::positions(entries, |it| !it.starts_with(SHARE)) {
-            let state = self.stream_state(shard).await?;
-            lag += state.next.get().saturating_sub(position.offset().max(state.first).get());
+    /// The lag of each of these sessions, in their order.
+    pub async fn session_lags(&self, sessions: &[ClientSession]) -> Result<Vec<Lag>, Error> {
+        if sessions.iter().all(|session| session.expiry_s == 0) {
+            return Ok(vec![Lag::default(); sessions.len()]);
         }
-        Ok(lag)
+        let states = self.read_all(GetStreamState).await?;
+        let streams: BTreeMap<_, _> =
+            states.into_iter().map(|(shard, state)| (shard, state.first..state.next)).collect();
+        let (streams, mut reads) = (&streams, Vec::new());
+        for session in sessions {
+            reads.push(async move {
+                if session.expiry_s == 0 {
+                    return Ok(Lag::default());
+                }
+                let entries = self.session_entries(&session.id).await?;
+                Ok::<_, Error>(subscription::lag(&entries, streams))
+            });
+        }
+        stream::iter(reads).buffered(LAGS_AT_ONCE).try_collect().await
     }
 }

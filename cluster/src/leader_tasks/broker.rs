@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use drover_core::broker::{Errand, RelayNumber};
+use drover_core::broker::{Errand, RelayNumber, Timer};
 use drover_core::ids::ShardId;
 use drover_core::shard_operations::{Relay, RunTimers, TrimOutboxes};
 use futures::future::BoxFuture;
@@ -16,8 +16,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
+use super::logins;
 use super::supervisor::{LeaderTask, Plan};
 use crate::clock::Clock as _;
+use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::shard::leader::ShardLeader;
 use crate::storage::broker::Ledger;
@@ -54,7 +56,7 @@ impl LeaderTask for RunErrands {
         let woken = cluster.shared.errands.watch(key, leader.shard);
         match key {
             Errand::Relay => relay_all(cluster, leader, woken).boxed(),
-            Errand::Timers => run_timers(leader, woken).boxed(),
+            Errand::Timers => run_timers(cluster, leader, woken).boxed(),
         }
     }
 }
@@ -127,7 +129,7 @@ async fn trim(leader: &ShardLeader, through: BTreeMap<ShardId, RelayNumber>) -> 
     Finished::Trim
 }
 
-async fn run_timers(leader: ShardLeader, mut woken: watch::Receiver<()>) {
+async fn run_timers(cluster: Cluster, leader: ShardLeader, mut woken: watch::Receiver<()>) {
     let ledger = Ledger::new(&leader.shared.storage, leader.shard);
     loop {
         woken.mark_unchanged();
@@ -138,11 +140,24 @@ async fn run_timers(leader: ShardLeader, mut woken: watch::Receiver<()>) {
         let timers: Vec<_> = due.map(|(_, timer)| timer).collect();
         if timers.is_empty() {
             timeout(wait.unwrap_or(LOOK_AGAIN).min(LOOK_AGAIN), woken.changed()).await.ok();
-        } else if let Err(error) = leader.commit(RunTimers { timers }).await {
+        } else if let Err(error) = run_due(&cluster, &leader, timers).await {
             debug!(shard = %leader.shard, %error, "the broker's timers have not run yet");
         }
         sleep(PAUSE).await;
     }
+}
+
+/// The will of a revoked login is dropped before its timer runs.
+async fn run_due(cluster: &Cluster, leader: &ShardLeader, timers: Vec<Timer>) -> Result<(), Error> {
+    let sessions = leader.read(|store, shard| {
+        let found = timers.iter().filter_map(|timer| match timer {
+            Timer::Session(id) => state::device(store, shard, id).transpose(),
+            Timer::Retained(_) => None,
+        });
+        found.collect::<Result<Vec<_>, _>>()
+    })?;
+    logins::revoke(cluster, leader, sessions).await?;
+    leader.commit(RunTimers { timers }).await
 }
 
 fn readable<T>(leader: &ShardLeader, found: Result<T, storage::Error>) -> Option<T> {

@@ -10,6 +10,7 @@ mod configurations;
 mod device_shares;
 mod job_ends;
 mod jobs;
+mod logins;
 mod retention;
 mod routes;
 mod rules;
@@ -29,6 +30,7 @@ pub(crate) fn start(cluster: &Cluster) {
     cluster.supervise(common_alarms::CommonAlarms::default());
     cluster.supervise(jobs::RunJobs { pace: Arc::clone(&pace) });
     cluster.supervise(broker::RunErrands);
+    cluster.supervise(logins::RevokeLogins::default());
     cluster.supervise(job_ends::EndJobs);
     cluster.supervise(campaigns::RunCampaigns { pace: Arc::clone(&pace) });
     cluster.supervise(configurations::ApplyConfigurations::new(pace));

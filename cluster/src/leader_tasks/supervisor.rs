@@ -132,7 +132,7 @@ async fn supervise<T: LeaderTask>(cluster: Cluster, mut task: T) {
 }
 
 /// Without a replica of the meta group, this node's definitions are missing or stale. During a restore they are incomplete.
-fn has_current_definitions(cluster: &Cluster) -> bool {
+pub(super) fn has_current_definitions(cluster: &Cluster) -> bool {
     cluster.shared.groups.get(GroupId::Meta).is_some()
         && cluster.meta().is_some_and(|meta| meta.restoring.is_none())
 }

@@ -32,8 +32,10 @@ impl Replica for Endpoint {
     }
 
     fn answer(&self, message: Body) -> BoxFuture<'static, Body> {
-        let raft = self.group.raft().clone();
-        Box::pin(async move { answer(raft, message).await.unwrap_or_else(Body::Failure) })
+        let (raft, has_readers) = (self.group.raft().clone(), self.group.has_tail_readers());
+        Box::pin(
+            async move { answer(raft, message, has_readers).await.unwrap_or_else(Body::Failure) },
+        )
     }
 
     async fn install(
@@ -72,12 +74,12 @@ impl Replica for Endpoint {
 
 /// The answer of a replica to a Raft message.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the caller passes only Raft messages")]
-async fn answer(raft: Raft, body: Body) -> Result<Body, Failure> {
+async fn answer(raft: Raft, body: Body, has_readers: bool) -> Result<Body, Failure> {
     Ok(match body {
         Body::AppendEntries(message) => {
             let request = wire::append_from_proto(message).map_err(invalid)?;
             let response = raft.append_entries(request).await.map_err(stopped)?;
-            Body::AppendEntriesResponse(wire::append_response_to_proto(&response))
+            Body::AppendEntriesResponse(wire::append_response_to_proto(&response, has_readers))
         }
         Body::Vote(message) => {
             let request = wire::vote_from_proto(message).map_err(invalid)?;

@@ -31,8 +31,9 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 /// How long a hand-over may take: an election, and the disk of the new leader.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a hand-over waits for entries in flight. If the disk hangs, it begins without them.
-const SETTLE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a hand-over waits for entries in flight: a slow disk is a reason to hand over, and must cost no connection. If the disk
+/// hangs, the hand-over begins without them.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a purge of the log is checked.
 const PURGE_POLL: Duration = Duration::from_millis(100);
@@ -210,9 +211,19 @@ impl Group {
         self.inner.view.stream_end.clone()
     }
 
+    /// Runs a read at a follower. `None`: a snapshot is replacing the records, and the read would take their absence for corruption.
+    pub(crate) fn unless_installing<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+        let _intact = self.inner.view.records.try_read()?;
+        Some(read())
+    }
+
     /// The chunks that are appended from now on.
     pub(crate) fn stream_tail(&self) -> StreamTail {
         self.inner.view.tail.subscribe()
+    }
+
+    pub(super) fn has_tail_readers(&self) -> bool {
+        self.inner.view.tail.exist()
     }
 
     pub fn progress(&self) -> Progress {

@@ -209,6 +209,11 @@ impl Groups {
         self.inner.definitions.get().cloned().unwrap_or_default()
     }
 
+    /// [`Definitions::version`]. Every delivery to a device asks this, so it writes no shared memory.
+    pub(crate) fn definitions_version(&self) -> u64 {
+        self.inner.definitions.get().map_or(0, Definitions::version)
+    }
+
     /// Whether a device type has a layout. Every message asks this, so it takes no lock.
     pub(crate) fn has_layouts(&self) -> bool {
         self.inner.definitions.get().is_some_and(Definitions::has_layouts)

@@ -61,6 +61,7 @@ fn entry_from_record(index: u64, record: record::LogEntry) -> Result<Entry, Inva
 
 pub(crate) fn append_response_to_proto(
     response: &AppendEntriesResponse<TypeConfig>,
+    has_readers: bool,
 ) -> proto::AppendEntriesResponse {
     use proto::append_entries_response::Result as Answer;
     let answer = match response {
@@ -72,7 +73,7 @@ pub(crate) fn append_response_to_proto(
         AppendEntriesResponse::Conflict => Answer::Conflict(true),
         AppendEntriesResponse::HigherVote(vote) => Answer::HigherVote(vote_to_record(vote)),
     };
-    proto::AppendEntriesResponse { result: Some(answer) }
+    proto::AppendEntriesResponse { result: Some(answer), has_readers }
 }
 
 pub fn append_response_from_proto(
@@ -263,7 +264,7 @@ mod tests {
             AppendEntriesResponse::Conflict,
             AppendEntriesResponse::HigherVote(vote(9)),
         ] {
-            let message = append_response_to_proto(&answer);
+            let message = append_response_to_proto(&answer, false);
             assert_eq!(append_response_from_proto(message), Ok(answer));
         }
         for answer in [

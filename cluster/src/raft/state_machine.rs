@@ -36,6 +36,7 @@ pub struct StateMachine {
     state: State,
     answers: Vec<(ApplyResponder<TypeConfig>, Response)>,
     unsupported: Arc<OnceLock<String>>,
+    records: Arc<parking_lot::RwLock<()>>,
 }
 
 enum State {
@@ -66,8 +67,8 @@ impl StateMachine {
             }
         };
         let (position, answers) = Default::default();
-        let unsupported = Arc::clone(&view.unsupported);
-        let mut machine = Self { group, storage, position, state, answers, unsupported };
+        let (unsupported, records) = (Arc::clone(&view.unsupported), Arc::clone(&view.records));
+        let mut machine = Self { group, storage, position, state, answers, unsupported, records };
         machine.load()?;
         Ok((machine, view))
     }
@@ -197,7 +198,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> io::Result<()> {
         let incoming =
             snapshot.receive(&*self.storage, self.group).await.map_err(io::Error::other)?;
-        incoming.install(self.group).map_err(io::Error::other)?;
+        {
+            let _replacing = self.records.write();
+            incoming.install(self.group).map_err(io::Error::other)?;
+        }
         self.load().map_err(|error| self.stop(error))?;
         if self.position.last != meta.last_log_id {
             let (given, found) = (meta.last_log_id, self.position.last);

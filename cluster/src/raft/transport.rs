@@ -42,8 +42,8 @@ use crate::{metrics, storage};
 /// Time-out of an append. It detects a follower whose disk hangs; a lost connection is noticed at once.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an append without entries is held back: a fraction of the shortest election time-out. Followers apply entries that much
-/// later, and more at a time. No acknowledgement waits for them, but subscribers at their nodes do. Under load the next entry brings
-/// the commit index earlier.
+/// later, and more at a time. No acknowledgement waits for them. Under load the next entry brings the commit index earlier. A
+/// follower with subscribers gets it as soon as it has answered all appends.
 const COMMIT_NEWS_DELAY: Duration = Duration::from_millis(50);
 /// Limit of appends of one group in flight to one peer.
 const PIPELINE: usize = 64;
@@ -128,6 +128,7 @@ impl RaftNetworkV2<TypeConfig> for Remote {
             requests: Some(requests),
             under_way: VecDeque::with_capacity(1),
             news: None,
+            has_readers: false,
             broken: None,
         };
         let answers = stream::unfold(pipeline, |mut pipeline| async move {
@@ -289,6 +290,8 @@ struct Pipeline<'s, S> {
     under_way: VecDeque<Append>,
     /// An append without entries that is held back.
     news: Option<News>,
+    /// Whether subscribers read at the follower, according to its last answer.
+    has_readers: bool,
     /// The error that ended the stream: returned after the answers of the appends in flight.
     broken: Option<RpcError>,
 }
@@ -314,6 +317,9 @@ where
     /// The next answer in the order of the requests. `None` after the last one, or after an answer that ends the stream.
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
         loop {
+            if self.has_readers && self.under_way.is_empty() {
+                self.send_news();
+            }
             let may_send = self.under_way.len() < PIPELINE;
             let Some(requests) = self.requests.as_mut() else {
                 return self.drain().await;
@@ -389,6 +395,8 @@ where
         append: &Append,
         answer: Option<Result<Body, CallError>>,
     ) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
+        self.has_readers =
+            matches!(&answer, Some(Ok(Body::AppendEntriesResponse(it))) if it.has_readers);
         let concluded = match answer {
             None => Err(self.remote.timeout(RPCTypes::AppendEntries, APPEND_TIMEOUT)),
             Some(Err(error)) => Err(rpc_error(error)),

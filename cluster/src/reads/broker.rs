@@ -19,13 +19,6 @@ fn ledger(view: &ShardView<'_>) -> Ledger {
     Ledger::new(&view.shared.storage, view.shard)
 }
 
-/// Whether a scan with these sizes may have ended at a limit. The sizes need not count keys and headers.
-fn may_go_on(sizes: impl ExactSizeIterator<Item = u64>) -> bool {
-    const OVERHEAD_BYTES_MAX: u64 = 2_048;
-    sizes.len() >= PAGE.records
-        || sizes.map(|bytes| bytes + OVERHEAD_BYTES_MAX).sum::<u64>() >= PAGE.bytes as u64
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct RetainedMessage {
     #[n(0)]
@@ -51,6 +44,9 @@ pub struct RetainedPage {
     /// The end of the stream before the page was read: the page reflects all messages before it.
     #[n(2)]
     pub as_of: Offset,
+    /// The work of the read, in percent of a full page. Messages that the filter does not match count too.
+    #[n(3)]
+    pub work_percent: u32,
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -69,21 +65,28 @@ impl Read for ReadRetained {
         let (filter, ledger) = (&self.filter, ledger(view));
         let (found, next) = if let Some(wildcard) = filter.find(['+', '#']) {
             let stem = filter[..wildcard].strip_suffix('/');
-            let found = ledger.retained_after(stem, self.after.as_deref(), PAGE)?;
-            let has_more = may_go_on(found.iter().map(|(_, it)| it.message.bytes()));
+            let (found, has_more) = ledger.retained_after(stem, self.after.as_deref(), PAGE)?;
             let next = found.last().filter(|_| has_more).map(|(topic, _)| topic.clone());
             (found, next)
         } else {
             let found = ledger.retained(filter)?.map(|retained| (filter.clone(), retained));
             (found.into_iter().filter(|_| self.after.as_ref() < Some(filter)).collect(), None)
         };
+        let bytes: u64 = found.iter().map(|(_, it)| it.message.bytes()).sum();
+        let work_percent =
+            (found.len() * 100 / PAGE.records).max(bytes as usize * 100 / PAGE.bytes);
         let now = view.shared.clock.now();
         let messages = found.into_iter().filter_map(|(topic, it)| {
             let is_wanted = topic::matches(filter, &topic) && it.expires.is_none_or(|at| at > now);
             let (key, offset, message) = (it.key, it.offset, it.message);
             is_wanted.then_some(RetainedMessage { topic, key, offset, message })
         });
-        Ok(RetainedPage { messages: messages.collect(), next, as_of })
+        Ok(RetainedPage {
+            messages: messages.collect(),
+            next,
+            as_of,
+            work_percent: work_percent as u32,
+        })
     }
 }
 
@@ -148,9 +151,8 @@ impl Read for ReadEntries {
     type Answer = (Vec<Entry>, bool);
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
-        let found = ledger(view).entries_after(&self.session, self.after.as_deref(), PAGE)?;
-        let sizes = found.iter().map(|(name, value)| (name.len() + value.len()) as u64);
-        let has_more = may_go_on(sizes);
+        let (found, has_more) =
+            ledger(view).entries_after(&self.session, self.after.as_deref(), PAGE)?;
         let entries = found.into_iter().map(|(name, value)| Entry::new(name.into(), Some(value)));
         Ok((entries.collect(), has_more))
     }

@@ -10,6 +10,7 @@ use drover_core::shard_operations::SavePosition;
 use minicbor::{Decode, Encode};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
+use tracing::warn;
 
 use super::view::{Read, ReadError, ShardView};
 use crate::clock::Clock as _;
@@ -45,9 +46,10 @@ impl Read for ReadSelection {
 impl Read for Deal {
     type Answer = Dealt;
 
-    /// The answer to a request that is obsolete.
+    /// The answer to a request that is obsolete. A new member must ask again, because the dealer would go back to a wrong cursor.
     fn run(&self, _: &ShardView<'_>) -> Result<Dealt, ReadError> {
-        Ok(Dealt { messages: Vec::new(), cursor: self.cursor.unwrap_or_default() })
+        let cursor = self.cursor.ok_or(ReadError::Failed(Failure::Unknown))?;
+        Ok(Dealt { messages: Vec::new(), cursor })
     }
 
     async fn serve(&self, view: &ShardView<'_>) -> Response<Dealt> {
@@ -73,6 +75,10 @@ impl Read for Deal {
             if let Some(next) = wanted {
                 let page = selection::read(view.store, view.shard, &(next..seen), &self.selection);
                 let page = page.map_err(|error| unreadable(&replica.group, error))?;
+                if page.first > next {
+                    let (shard, missed) = (view.shard, page.removed);
+                    warn!(%shard, member = %self.member, missed, "retention has overtaken a shared subscription");
+                }
                 dealer.add(page.messages, page.next);
                 has_dealt |= dealer.deal();
             }

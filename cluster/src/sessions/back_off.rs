@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::backoff::Backoff;
 use crate::error::Error;
 
 /// The back-off before a request is repeated. It doubles each time.
@@ -26,13 +27,13 @@ pub async fn patiently<T, F>(
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let (give_up, mut wait) = (Instant::now() + BACKLOG_MAX, BACK_OFF_MIN);
+    let give_up = Instant::now() + BACKLOG_MAX;
+    let mut backoff = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
     loop {
         match request().await {
             Err(error) if is_throttled(&error) && Instant::now() < give_up && may_wait() => {}
             answer => return answer,
         }
-        sleep(wait).await;
-        wait = BACK_OFF_MAX.min(2 * wait);
+        sleep(backoff.next_delay()).await;
     }
 }

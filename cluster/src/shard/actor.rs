@@ -1,8 +1,8 @@
 //! One actor per local replica of a shard, active while this node leads it.
 //!
 //! It starts device actors on demand, performs effects after commit, and knows where the devices are connected. That knowledge is
-//! only in the leader's memory (`addresses`), and a new leader gets it from announcements. Until a session is announced, its
-//! deliveries are not sent, and the announcement then shows them as a gap.
+//! in the leader's memory (`addresses`), and a new leader gets it from announcements. Until a session is announced, its commands
+//! wait, and its desired patches go to the node that the device's record names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -370,9 +370,15 @@ impl ShardState {
         epoch: SessionEpoch,
         delivery: Delivery,
     ) {
-        if let Some(to) = self.node_of(device, epoch) {
+        if let Some(to) = self.node_of(device, epoch).or_else(|| self.recorded_node(device)) {
             self.tell(myself, device, DeviceMsg::Deliver { to, epoch, delivery });
         }
+    }
+
+    /// The node of the last connection, by the device's record. A patch that is not sent would end the connection as a gap.
+    fn recorded_node(&self, device: &DeviceId) -> Option<NodeId> {
+        let record = state::device(&*self.context.storage, self.shard, device);
+        record.map_err(|error| unreadable(&self.context.group, error)).ok()??.presence.node
     }
 
     fn nodes_present(&self, present: &Present) {

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use drover_core::change::{Done, Effect, Outcome};
 use drover_core::ids::{DeviceId, LogTime, NodeId, ShardId};
 use drover_core::mutants::{Mutation, is_planted};
-use futures::StreamExt;
 use futures::stream::FuturesOrdered;
+use futures::{FutureExt, StreamExt};
 use ractor::ActorRef;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -134,7 +134,14 @@ impl Proposer {
             callers.connects.push(proposal.connects);
         }
         let group = self.group.clone();
-        Some(Box::pin(async move { (callers, group.propose(entry).await) }))
+        Some(Box::pin(async move {
+            // `give_up` cannot wait for Raft's refusal.
+            let Leadership { leader, serving, .. } = *group.leadership().borrow();
+            if !serving {
+                return (callers, Err(Error::NotLeader { leader }));
+            }
+            (callers, group.propose(entry).await)
+        }))
     }
 
     fn gather(&self, waiting: &mut VecDeque<Proposal>) -> Vec<Proposal> {
@@ -256,6 +263,44 @@ fn give_up(
     for proposal in waiting.drain(..) {
         proposal.reply.fail(Failure::NotLeader { leader: now.leader });
     }
+    // The leader may have changed before the first poll of an entry. Raft has not seen that entry, so it is refused here.
+    while let Some(Some((callers, Err(Error::NotLeader { leader })))) =
+        in_flight.next().now_or_never()
+    {
+        for reply in callers.replies {
+            reply.answer(Err(Failure::NotLeader { leader }));
+        }
+    }
     // Dropping the replies answers that the outcome is unknown.
     *in_flight = FuturesOrdered::new();
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures::future::BoxFuture;
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::admission::requests::RequestLimiter;
+    use crate::shard::reply::{Caller, Waiting};
+
+    #[test]
+    fn a_deposed_leader_calls_only_entries_unknown_that_raft_has_taken() {
+        let mut in_flight: FuturesOrdered<InFlight> = FuturesOrdered::new();
+        let mut push = |result: BoxFuture<'static, Result<Response, Error>>| {
+            let (caller, answer) = oneshot::channel();
+            let permit = RequestLimiter::new(1, 1).enter(0).expect("room");
+            let replies = vec![Waiting::new(Caller::Here(caller), None, permit).proposed()];
+            let callers = Callers { replies, connects: vec![None], proposed: Instant::now() };
+            in_flight.push_back(Box::pin(async move { (callers, result.await) }));
+            answer
+        };
+        let mut refused = push(ready(Err(Error::NotLeader { leader: None })).boxed());
+        let mut taken = push(pending().boxed());
+        give_up(&mut VecDeque::new(), &mut in_flight, Leadership::default());
+        assert_eq!(refused.try_recv(), Ok(Err(Failure::NotLeader { leader: None })));
+        assert_eq!(taken.try_recv(), Ok(Err(Failure::Unknown)));
+    }
 }

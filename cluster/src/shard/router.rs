@@ -36,8 +36,8 @@ use crate::wire::request::{Failure, Request, Response, decode_response};
 /// The delays before a request is repeated.
 /// The longest is shorter than an election, so that a new leader is found soon after it was elected.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
-/// How long a leader that hands over may take to answer earlier requests.
-const LAST_WORD_MAX: Duration = Duration::from_millis(250);
+/// How long a leader that hands over may take to answer earlier requests. On a busy node they wait behind Raft's messages.
+const LAST_WORD_MAX: Duration = Duration::from_secs(2);
 
 /// Why a pause is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -308,7 +308,9 @@ impl Router {
         if leadership.wait_for(is_other).await.is_err() {
             return std::future::pending().await;
         }
-        if self.peers.silence(node).is_some_and(|silence| silence < LAST_WORD_MAX) {
+        // A leader that was replaced for its silence will not answer.
+        let election = Duration::from_millis(self.groups.timing(group.id()).election_min_ms);
+        if self.peers.silence(node).is_some_and(|silence| silence < election) {
             tokio::time::sleep(LAST_WORD_MAX).await;
         }
     }

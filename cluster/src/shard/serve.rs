@@ -70,7 +70,7 @@ pub(crate) fn local_page(
     limit: PageLimit,
 ) -> Option<StreamPage> {
     let replica = shared.router.replica(shard).filter(|_| !shared.is_removed())?;
-    match stream::read(&*shared.storage, shard, from, limit) {
+    match replica.group.unless_installing(|| stream::read(&*shared.storage, shard, from, limit))? {
         Ok(page) => (page.next > from).then_some(page),
         // The leader may still be able to read it.
         Err(error) => {

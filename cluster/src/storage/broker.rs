@@ -178,34 +178,39 @@ impl Ledger {
         self.get(Name::Hint(hash))
     }
 
-    /// Retained messages after a topic. With a `stem`, they reach from that topic to the last one below it.
+    /// Retained messages after a topic, and whether they reach the limit. With a `stem`, only that topic and those below it.
     pub(crate) fn retained_after(
         &self,
         stem: Option<&str>,
         after: Option<&str>,
         limit: ScanLimit,
-    ) -> Result<Vec<(String, Retained)>, Error> {
+    ) -> Result<(Vec<(String, Retained)>, bool), Error> {
         let first = Name::Retained(stem.unwrap_or_default());
         let resumed = after.map(|after| self.bound(Name::Retained(after), &[0]));
         // `0` is the character after the slash.
         let end = self.bound(first, if stem.is_some() { b"0" } else { END });
         let found = self.page(self.key(first).max(resumed.unwrap_or_default())..end, limit)?;
         let skipped = self.key(Name::Retained("")).len();
-        found.into_iter().map(|(key, value)| Ok((text(&key[skipped..]), decode(value)?))).collect()
+        let is_full = limit.is_reached_by(&found);
+        let retained = |(key, value): Record| Ok((text(&key[skipped..]), decode(value)?));
+        Ok((found.into_iter().map(retained).collect::<Result<_, Error>>()?, is_full))
     }
 
+    /// Entries after a name, and whether they reach the limit.
     pub(crate) fn entries_after(
         &self,
         id: &DeviceId,
         after: Option<&str>,
         limit: ScanLimit,
-    ) -> Result<Vec<(String, Bytes)>, Error> {
+    ) -> Result<(Vec<(String, Bytes)>, bool), Error> {
         let first = Name::Entry(id, "");
         let resumed = after.map(|after| self.bound(Name::Entry(id, after), &[0]));
         let start = self.key(first);
         let range = resumed.unwrap_or_else(|| start.clone())..self.bound(first, END);
-        let found = self.page(range, limit)?.into_iter();
-        Ok(found.map(|(key, value)| (text(&key[start.len()..]), value)).collect())
+        let found = self.page(range, limit)?;
+        let is_full = limit.is_reached_by(&found);
+        let entries = found.into_iter().map(|(key, value)| (text(&key[start.len()..]), value));
+        Ok((entries.collect(), is_full))
     }
 
     pub(crate) fn parcels_after(

@@ -133,6 +133,12 @@ impl ScanLimit {
     pub const fn records(records: usize) -> Self {
         Self { records, bytes: usize::MAX }
     }
+
+    /// Whether a scan has stopped at a limit, so that more records may follow.
+    pub(crate) fn is_reached_by(self, found: &[Record]) -> bool {
+        let bytes: usize = found.iter().map(|(key, value)| key.len() + value.len()).sum();
+        found.len() >= self.records || bytes >= self.bytes
+    }
 }
 
 pub type Record = (Bytes, Bytes);

@@ -51,6 +51,8 @@ pub(crate) fn read(
             is_full
         });
         page.next = beyond.map_or(page.next, |stored| stored.offset.min(page.next));
+        // A follower that installs a snapshot has no records for a moment, and an empty history would look like no messages.
+        page.next = page.next.min(state::stream(storage, shard)?.next);
         page
     };
     let read = within.start..page.next.min(within.end);

@@ -2,7 +2,9 @@
 
 use drover_core::broker::topic::key_of;
 use drover_core::broker::{Post, Retain, Terms};
-use drover_core::ids::Etag;
+use drover_core::change::Sender;
+use drover_core::definitions::Kind;
+use drover_core::ids::{Etag, LogTime};
 use drover_core::operations::Delete;
 
 use super::history::{sealing_soon, until_sealed};
@@ -116,7 +118,7 @@ async fn the_will_of_a_dead_node_comes_after_its_delay_and_then_the_session_expi
     let client = DeviceId::client("dash", "one/two");
     let key = key_apart(other, &client);
     let will = vec![post(Some(&key), "gone")];
-    let terms = Terms { will, will_delay_s: 10, expiry_s: 20, is_gateway: false };
+    let terms = Terms { will, will_delay_s: 10, expiry_s: 20, ..Terms::default() };
     let (first, _queue) = join(other, &client, terms.clone()).await;
     let entry = |number| (format!("f/{number:04}").into(), Bytes::from_static(b"x"));
     let entries: Vec<(Box<str>, Bytes)> = (0..1_500).map(entry).collect();
@@ -138,6 +140,55 @@ async fn the_will_of_a_dead_node_comes_after_its_delay_and_then_the_session_expi
     until("it expires", async || listed().await == Some(None)).await;
     until_clean(other).await;
     assert_eq!(publications(other, &key).await, [message("gone")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_will_expires_from_its_publication_and_a_former_user_has_none() {
+    let Node { cluster, .. } = hub(1).await.remove(0);
+    let cluster_id = cluster.meta().expect("a cluster").cluster_id.clone();
+    let put = async |name: &str, grant: &str| {
+        let grants = Value::Array(vec![Value::Text(grant.to_owned())]);
+        let document = Object::from([("publish".to_owned(), grants)]);
+        let user = cluster.define(Kind::MqttUser, name, Condition::Any, document).await;
+        user.expect("a user").login(&cluster_id)
+    };
+    let (key, plug) = (key_of("wills"), id("plug"));
+    create(&cluster, &plug).await;
+    let [changed, deleted, same] =
+        ["changed", "deleted", "same"].map(|it| DeviceId::client(it, "c"));
+    // The will of `same` is due last.
+    for (user, sender, will_delay_s) in [
+        ("changed", &changed, 10),
+        ("changed", &plug, 10),
+        ("deleted", &deleted, 10),
+        ("same", &same, 15),
+    ] {
+        let will = Publication::new(sender.clone(), format!("wills/{sender}"), "gone");
+        let will = Publication { retain: true, expires: Some(LogTime::new(3_000)), ..will };
+        let will = vec![will.post(Some(key.clone()), &Meaning::default(), true)];
+        let login = Some(put(user, "#").await);
+        let terms = Terms { will, will_delay_s, expiry_s: 3_600, login, ..Terms::default() };
+        let (session, _queue) = join(&cluster, sender, terms).await;
+        session.end(true, None).await.expect("it has ended");
+    }
+    put("changed", "other").await;
+    put("same", "#").await;
+    cluster.delete_definition(Kind::MqttUser, "deleted", Condition::Any).await.expect("deleted");
+    let count = async || cluster.clients(None, None, 10).await.expect("a page").0.len();
+    let due = cluster.now().plus_ms(9_000);
+    until("the deleted user's session ends", async || count().await == 2).await;
+    assert!(cluster.now() < due, "it does not wait for a timer");
+
+    until("a will comes", async || !retained(&cluster, &key, "#").await.is_empty()).await;
+    let wills = publications(&cluster, &key).await;
+    let read = |message| Publication::read(&Content::decode(message).ok()?, &key);
+    let wills: Vec<_> = wills.into_iter().filter_map(read).collect();
+    let [will] = &wills[..] else { panic!("{wills:?}") };
+    assert_eq!(will.sender, same);
+    let left_ms = will.expires.expect("it expires").since_ms(cluster.now());
+    assert!((1..=3_000).contains(&left_ms), "{left_ms}");
+    until("it expires", async || retained(&cluster, &key, "#").await.is_empty()).await;
+    assert_eq!(count().await, 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,9 +234,20 @@ async fn a_child_is_fenced_by_the_connection_of_its_gateway() {
     old.open_child(&foreign, deliveries.clone()).await.expect_err("another gateway's");
     let child = old.open_child(&lamp, deliveries.clone()).await.expect("a session");
     publish(&child, vec![post(None, "on")]).await.expect("published");
-    let _new = join(&cluster, &gateway, Terms::default()).await;
+    let (new, _new_queue) = join(&cluster, &gateway, Terms::default()).await;
     let opened = old.open_child(&lamp, deliveries).await.map(drop);
-    for refused in [opened, publish(&child, vec![post(None, "late")]).await] {
+    let fan = gateway.child("fan").expect("an id");
+    let create_by = async |session: &Session, child: &DeviceId| {
+        let (status, authentication) = (Status::Enabled, Authentication::None);
+        let (tags, desired) = Default::default();
+        let spec = DeviceSpec { status, status_reason: None, authentication, tags, desired };
+        cluster.create_child(Sender::Session(session.epoch()), child, spec).await
+    };
+    let created = create_by(&old, &fan).await;
+    create_by(&new, &fan).await.expect("the former connection has not created it");
+    let exists = Refusal::DeviceAlreadyExists { device: lamp.clone() };
+    assert_eq!(create_by(&new, &lamp).await, Err(Error::Refused(exists)));
+    for refused in [opened, created, publish(&child, vec![post(None, "late")]).await] {
         assert!(
             matches!(refused, Err(Error::Refused(Refusal::StaleSession { .. }))),
             "{refused:?}"

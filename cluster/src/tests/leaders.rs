@@ -91,11 +91,11 @@ async fn publish(cluster: Cluster, device: DeviceId, stop: Arc<AtomicBool>) -> (
     (appended, errors)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_message_is_left_unanswered_by_a_planned_move_of_its_leader() {
     const DEVICES: usize = 24;
     const MOVES: usize = 20;
-    let nodes = start(3, |_| {}).await;
+    let nodes = start_in_memory(3).await;
     // So slow that a write is in flight nearly all the time.
     let slow = Behaviour { sync_us_max: 20_000, failing_syncs_per_mille: 0 };
     for node in &nodes {
@@ -127,4 +127,42 @@ async fn no_message_is_left_unanswered_by_a_planned_move_of_its_leader() {
         let (appended, errors) = device.await.expect("it does not panic");
         assert!(appended > 0 && errors.is_empty(), "{appended} appended, and {errors:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hand_over_waits_for_a_slow_write_and_the_new_leader_sends_the_next_patch() {
+    let calm = |config: &mut Config| {
+        (config.timing.election_min_ms, config.timing.election_max_ms) = (2_000, 3_000);
+    };
+    let nodes = start_in_memory_with(3, calm).await;
+    let (home, device) = (&nodes[0].cluster, id("pump-7"));
+    create(home, &device).await;
+    let (session, mut queue) = open(home, &device).await;
+    listen(&session).await;
+    let group = home.shared.groups.group_of(shard(home, &device));
+    let set_syncs = |sync_us_max| {
+        for node in &nodes {
+            node.disk.set_behaviour(Behaviour { sync_us_max, failing_syncs_per_mille: 0 });
+        }
+    };
+    let mut moves = 0;
+    for value in 0..24 {
+        set_syncs(900_000);
+        let hand_over = Box::pin(async {
+            // By now the slow syncs of the message have begun.
+            sleep(Duration::from_millis(50)).await;
+            set_syncs(500);
+            let led = nodes.iter().find_map(|node| node.cluster.shared.groups.led(group))?;
+            let heir = NodeId::new(led.replica().node().number() % 3 + 1, 0);
+            led.transfer_leader(heir).await.ok()
+        });
+        let append = Box::pin(session.append(vec![message("a")]));
+        let (appended, moved) = tokio::join!(append, hand_over);
+        appended.expect("its outcome is known");
+        moves += usize::from(moved.is_some());
+        let version = desire(home, &device, value).await.expect("changed");
+        let patch = object("speed", value);
+        assert_eq!(next(&mut queue).await, Some(Delivery::Desired { version, patch }));
+    }
+    assert!(moves >= 12, "{moves} hand-overs");
 }

@@ -14,7 +14,6 @@ use super::led_elsewhere;
 use super::message;
 use super::open;
 use super::shard;
-use super::start;
 use super::start_in_memory;
 use super::start_in_memory_with;
 use super::until;
@@ -42,9 +41,9 @@ async fn failure<T: std::fmt::Debug>(asked: impl Future<Output = Result<T, Error
     error
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn what_a_silent_leader_was_asked_is_unknown_as_soon_as_another_one_leads() {
-    let nodes = start(3, |_| {}).await;
+    let nodes = start_in_memory(3).await;
     let home = &nodes[0].cluster;
     let (device, leader) = led_elsewhere(home, &[home.shared.config.node]).await;
     let (session, _queue) = open(home, &device).await;
@@ -157,9 +156,9 @@ async fn a_node_serves_as_soon_as_a_majority_is_back_though_the_leader_that_it_k
     assert!(begin.elapsed() < ELECTION_MAX, "{:?}", begin.elapsed());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_read_that_a_silent_leader_was_asked_is_asked_again_at_the_new_one() {
-    let nodes = start(3, |_| {}).await;
+    let nodes = start_in_memory(3).await;
     let home = &nodes[0].cluster;
     let (device, leader) = led_elsewhere(home, &[home.shared.config.node]).await;
     node(&nodes, leader).switch.set_silent(true);
@@ -169,9 +168,9 @@ async fn a_read_that_a_silent_leader_was_asked_is_asked_again_at_the_new_one() {
     assert!(begin.elapsed() < PATIENCE, "{:?}", begin.elapsed());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_cut_off_says_so_and_serves_again_when_it_is_back() {
-    let nodes = start(3, |_| {}).await;
+    let nodes = start_in_memory(3).await;
     let alone = &nodes[0];
     let own = led_here(alone).await;
     let me = alone.cluster.shared.config.node;
@@ -196,9 +195,9 @@ async fn a_node_that_is_cut_off_says_so_and_serves_again_when_it_is_back() {
     until("it is ready", async || alone.cluster.ready().is_ok()).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_does_not_say_that_a_stream_has_ended() {
-    let nodes = start(3, |_| {}).await;
+    let nodes = start_in_memory(3).await;
     let alone = &nodes[0];
     let own = shard(&alone.cluster, &led_here(alone).await);
     let limits =

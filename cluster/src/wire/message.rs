@@ -89,6 +89,37 @@ impl Content {
     }
 }
 
+/// Like [`Content::encode`] for borrowed properties, with one allocation.
+pub(super) fn encode_parts<'a>(
+    body: &[u8],
+    system: impl Iterator<Item = (&'a str, &'a str)> + Clone,
+    application: impl Iterator<Item = (&'a str, &'a str)> + Clone,
+) -> Message {
+    let field = |length: usize| 1 + prost::length_delimiter_len(length) + length;
+    // Protobuf leaves out an empty field, unless it is optional.
+    let plain = |length: usize| if length > 0 { field(length) } else { 0 };
+    let pair = |(key, value): (&str, &str)| plain(key.len()) + field(value.len());
+    let all = system.map(|it| (2, it)).chain(application.map(|it| (3, it)));
+    let properties: usize = all.clone().map(|(_, it)| field(pair(it))).sum();
+    let mut encoded = Vec::with_capacity(plain(body.len()) + properties);
+    let mut put = |tag: u8, length: usize, bytes: &[u8]| {
+        encoded.push((tag << 3) | 2);
+        prost::encode_length_delimiter(length, &mut encoded).expect("a vector grows");
+        encoded.extend_from_slice(bytes);
+    };
+    if !body.is_empty() {
+        put(1, body.len(), body);
+    }
+    for (tag, (key, value)) in all {
+        put(tag, pair((key, value)), &[]);
+        if !key.is_empty() {
+            put(1, key.len(), key.as_bytes());
+        }
+        put(2, value.len(), value.as_bytes());
+    }
+    Message(encoded.into())
+}
+
 /// The samples of a stored item, in the order of its body. An event has none.
 pub fn samples(stored: &StoredMessage) -> Vec<Sample> {
     let content = stored.source.has_samples().then(|| Content::decode(stored.message.clone()));
@@ -119,6 +150,10 @@ mod tests {
         prop::collection::vec((".{0,4}", prop::option::of(".{0,4}")), 0..4)
     }
 
+    fn given(properties: &[Property]) -> impl Iterator<Item = (&str, &str)> + Clone {
+        properties.iter().filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)))
+    }
+
     #[test]
     fn json_may_have_a_byte_order_mark_and_zeros_at_its_end() {
         let content = Content { body: "\u{feff}{}\0\0".into(), ..Content::default() };
@@ -133,7 +168,13 @@ mod tests {
             let count = system.len() + application.len();
             let content = Content { body: body.into(), system, application };
             prop_assert_eq!(count_properties(&content.clone().encode().0), count);
-            prop_assert_eq!(Content::decode(content.clone().encode()), Ok(content));
+            prop_assert_eq!(Content::decode(content.clone().encode()), Ok(content.clone()));
+            let mut content = content;
+            let parts =
+                encode_parts(&content.body, given(&content.system), given(&content.application));
+            content.system.retain(|(_, value)| value.is_some());
+            content.application.retain(|(_, value)| value.is_some());
+            prop_assert_eq!(parts, content.encode());
         }
     }
 

@@ -4,6 +4,8 @@
 //! properties. The body is the decoded JSON if there is one, so rules, readings, SQL and routes need not know about decoders.
 //! The payload is then kept in a property. Defaults are left out.
 
+use std::sync::Arc;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -11,7 +13,7 @@ use drover_core::broker::{Post, Retain};
 use drover_core::change::Message;
 use drover_core::ids::{DeviceId, LogTime};
 
-use super::message::{Content, NO_READINGS};
+use super::message::{Content, NO_READINGS, encode_parts};
 
 const TOPIC: &str = "mqtt-topic";
 const QOS: &str = "mqtt-qos";
@@ -25,6 +27,7 @@ const CORRELATION: &str = "mqtt-correlation-base64";
 const RAW: &str = "mqtt-raw";
 const RAW_BASE64: &str = "mqtt-raw-base64";
 const DECODE_ERROR: &str = "mqtt-decode-error";
+const ETAGS: &str = "mqtt-etags";
 const DENIED: &str = "mqtt-denied";
 /// Subscribers do not get this copy.
 const WITHHELD: &str = "mqtt-withheld";
@@ -56,6 +59,8 @@ pub struct Meaning {
     /// Why decoding has failed.
     pub error: Option<String>,
     pub is_denied: bool,
+    /// The versions of the type and of its codecs, as `acme=12,tank=7`. A built-in type has none.
+    pub etags: Option<Arc<str>>,
 }
 
 impl Publication {
@@ -78,7 +83,7 @@ impl Publication {
 
     /// The post that stores it under a key, or as the telemetry of its sender. Only a copy at home is delivered and retained.
     pub fn post(&self, key: Option<DeviceId>, meaning: &Meaning, is_home: bool) -> Post {
-        let message = self.content(meaning, is_home, key.is_some()).encode();
+        let message = self.encode(meaning, is_home, key.is_some());
         let retain = (self.retain && is_home).then(|| Retain {
             topic: self.topic.clone(),
             expires: self.expires,
@@ -89,39 +94,39 @@ impl Publication {
 
     /// The message for the telemetry of its sender. Use [`Self::post`] for a key, because that also stores the sender.
     pub fn message(&self, meaning: &Meaning, is_home: bool) -> Message {
-        self.content(meaning, is_home, false).encode()
+        self.encode(meaning, is_home, false)
     }
 
-    fn content(&self, meaning: &Meaning, is_home: bool, has_key: bool) -> Content {
+    fn encode(&self, meaning: &Meaning, is_home: bool, has_key: bool) -> Message {
         let decoded = meaning.decoded.as_ref().filter(|decoded| **decoded != self.payload);
-        let raw = decoded.map(|_| match str::from_utf8(&self.payload) {
-            // Protobuf is often valid UTF-8, and the `jsonb` of SQL has no zero bytes.
-            Ok(text) if !text.contains('\0') => (RAW, Some(text.to_owned())),
-            Ok(_) | Err(_) => (RAW_BASE64, Some(STANDARD.encode(&self.payload))),
-        });
-        let flag = |is_set: bool| is_set.then(|| "1".to_owned());
+        // Protobuf is often valid UTF-8, and the `jsonb` of SQL has no zero bytes.
+        let text = decoded.and_then(|_| str::from_utf8(&self.payload).ok());
+        let text = text.filter(|text| !text.contains('\0'));
+        let base64 = decoded.filter(|_| text.is_none()).map(|_| STANDARD.encode(&self.payload));
+        let expires = self.expires.map(|at| at.to_string());
+        let correlation = self.correlation.as_ref().map(|bytes| STANDARD.encode(bytes));
+        let flag = |is_set: bool| is_set.then_some("1");
         let facts = [
-            (TOPIC, Some(self.topic.clone())),
-            (QOS, (self.qos > 0).then(|| self.qos.to_string())),
+            (TOPIC, Some(self.topic.as_str())),
+            (QOS, if self.qos > 1 { Some("2") } else { flag(self.qos == 1) }),
             (RETAIN, flag(self.retain)),
-            (EXPIRES, self.expires.map(|at| at.to_string())),
-            (SENDER, (has_key || self.sender.is_client()).then(|| self.sender.to_string())),
-            (CONTENT_TYPE, self.content_type.clone()),
+            (EXPIRES, expires.as_deref()),
+            (SENDER, (has_key || self.sender.is_client()).then(|| self.sender.as_str())),
+            (CONTENT_TYPE, self.content_type.as_deref()),
             (UTF8, flag(self.is_utf8)),
-            (RESPONSE_TOPIC, self.response_topic.clone()),
-            (CORRELATION, self.correlation.as_ref().map(|bytes| STANDARD.encode(bytes))),
+            (RESPONSE_TOPIC, self.response_topic.as_deref()),
+            (CORRELATION, correlation.as_deref()),
             (NO_READINGS, flag(!meaning.has_readings && !has_key)),
-            (DECODE_ERROR, meaning.error.clone()),
+            (DECODE_ERROR, meaning.error.as_deref()),
+            (ETAGS, meaning.etags.as_deref()),
             (DENIED, flag(meaning.is_denied)),
             (WITHHELD, flag(!is_home)),
+            (RAW, text),
+            (RAW_BASE64, base64.as_deref()),
         ];
-        let given = facts.into_iter().chain(raw).filter(|(_, value)| value.is_some());
-        let user = self.user.iter().cloned();
-        Content {
-            body: decoded.unwrap_or(&self.payload).clone(),
-            system: given.map(|(name, value)| (name.to_owned(), value)).collect(),
-            application: user.map(|(name, value)| (name, Some(value))).collect(),
-        }
+        let given = facts.iter().filter_map(|(name, value)| Some((*name, (*value)?)));
+        let user = self.user.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        encode_parts(decoded.unwrap_or(&self.payload), given, user)
     }
 
     /// Reads the copy at home, which is the one that subscribers get. `device` is the one that it is stored under.
@@ -147,6 +152,20 @@ impl Publication {
             correlation: binary(content, CORRELATION),
             user: user.map(|(name, value)| (name, value.unwrap_or_default())).collect(),
         })
+    }
+}
+
+/// Makes the expiry of a will count from its publication (MQTT 5.0, section 3.1.3.2.4). It is stored as counting from 0.
+pub(crate) fn date_will(post: &mut Post, at: LogTime) {
+    let Ok(mut content) = Content::decode(post.message.clone()) else { return };
+    let Some((_, value)) = content.system.iter_mut().find(|(name, _)| name == EXPIRES) else {
+        return;
+    };
+    let expires = value.as_deref().and_then(|ms| ms.parse().ok()).map(|ms| at.plus_ms(ms));
+    *value = expires.map(|at| at.to_string());
+    post.message = content.encode();
+    if let Some(retain) = &mut post.retain {
+        retain.expires = expires;
     }
 }
 

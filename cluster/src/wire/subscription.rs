@@ -3,9 +3,10 @@
 //! A subscription is a filter and a position in a stream, never a queue. The core stores these entries without reading them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
-use drover_core::ids::{Offset, ShardId};
+use drover_core::ids::{LogTime, Offset, ShardId};
 use minicbor::{Decode, Encode};
 
 use super::record;
@@ -86,6 +87,25 @@ pub struct Checkpoint {
     /// In the order in which they were sent.
     #[n(1)]
     pub open: Vec<OpenDelivery>,
+    #[n(2)]
+    pub origin: Option<Origin>,
+}
+
+/// Where and when a session was last saved. In a restored cluster, its places may name later messages than they did then.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Origin {
+    #[n(0)]
+    pub cluster_id: String,
+    #[n(1)]
+    pub at: LogTime,
+}
+
+/// The items that the streams of a session have got since its checkpoint, whether or not its filters match them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Lag {
+    pub stored: u64,
+    /// Retention has removed these.
+    pub missed: u64,
 }
 
 /// A delivery that the client has not completed.
@@ -142,6 +162,18 @@ pub fn positions(
     positions
 }
 
+/// `streams`: the offsets that each shard has. Shared subscriptions do not count, because their groups have the positions.
+pub fn lag(entries: &[(Box<str>, Bytes)], streams: &BTreeMap<ShardId, Range<Offset>>) -> Lag {
+    let mut lag = Lag::default();
+    for (shard, position) in positions(entries, |text| !text.starts_with(SHARE)) {
+        let Some(stream) = streams.get(&shard) else { continue };
+        let next = position.offset().max(stream.start);
+        lag.stored += stream.end.get().saturating_sub(next.get());
+        lag.missed += next.get() - position.offset().get();
+    }
+    lag
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -156,16 +188,20 @@ mod tests {
                 record::encode(&SavedFilter { options, starts: at(start), replays: vec![] }),
             )
         };
-        let position = |reached| {
-            let checkpoint = record::encode(&Checkpoint { positions: at(reached), open: vec![] });
-            let entries = [
+        let entries = |reached| {
+            let checkpoint = Checkpoint { positions: at(reached), ..Checkpoint::default() };
+            [
                 filter("f/a", 0, 1),
                 filter("f/b", 1, 5),
                 filter("f/c", 2, 9),
-                ("c".into(), checkpoint),
-            ];
-            positions(&entries, |_| true)[&ShardId::FIRST].offset().get()
+                ("c".into(), record::encode(&checkpoint)),
+            ]
         };
-        assert_eq!([position(3), position(7)], [5, 7]);
+        let position = |reached| positions(&entries(reached), |_| true)[&ShardId::FIRST].offset();
+        assert_eq!([position(3).get(), position(7).get()], [5, 7]);
+        for (first, next, stored, missed) in [(0, 9, 2, 0), (10, 14, 4, 3), (0, 6, 0, 0)] {
+            let streams = [(ShardId::FIRST, Offset::new(first)..Offset::new(next))].into();
+            assert_eq!(lag(&entries(7), &streams), Lag { stored, missed });
+        }
     }
 }

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use drover_core::ids::DeviceId;
+use drover_core::ids::{DeviceId, ShardId};
 use mqtt_protocol_core::mqtt::result_code::ConnectReturnCode;
 use parking_lot::Mutex;
 use rustls::{PeerIncompatible, PeerMisbehaved};
 use tokio::time::Instant;
 use tracing::field::display;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 const WINDOW: Duration = Duration::from_mins(1);
 /// Lines at `info` for one reason in a window.
@@ -65,6 +65,17 @@ pub fn cut_off(address: IpAddr, device: &DeviceId, reason: &dyn Display) {
         info!(%address, %device, reason, left_out, "a device was disconnected");
     } else {
         debug!(%address, %device, reason, "a device was disconnected");
+    }
+}
+
+/// Logs that retention has removed items of a shard before an MQTT session has read them.
+pub fn overtaken(session: &DeviceId, shard: ShardId, missed: u64) {
+    const WHAT: &str = "retention has overtaken a subscriber";
+    if let Some(left_out) = due(WHAT) {
+        let left_out = (left_out > 0).then_some(left_out);
+        warn!(%session, %shard, missed, left_out, "{WHAT}");
+    } else {
+        debug!(%session, %shard, missed, "{WHAT}");
     }
 }
 

@@ -249,7 +249,7 @@ fn print_history(command: &Shown, out: &mut Output<'_>) -> Result<(), Failure> {
         let (time, node) = (json::time_cell(delivery.time), &delivery.node);
         out.line(&format!("{time} sent by node {node} over connection {}", delivery.epoch))?;
     }
-    let state = state(command.state);
+    let state = remarked(command.state, command.unconfirmed, &command.reason);
     if let Some(ended) = &command.ended {
         return out.line(&format!("{} {state}", json::time_text(ended)));
     }
@@ -289,9 +289,15 @@ async fn feedback(
 
 fn print_feedback(feedback: &Feedback, out: &mut Output<'_>) -> Result<(), Failure> {
     let Feedback { shard, offset, device_id, module_id, message_id, .. } = feedback;
-    let (time, state) = (json::time_cell(feedback.ended), state(feedback.state));
+    let time = json::time_cell(feedback.ended);
+    let state = remarked(feedback.state, feedback.unconfirmed, &feedback.reason);
     let name = json::name(device_id, module_id);
     out.either(&json::of(feedback), &format!("{time} {shard}/{offset} {name} {message_id} {state}"))
+}
+
+fn remarked(code: i32, is_unconfirmed: bool, reason: &str) -> String {
+    let remark = if is_unconfirmed { "unconfirmed" } else { reason };
+    if remark.is_empty() { state(code) } else { format!("{}: {remark}", state(code)) }
 }
 
 fn state(state: i32) -> String {

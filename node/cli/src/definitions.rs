@@ -13,6 +13,9 @@ use super::client::Client;
 use super::json::{self, Printed, object_argument};
 use super::output::{Form, Output};
 
+/// The etag of a definition that does not exist yet.
+pub(crate) const ABSENT: &str = "0";
+
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Create or replace a definition.

@@ -206,13 +206,15 @@ async fn create(
         tags,
         desired,
     };
-    show_login(&connection.client()?.call(request).await?, example, connection, out).await
+    let client = connection.client()?;
+    show_login(&client.call(request).await?, example, &client, connection, out).await
 }
 
 /// Shows the settings for a device with a password or a token, and any other device as usual.
 async fn show_login(
     device: &Device,
     example: Option<Example>,
+    client: &Client,
     connection: &HubArguments,
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
@@ -224,7 +226,7 @@ async fn show_login(
         Some(Kind::Token(given)) => Login::Token(&given.secret),
         _ => return show(device, out),
     };
-    login_settings::print(login, example, connection, out).await
+    login_settings::print(login, example, client, connection, out).await
 }
 
 pub(super) async fn get(client: &Client, id: &str) -> Result<Device, Failure> {
@@ -287,7 +289,7 @@ async fn update(
     }
     let device = client.call(request).await?;
     if has_new_secret {
-        show_login(&device, None, connection, out).await
+        show_login(&device, None, &client, connection, out).await
     } else {
         show(&device, out)
     }

@@ -6,7 +6,7 @@ use clap::Args;
 use drover_proto::admin::authentication::Kind;
 use drover_proto::admin::{Authentication, GetHubRequest, Hub, Secret};
 
-use super::client::HubArguments;
+use super::client::{Client, HubArguments};
 use super::output::{Output, Table};
 use super::{Failure, json};
 
@@ -69,11 +69,12 @@ pub(super) enum Example {
 pub(super) async fn print(
     login: Login<'_>,
     example: Option<Example>,
+    client: &Client,
     connection: &HubArguments,
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
     // The secret must be printed even if the hub does not answer again.
-    let hub = connection.client()?.call(GetHubRequest {}).await.unwrap_or_default();
+    let hub = client.call(GetHubRequest {}).await.unwrap_or_default();
     let host = hub.host_names.first().map_or("", String::as_str);
     let mut table = Table::new(&["HOST", host]);
     for (name, port) in [("PORT WITH TLS", hub.mqtts_port), ("PORT WITHOUT TLS", hub.mqtt_port)] {

@@ -60,7 +60,7 @@ pub(super) async fn call(
 async fn sessions(user: String, client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
     let request = ListMqttSessionsRequest { user, page_size: PAGE_SIZE, ..Default::default() };
     let sessions = client.all(request, |page| page.sessions).await?;
-    let columns = ["USER", "CLIENT ID", "CONNECTED", "SINCE", "EXPIRES"];
+    let columns = ["USER", "CLIENT ID", "CONNECTED", "SINCE", "EXPIRES", "LAG", "MISSED"];
     out.list(&sessions, json::of, &columns, |session, table| {
         let at_node = format!("at node {}", session.connected_node);
         table.row([
@@ -69,6 +69,8 @@ async fn sessions(user: String, client: &Client, out: &mut Output<'_>) -> Result
             if session.connected { &at_node } else { "no" },
             &json::time_cell(session.since),
             &json::time_cell(session.expires),
+            &session.lag.to_string(),
+            &session.missed.to_string(),
         ]);
     })
 }

@@ -7,12 +7,10 @@ use drover_proto::admin::{
 use tonic::Status;
 
 use super::client::{Client, HubArguments};
+use super::definitions::ABSENT;
 use super::login_settings::{self, Example, Login, secret};
 use super::output::{Form, Output};
 use super::{Failure, json};
-
-/// The condition of a put that must not replace a user.
-const ABSENT: &str = "0";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -122,7 +120,7 @@ pub(super) async fn call(
     let login = Login::Password { user: &user.name, password: generated };
     let example = user.subscribe.first().cloned().map(Example::Subscribe);
     out.line("")?;
-    login_settings::print(login, example, connection, out).await
+    login_settings::print(login, example, &client, connection, out).await
 }
 
 async fn changed(update: Update, client: &Client) -> Result<PutMqttUserRequest, Failure> {

@@ -7,12 +7,10 @@ use drover_proto::admin::{
 };
 
 use super::client::Client;
+use super::definitions::ABSENT;
 use super::json::{self, Printed, bytes_argument, object_argument};
 use super::output::{Form, Output, counted};
 use super::{Failure, codecs, times};
-
-/// The etag of a definition that does not exist yet.
-const ABSENT: &str = "0";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {

@@ -20,6 +20,7 @@ use super::auth::caller;
 use super::convert::{condition, documents, page_size, timestamp};
 use super::service::{Reply, Service};
 use super::status::{self, Invalid};
+use super::types::{check_push_target, shown_to};
 
 /// A page ends at this size, so that a page of codecs stays below the 4 MiB that gRPC clients accept by default.
 const PAGE_BYTES_MAX: usize = 3 * 1024 * 1024;
@@ -27,7 +28,8 @@ const PAGE_BYTES_MAX: usize = 3 * 1024 * 1024;
 #[tonic::async_trait]
 impl Definitions for Service {
     async fn put_definition(&self, request: Request<PutDefinitionRequest>) -> Reply<Definition> {
-        check_right(caller(&request), &request.get_ref().kind)?;
+        let caller = caller(&request).clone();
+        check_right(&caller, &request.get_ref().kind)?;
         let PutDefinitionRequest { kind, name, document, if_match } = request.into_inner();
         let kind = self::kind(&kind)?;
         if kind == Kind::Firmware {
@@ -48,6 +50,7 @@ impl Definitions for Service {
             return Ok(Response::new(definition(&*user.await.map_err(status::of)?)));
         }
         if changes::concerns(kind) {
+            check_push_target(&caller, &document)?;
             let document = Some(document.clone());
             let change = Change { kind, name: name.clone(), if_match, document };
             self.check_type_or_codec(&change, false).await?;
@@ -60,16 +63,17 @@ impl Definitions for Service {
 
     async fn get_definition(&self, request: Request<GetDefinitionRequest>) -> Reply<Definition> {
         check_right(caller(&request), &request.get_ref().kind)?;
-        let GetDefinitionRequest { kind, name } = request.into_inner();
-        let found = self.cluster.definition(self::kind(&kind)?, &name).map_err(status::of)?;
-        Ok(Response::new(definition(&found)))
+        let GetDefinitionRequest { kind, name } = request.get_ref();
+        let found = self.cluster.definition(self::kind(kind)?, name).map_err(status::of)?;
+        Ok(Response::new(definition_for(caller(&request), &found)))
     }
 
     async fn list_definitions(
         &self,
         request: Request<ListDefinitionsRequest>,
     ) -> Reply<ListDefinitionsResponse> {
-        check_right(caller(&request), &request.get_ref().kind)?;
+        let caller = caller(&request).clone();
+        check_right(&caller, &request.get_ref().kind)?;
         let ListDefinitionsRequest { kind, page_size: limit, page_token } = request.into_inner();
         let limit = page_size(limit).map_err(status::of)?;
         let after = Some(page_token.as_str()).filter(|token| !token.is_empty());
@@ -80,7 +84,7 @@ impl Definitions for Service {
             if bytes >= PAGE_BYTES_MAX {
                 break;
             }
-            let one = definition(found);
+            let one = definition_for(&caller, found);
             bytes += one.document.len();
             shown.push(one);
         }
@@ -195,6 +199,14 @@ fn health(health: Health) -> admin::Health {
         Health::Unhealthy => admin::Health::Unhealthy,
         Health::Dead => admin::Health::Dead,
     }
+}
+
+fn definition_for(caller: &Caller, found: &definitions::Definition) -> Definition {
+    let mut shown = definition(found);
+    if found.kind == Kind::DeviceType {
+        shown.document = shown_to(caller, found.content.document());
+    }
+    shown
 }
 
 pub(super) fn definition(definition: &definitions::Definition) -> Definition {

@@ -70,8 +70,9 @@ impl Mqtt for Service {
             page_start(&request.page_token, shard_count(&self.cluster)?).map_err(status::of)?;
         let user = Some(request.user.as_str()).filter(|user| !user.is_empty());
         let (sessions, next) = self.cluster.clients(user, from, limit).await.map_err(status::of)?;
+        let lags = self.cluster.session_lags(&sessions).await.map_err(status::of)?;
         Ok(Response::new(ListMqttSessionsResponse {
-            sessions: sessions.into_iter().map(mqtt::session).collect(),
+            sessions: sessions.into_iter().zip(lags).map(mqtt::session).collect(),
             next_page_token: next.map(page_token).unwrap_or_default(),
         }))
     }

@@ -3,15 +3,15 @@
 use drover_core::access::Permission;
 use drover_core::change::Condition;
 use drover_core::definitions::{Change, Kind};
-use drover_core::document::Value;
+use drover_core::document::{Object, Value};
 use drover_core::json;
-use drover_edge::service::authorization::denied;
+use drover_edge::service::authorization::{Caller, denied};
 use drover_proto::admin::types_server::Types;
 use drover_proto::admin::{
     DeleteTypeRequest, DeleteTypeResponse, DeviceType, GetTypeRequest, ListTypesRequest,
     ListTypesResponse, PutTypeRequest, TryTypeRequest, TryTypeResponse,
 };
-use drover_types::{Catalog, changes};
+use drover_types::{Catalog, PushTarget, changes};
 use tonic::{Request, Response, Status};
 
 use super::auth::caller;
@@ -31,19 +31,21 @@ impl Types for Service {
     }
 
     async fn get_type(&self, request: Request<GetTypeRequest>) -> Reply<DeviceType> {
-        self.device_type(&request.get_ref().name).map(Response::new)
+        self.device_type(caller(&request), &request.get_ref().name).map(Response::new)
     }
 
     async fn put_type(&self, request: Request<PutTypeRequest>) -> Reply<DeviceType> {
+        let caller = caller(&request).clone();
         let PutTypeRequest { name, document, if_match, force } = request.into_inner();
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let document = documents::object("document", &document).map_err(status::of)?;
         let (kind, document) = (Kind::DeviceType, document.unwrap_or_default());
+        check_push_target(&caller, &document)?;
         let change =
             Change { kind, name: name.clone(), if_match, document: Some(document.clone()) };
         self.check_type_or_codec(&change, force).await?;
         self.cluster.define(kind, &name, if_match, document).await.map_err(status::of)?;
-        self.device_type(&name).map(Response::new)
+        self.device_type(&caller, &name).map(Response::new)
     }
 
     async fn delete_type(&self, request: Request<DeleteTypeRequest>) -> Reply<DeleteTypeResponse> {
@@ -86,6 +88,22 @@ impl Types for Service {
     }
 }
 
+/// Only administrators may make the hub call another host.
+pub(super) fn check_push_target(caller: &Caller, document: &Object) -> Result<(), Status> {
+    if PushTarget::is_in(document) && !caller.may(Permission::ClusterAdmin) {
+        return Err(denied("a type with settings.downlinks needs ClusterAdmin".to_owned()).into());
+    }
+    Ok(())
+}
+
+/// The document of a type. Only administrators see a key in it.
+pub(super) fn shown_to(caller: &Caller, document: &Object) -> String {
+    if caller.may(Permission::ClusterAdmin) {
+        return json::render_object(document);
+    }
+    json::render_object(&PushTarget::concealed(document))
+}
+
 impl Service {
     pub(super) async fn check_type_or_codec(
         &self,
@@ -100,9 +118,9 @@ impl Service {
         changes::check_homes(&self.cluster, &before, &after, change).await.map_err(status::of)
     }
 
-    fn device_type(&self, name: &str) -> Result<DeviceType, Status> {
+    fn device_type(&self, caller: &Caller, name: &str) -> Result<DeviceType, Status> {
         let catalog = self.catalogs.current(&self.cluster);
-        let document = json::render_object(catalog.document(name).ok_or_else(|| not_found(name))?);
+        let document = shown_to(caller, catalog.document(name).ok_or_else(|| not_found(name))?);
         Ok(DeviceType { document, ..self.summary(&catalog, name) })
     }
 

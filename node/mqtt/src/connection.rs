@@ -29,7 +29,7 @@ use super::context::ServerContext;
 use super::login::Refused;
 use super::metrics::Meters;
 use super::session::{Claim, Fault, Now, Opened, Outcome, Outgoing, Request, Session};
-use super::socket::{Socket, Stream, poll_deadline};
+use super::socket::{Socket, Stream, advance, poll_deadline};
 
 /// An answer from the cluster.
 enum Answer {
@@ -106,25 +106,18 @@ impl<S: Stream> Connection<S> {
             {
                 return None;
             }
-            self.advance(self.shared.now());
+            let now = self.shared.now();
+            advance(
+                self,
+                |it| it.parse(now),
+                |it| it.respond(now),
+                |it| it.session.wants_packets(),
+            );
             if let Some(reason) = self.session.closed() {
                 return Some(reason);
             }
             let event = poll_fn(|context| self.poll_event(context)).await;
             self.handle(event, self.shared.now());
-        }
-    }
-
-    /// Does everything that is possible without waiting.
-    fn advance(&mut self, now: Now) {
-        // Received packets come before the next read, or the input would grow without end.
-        loop {
-            self.parse(now);
-            let was_full = !self.session.wants_packets();
-            self.respond(now);
-            if !was_full || !self.session.wants_packets() || self.socket.input().is_empty() {
-                return;
-            }
         }
     }
 

@@ -94,6 +94,7 @@ mod tests {
             state: State::Queued,
             deliveries: 0,
             attempts: Vec::new(),
+            remark: None,
         }
     }
 

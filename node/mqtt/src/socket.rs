@@ -167,6 +167,26 @@ impl<S: Stream> Socket<S> {
     }
 }
 
+/// Lets a connection do everything that is possible without waiting.
+///
+/// Responding can make room for packets that were received already. They come before the next read, or the input would grow
+/// without end.
+pub(crate) fn advance<C>(
+    connection: &mut C,
+    parse: impl Fn(&mut C),
+    respond: impl Fn(&mut C),
+    wants_packets: impl Fn(&C) -> bool,
+) {
+    loop {
+        parse(connection);
+        let was_full = !wants_packets(connection);
+        respond(connection);
+        if !was_full || !wants_packets(connection) {
+            return;
+        }
+    }
+}
+
 /// Ready when the deadline has passed. The timer is reset only when it fires or the deadline becomes earlier, so that a busy
 /// connection does not reset it for each packet.
 pub(crate) fn poll_deadline(
@@ -183,4 +203,34 @@ pub(crate) fn poll_deadline(
     }
     timer.as_mut().reset(deadline);
     timer.poll(context)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Numbers of pings and of their replies.
+    struct Flood {
+        input: usize,
+        replies: usize,
+        output_room: usize,
+    }
+
+    #[test]
+    fn a_flood_of_pings_is_answered_before_the_next_read_or_stops_the_reading() {
+        const REPLIES_MAX: usize = 10;
+        let parse = |it: &mut Flood| {
+            let count = it.input.min(REPLIES_MAX - it.replies);
+            (it.input, it.replies) = (it.input - count, it.replies + count);
+        };
+        let respond = |it: &mut Flood| {
+            let count = it.replies.min(it.output_room);
+            (it.replies, it.output_room) = (it.replies - count, it.output_room - count);
+        };
+        for (output_room, left) in [(1_000, (0, 0)), (25, (65, REPLIES_MAX))] {
+            let mut flood = Flood { input: 100, replies: 0, output_room };
+            advance(&mut flood, parse, respond, |it| it.replies < REPLIES_MAX);
+            assert_eq!((flood.input, flood.replies), left);
+        }
+    }
 }

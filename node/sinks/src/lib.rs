@@ -1,10 +1,11 @@
-//! Sends the events of routes to other systems, in the protocol of the receiver.
+//! Sends the events of routes to other systems, in the protocol of the receiver, and downlinks to The Things Stack.
 
 mod cloud_event;
 mod kafka;
 mod mqtt;
 mod postgres;
 mod storage;
+pub mod ttn;
 mod webhook;
 
 use std::sync::Arc;

@@ -69,7 +69,7 @@ impl Webhook {
 }
 
 /// The first characters of an answer. The rest of a long one is not read.
-async fn beginning(mut answer: Response) -> String {
+pub(super) async fn beginning(mut answer: Response) -> String {
     let mut bytes = Vec::new();
     while bytes.len() < REASON_CHARACTERS_MAX * 4 {
         let Ok(Some(chunk)) = answer.chunk().await else { break };

@@ -73,11 +73,10 @@ impl RunningNode {
 
         let stop = CancellationToken::new();
         crate::acme::start(&config.acme, &cluster, &certificates.server, &stop);
-        let hub = host_names.first().map_or("localhost", String::as_str);
-        cluster.follow_routes(hub, drover_sinks::sinks(hub));
         let mqtt = mqtt_config(config, ports.devices, host_names.clone());
         let mqtt = mqtt::Server::new(cluster.clone(), mqtt);
         serve_mqtt(&mqtt, &devices, (sockets.mqtts, sockets.mqtt), &certificates.server);
+        start_sinks(&cluster, &host_names, &mqtt, &stop);
         let amqp = amqp_server(config, &cluster, &mqtt, &host_names);
         serve_amqp(&amqp, &devices, (sockets.amqps, sockets.amqp), &certificates.server);
         tokio::spawn(Arc::clone(&certificates).show_expiry(stop.clone()));
@@ -219,6 +218,20 @@ fn serve_mqtt(
         let Some((listener, server)) = listener.map(|it| (it, server.clone())) else { continue };
         threads.spawn(async move { server.serve(listener, transport).await });
     }
+}
+
+/// Starts what calls other systems: routes, and the downlinks for The Things Stack.
+fn start_sinks(
+    cluster: &Cluster,
+    host_names: &[String],
+    mqtt: &mqtt::Server,
+    stop: &CancellationToken,
+) {
+    let hub = host_names.first().map_or("localhost", String::as_str);
+    cluster.follow_routes(hub, drover_sinks::sinks(hub));
+    let pushing = drover_sinks::ttn::push_downlinks(cluster.clone(), mqtt.authenticator());
+    let stop = stop.clone();
+    tokio::spawn(async move { stop.run_until_cancelled(pushing).await });
 }
 
 /// AMQP shares the connection limits and the count of failed logins with MQTT.

@@ -1,12 +1,12 @@
 //! The types that are in effect at one moment. They give each topic its class, and each device its permissions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drover_core::broker::topic::key_of;
-use drover_core::definitions::violation;
-use drover_core::document::{Object, Violation};
-use drover_core::ids::DeviceId;
+use drover_core::definitions::{Kind, violation};
+use drover_core::document::{Object, Value, Violation};
+use drover_core::ids::{DeviceId, Etag};
 
 use crate::built_in;
 use crate::codec::{Codec, Codecs};
@@ -63,6 +63,19 @@ impl Catalog {
             }
         }
         Self { types, problems, homes, defined, codecs }
+    }
+
+    /// Tells each defined type its own version, and those of the codecs that it decodes with. Call it before a type is shared.
+    pub(crate) fn note_etags(&mut self, etags: &BTreeMap<(Kind, String), Etag>) {
+        let pair = |(kind, name): (Kind, &str)| {
+            Some(format!("{name}={}", etags.get(&(kind, name.to_owned()))?))
+        };
+        for (name, document) in &self.defined {
+            let Some(kind) = self.types.get_mut(name).and_then(Arc::get_mut) else { continue };
+            let codecs = decoding_codecs(document).into_iter().map(|codec| (Kind::Codec, codec));
+            let all = [(Kind::DeviceType, name.as_str())].into_iter().chain(codecs);
+            kind.etags = Some(all.filter_map(pair).collect::<Vec<_>>().join(",").into());
+        }
     }
 
     /// The catalog of a cluster without definitions.
@@ -175,6 +188,15 @@ impl Catalog {
             Home::Owned(_) | Home::Other(_) | Home::Wide => false,
         }
     }
+}
+
+fn decoding_codecs(document: &Object) -> BTreeSet<&str> {
+    fn codec(row: &Value) -> Option<&str> {
+        let Value::Object(row) = row else { return None };
+        row.get("decode")?.as_text()?.split(':').nth(1)
+    }
+    let Some(Value::Array(rows)) = document.get("up") else { return BTreeSet::new() };
+    rows.iter().filter_map(codec).collect()
 }
 
 #[cfg(test)]

@@ -34,10 +34,15 @@ impl Catalogs {
         }
         let mut known = self.0.write();
         let [types, codecs] = [Kind::DeviceType, Kind::Codec].map(|it| cluster.all_definitions(it));
-        let etags = types.iter().chain(&codecs).map(|it| (key(it), it.etag)).collect();
+        let etags: BTreeMap<_, _> =
+            types.iter().chain(&codecs).map(|it| (key(it), it.etag)).collect();
         let catalog = match known.as_ref() {
             Some(built) if built.etags == etags => Arc::clone(&built.catalog),
-            former => Arc::new(build(types, &codecs, former)),
+            former => {
+                let mut catalog = build(types, &codecs, former);
+                catalog.note_etags(&etags);
+                Arc::new(catalog)
+            }
         };
         *known = Some(Built { version, etags, catalog: Arc::clone(&catalog) });
         catalog

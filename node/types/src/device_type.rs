@@ -9,6 +9,7 @@
 //! The core reads the keys about samples and times, and refuses unknown keys.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use drover_core::definitions::{Members, violation};
 use drover_core::document::{Object, Value, Violation};
@@ -17,6 +18,7 @@ use drover_core::ids::DeviceId;
 use crate::codec::Codecs;
 use crate::formats::Format;
 use crate::member::Member;
+use crate::push_target::PushTarget;
 use crate::rows::{
     DownRow, Expects, Target, UpRow, all_parsed, all_read, check_count, parsed, within,
 };
@@ -44,7 +46,10 @@ pub struct Type {
     pub dialect: Option<DialectName>,
     /// For the dialect.
     pub settings: Object,
+    pub push_target: Option<PushTarget>,
     pub children: Option<Children>,
+    /// Stored with each message that it reads.
+    pub(crate) etags: Option<Arc<str>>,
 }
 
 /// Topics that all devices of a type share.
@@ -97,7 +102,9 @@ impl Type {
             down: down.into_iter().flatten().map(row).collect::<Result<_, _>>()?,
             dialect: parsed(&mut members, "dialect", DialectName::parse)?,
             settings: members.object("settings")?.cloned().unwrap_or_default(),
+            push_target: PushTarget::of(document)?,
             children: children.transpose()?,
+            etags: None,
         };
         read.check().map(|()| read)
     }
@@ -113,6 +120,9 @@ impl Type {
                 (None, _, _) => "begin with a fixed level or with {device}",
             };
             return Err(violation(&format!("own[{index}]"), problem));
+        }
+        if self.push_target.is_some() && self.dialect != Some(DialectName::Ttn) {
+            return Err(violation("settings.downlinks", "only the dialect ttn posts downlinks"));
         }
         let has_replies = self.up.iter().any(|row| row.goes_to(Target::Reply));
         match self.down.iter().find(|(_, row)| row.expects != Expects::Nothing) {

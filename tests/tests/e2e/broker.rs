@@ -97,6 +97,7 @@ async fn a_connection_keeps_the_limits_of_both_sides_and_says_why_it_ends() -> R
         quality_2_is_stored_once(&nodes, &mut watcher, &login.persistent(), topic).await?;
     }
     wills_follow_broken_connections(&nodes, &mut watcher, &pump).await?;
+    a_message_beyond_the_quota_is_refused_alone(&nodes).await?;
     the_limits_of_a_subscriber_hold(&nodes, &user).await
 }
 
@@ -185,6 +186,32 @@ async fn wills_follow_broken_connections(
     let ended = Client::connect(nodes.mqtt(0), &silent).await?.until_closed().await?;
     assert_eq!(ended.context("a DISCONNECT")?.code(), 0x8d);
     assert_eq!(watcher.receive().await?.text(), "silent");
+    Ok(())
+}
+
+/// The client repeats both messages of a batch after a lost connection.
+async fn a_message_beyond_the_quota_is_refused_alone(nodes: &Nodes) -> Result<()> {
+    let login = broker::create_device(nodes, "hoard", "generic").await?.persistent();
+    // This payload gives no reading.
+    let retained =
+        |id: u16| Publish { id, ..Publish::new(&format!("hoard/{id}"), "nan").retained() };
+    let mut client = Client::connect(nodes.mqtt(0), &login).await?;
+    let filling: Vec<_> = (1..1_000).flat_map(|id| retained(id).qos(0).encode(5)).collect();
+    client.write(&filling).await?;
+    let batch = [1_000, 1_001].map(|id| retained(id).qos(2).encode(5)).concat();
+    for _ in 0..2 {
+        client.write(&batch).await?;
+        for code in [0, 0x97] {
+            assert_eq!(client.expect(Kind::Pubrec).await?.code(), code);
+        }
+        client = Client::connect(nodes.mqtt(0), &login).await?;
+    }
+    // This makes room for the second message, unless the first one is stored again.
+    client.send(Publish::new("hoard/1000", "").retained()).await?;
+    client.write(&batch).await?;
+    for _ in 0..2 {
+        assert_eq!(client.expect(Kind::Pubrec).await?.code(), 0);
+    }
     Ok(())
 }
 

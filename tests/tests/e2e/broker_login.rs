@@ -136,7 +136,9 @@ async fn a_topic_of_another_is_denied_with_a_reason_and_the_connection_stays() -
     assert!(retained.contains("boiler/t") && !retained.contains("kettle"), "{retained}");
 
     let grants = json!({"publish": ["boiler/#"], "subscribe": ["#"], "deny": ["boiler/safe/#"]});
-    let mut home = connect(&nodes, &create_user(&nodes, "home", grants).await?.id("one")).await?;
+    let login = create_user(&nodes, "home", grants).await?.id("one");
+    let _former = connect(&nodes, &login.clone().will(Publish::new("kettle/gone", "1"))).await?;
+    let mut home = connect(&nodes, &login).await?;
     assert_eq!(home.subscribe("boiler/safe/#", 1).await?, NOT_AUTHORIZED);
     assert_eq!(home.subscribe("boiler/+/code", 1).await?, 1);
     assert_eq!(home.send(Publish::new("boiler/safe/code", "1")).await?, NOT_AUTHORIZED);
@@ -149,6 +151,7 @@ async fn a_topic_of_another_is_denied_with_a_reason_and_the_connection_stays() -
         ("mqtt why boiler boiler/t", "the type generic grants it"),
         ("mqtt why home boiler/safe/code", "deny has boiler/safe/#"),
         ("mqtt denials", "a publish on boiler/safe/code was denied"),
+        ("mqtt denials", "the will on kettle/gone was denied"),
         ("messages trace --device boiler", "a publish on kettle/t was denied"),
         ("mqtt sessions home", "one"),
     ] {
@@ -156,6 +159,9 @@ async fn a_topic_of_another_is_denied_with_a_reason_and_the_connection_stays() -
         assert!(said.contains(expected), "{line}: {said}");
     }
     observer.ping().await.context("another user's client id has taken its session")?;
+
+    drover(&nodes, r#"twins patch boiler --tags {"deviceType":"tasmota"}"#).await?;
+    boiler.until_closed().await.context("the rights of its former type")?;
     Ok(())
 }
 
@@ -183,6 +189,8 @@ async fn a_revoked_login_ends_at_every_node_without_its_will() -> Result<()> {
     until("the denial at the other node", denials, |it| it.contains("kettle/t")).await;
     drover(&nodes, "mqtt users update home --subscribe boiler/#").await?;
     client.until_closed().await?;
+    let stored = home.clone().id("stored").persistent();
+    elsewhere(&stored).await.disconnect().await?;
     let mut client = elsewhere(&home).await;
     drover(&nodes, "mqtt users delete home").await?;
     client.until_closed().await?;
@@ -231,13 +239,18 @@ async fn a_shared_login_opens_only_the_devices_that_it_may_create() -> Result<()
 
 #[tokio::test]
 async fn a_guesser_is_slowed_down_and_a_user_has_a_thousand_sessions() -> Result<()> {
-    let nodes = Nodes::start_with(1, &[("limits.login_failures", "2")]).await?;
+    let settings = [("limits.login_failures", "2"), ("mqtt.anonymous_user", "guest")];
+    let nodes = Nodes::start_with(1, &settings).await?;
+    create_user(&nodes, "guest", json!({})).await?;
     drover(&nodes, "devices create kettle --password winter").await?;
     let (guess, right) = (Connect::new(5, "kettle", "summer"), Connect::new(5, "kettle", "winter"));
+    let guest = Connect::new(5, "", "").id("kettle");
     let guessing = async {
         let began = Instant::now();
         for _ in 0..3 {
             assert!(is_denied(&nodes, &guess).await);
+            // A login without a password must not forgive the failures of a name.
+            until_ok("a guest", async || connect(&nodes, &guest).await).await;
         }
         assert!(began.elapsed() >= Duration::from_millis(2_500), "a queue, and a late refusal");
         connect(&nodes, &right).await.context("the owner is not locked out")

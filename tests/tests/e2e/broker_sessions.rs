@@ -172,25 +172,37 @@ async fn a_group_shares_the_work_and_keeps_it_for_its_members(
 
 #[tokio::test]
 async fn a_subscriber_that_does_not_read_delays_nobody_and_catches_up_later() -> Result<()> {
-    /// Together they exceed a subscriber's queue.
-    const MESSAGES: usize = 38;
+    /// Together they far exceed a subscriber's queue and the buffers of its socket.
+    const MESSAGES_MAX: usize = 200;
     const BYTES: usize = 240 * 1024;
     let nodes = Nodes::start(1).await?;
     let user = create_user(&nodes).await?;
-    // With a full socket instead of a full window, a slow machine would reach the time limit for reading.
     let slow = user.clone().with(Property::Number(broker::RECEIVE_MAXIMUM, 1));
-    let mut wide = subscriber(&nodes, 0, &slow, "#", 1).await?;
     let mut narrow = subscriber(&nodes, 0, &slow, "camera/#", 1).await?;
+    let kept = user.clone().id("kept").persistent();
+    let _never_read =
+        [subscriber(&nodes, 0, &kept, "#", 1).await?, subscriber(&nodes, 0, &user, "#", 0).await?];
     let mut quick = subscriber(&nodes, 0, &user, "#", 0).await?;
-    let mut sender = connect(&nodes, 0, &user).await;
-    let topics: Vec<_> = (0..MESSAGES).map(|number| format!("camera/{number}")).collect();
-    for topic in &topics {
-        sender.publish(topic, vec![b'x'; BYTES]).await?;
-        assert_eq!(&quick.receive().await?.topic, topic);
+    let (mut sender, mut topics) = (connect(&nodes, 0, &user).await, Vec::new());
+    let has_overflowed = async || {
+        let page = nodes.get(0, "/metrics").await?;
+        let count = |name| metric(&page, name).unwrap_or_default();
+        // A slow machine reaches the time limit for reading first.
+        let is_closed = count(r#"drover_mqtt_closes_total{reason="unread"}"#) > 0.0;
+        let has_skipped = count("drover_mqtt_skipped_total") > 0.0;
+        anyhow::Ok(is_closed || has_skipped && count("drover_mqtt_catch_ups_total") >= 2.0)
+    };
+    while !has_overflowed().await? {
+        assert!(topics.len() < MESSAGES_MAX, "the queues are bounded");
+        for _ in 0..8 {
+            let topic = format!("camera/{}", topics.len());
+            sender.publish(&topic, vec![b'x'; BYTES]).await?;
+            assert_eq!(quick.receive().await?.topic, topic);
+            topics.push(topic);
+        }
     }
     sender.publish("camera/end", "end").await?;
-    let page = nodes.get(0, "/metrics").await?;
-    assert!(metric(&page, "drover_mqtt_catch_ups_total") >= Some(2.0), "the queues are bounded");
+    let mut wide = connect(&nodes, 0, &kept).await;
     let (wide, narrow) = tokio::try_join!(wide.receive_until("end"), narrow.receive_until("end"))?;
     for received in [wide, narrow] {
         assert_eq!(received.into_iter().map(|it| it.topic).collect::<Vec<_>>(), topics);
@@ -222,8 +234,17 @@ async fn the_topics_of_the_hub_reach_a_device_of_any_protocol_in_both_directions
     app.publish("$drover/devices/pump/desired", r#"{"bar":4}"#).await?;
     assert_eq!(pump.desired().await?.1["bar"], 4);
     assert_eq!(member.receive().await?.json()?["properties"]["desired"]["bar"], 4);
-    app.publish("$drover/devices/pump/send", "flush").await?;
-    assert_eq!(pump.command().await?.text(), "flush");
+    let id = Property::User("command-id".to_owned(), "once".to_owned());
+    let flush = Publish::new("$drover/devices/pump/send", "flush").with(id);
+    for _ in 0..2 {
+        assert_eq!(app.send(flush.clone()).await?, 0);
+    }
+    app.publish("$drover/devices/pump/send", "next").await?;
+    for expected in ["flush", "next"] {
+        let command = pump.command().await?;
+        assert_eq!(command.text(), expected);
+        pump.complete(&command).await?;
+    }
     assert_eq!(app.send(Publish::new("$drover/devices/absent/send", "flush")).await?, 0x83);
 
     let correlation = Property::Text(CORRELATION, "7".to_owned());

@@ -93,8 +93,7 @@ async fn a_node_that_gets_too_little_cpu_leads_nothing_and_nothing_is_lost() -> 
         let leaders = leaders.collect::<Result<Vec<_>>>()?;
         anyhow::Ok((leaders.iter().filter(|leader| **leader == STARVED).count(), node.delay_ms))
     };
-    let before = until_ok("all shards to be led", led).await;
-    assert!(before.0 > 0 && before.1 < 40, "leaders and delay in ms: {before:?}");
+    until("it to lead, with timers on time", led, |led| matches!(led, Ok((1.., ..40)))).await?;
 
     let key = admin.create_device("meter").await?;
     let starving = nodes.starve(0)?;

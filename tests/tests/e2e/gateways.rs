@@ -5,18 +5,21 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use drover_proto::admin::authentication::Kind;
 use drover_proto::admin::{
-    CommandState, GetDeviceRequest, Message, Property, PutDefinitionRequest, SendCommandRequest,
-    Thumbprints,
+    Acknowledgement, CommandState, GetDeviceRequest, Message, Property, PutDefinitionRequest,
+    SendCommandRequest, Thumbprints,
 };
 use drover_tests::certificates::Identity;
 use drover_tests::clients::Admin;
 use drover_tests::clients::broker::{self, Client, PASSWORD};
 use drover_tests::https::Https;
-use drover_tests::nodes::Nodes;
+use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs::{self, Running};
-use drover_tests::until;
+use drover_tests::{PATIENCE, until};
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
 use tokio::process::Command;
+use tokio::time::timeout;
 
 /// A hub with a rule that answers a high temperature with the command `cooler`.
 async fn hub_with_rule() -> Result<Nodes> {
@@ -57,11 +60,11 @@ async fn create_with_token(nodes: &Nodes, id: &str) -> Result<()> {
     nodes.drover(0, &create).await.map(drop)
 }
 
-async fn put(admin: &Admin, kind: &str, name: &str, document: Value) -> Result<()> {
+/// Returns the etag.
+async fn put(admin: &Admin, kind: &str, name: &str, document: Value) -> Result<String> {
     let (kind, name, document) = (kind.to_owned(), name.to_owned(), document.to_string());
     let request = PutDefinitionRequest { kind, name, document, if_match: String::new() };
-    admin.definitions.clone().put_definition(request).await?;
-    Ok(())
+    Ok(admin.definitions.clone().put_definition(request).await?.into_inner().etag)
 }
 
 /// Sends a command whose id is also its body.
@@ -70,6 +73,7 @@ async fn send(admin: &Admin, device: &str, name: &str, id: &str) -> Result<()> {
         device_id: device.to_owned(),
         message_id: id.to_owned(),
         body: id.into(),
+        acknowledgement: Acknowledgement::Full.into(),
         application_properties: vec![Property { key: "name".into(), value: Some(name.into()) }],
         ..SendCommandRequest::default()
     };
@@ -230,13 +234,21 @@ async fn replies(admin: &Admin, gateway: &mut Client) -> Result<()> {
     gateway.publish("bus/gw/re/a", "{}").await?;
     until_state(admin, "gw~a", "p2", CommandState::Completed).await;
     until_state(admin, "gw~a", "u", CommandState::Rejected).await;
+    let feedback = admin.feedback_of("gw~a").await?;
+    let of = |id: &str| {
+        let found = feedback.iter().find(|it| it.message_id == id);
+        found.map(|it| (it.unconfirmed, it.reason.as_str()))
+    };
+    assert_eq!([of("b"), of("p2")], [Some((true, "")), Some((false, ""))]);
+    assert_eq!(of("q"), Some((false, r#"{"error":"busy","id":2}"#)));
+    assert_eq!(of("u"), Some((false, "the type bus has no down row for unknown")));
 
     let answering = async {
         let call = gateway.receive().await?;
         let id = call.topic.rsplit('/').next().context("no id")?;
         gateway.publish("bus/gw/re/a", json!({"id": id, "level": 3}).to_string()).await
     };
-    let calling = admin.invoke_within("gw~a", "ask", "1", drover_tests::PATIENCE);
+    let calling = admin.invoke_within("gw~a", "ask", "1", PATIENCE);
     let (answer, answered) = tokio::join!(calling, answering);
     answered?;
     assert_eq!(answer?.payload.parse::<Value>()?["level"], 3);
@@ -251,9 +263,9 @@ function encodeDownlink(input) { return { bytes: [input.data], fPort: 9 }; }";
 async fn lorawan_sensors_use_the_codecs_of_their_own_types() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let admin = nodes.admin(0)?;
-    put(&admin, "codec", "probe", json!({ "javascript": CODEC })).await?;
+    let codec_etag = put(&admin, "codec", "probe", json!({ "javascript": CODEC })).await?;
     let probe = json!({"up": [{"decode": "js:probe"}], "down": {"*": {"encode": "js:probe"}}});
-    put(&admin, "device-type", "probe", probe).await?;
+    let type_etag = put(&admin, "device-type", "probe", probe).await?;
     let server = json!({
         "dialect": "chirpstack", "own": ["application/#"], "owner": "chirpstack",
         "children": {"types": {"Probe": "probe"}},
@@ -268,6 +280,9 @@ async fn lorawan_sensors_use_the_codecs_of_their_own_types() -> Result<()> {
     });
     server.publish(&format!("{topic}/event/up"), up.to_string()).await?;
     assert_eq!(last_body(&admin, sensor).await?, json!({"level": 42, "port": 2, "rssi": -60}));
+    let stored = telemetry(&admin, sensor).await?.pop().context("no message")?.system_properties;
+    let etags = stored.into_iter().find(|it| it.key == "mqtt-etags").and_then(|it| it.value);
+    assert_eq!(etags, Some(format!("probe={type_etag},probe={codec_etag}")));
     server.disconnect().await?;
 
     // The command reaches a new connection before the sensor's next uplink.
@@ -283,21 +298,73 @@ async fn lorawan_sensors_use_the_codecs_of_their_own_types() -> Result<()> {
     let sent = json!({"queueItemId": down["id"]});
     server.publish(&format!("{topic}/event/txack"), sent.to_string()).await?;
     assert_eq!(admin.command(sensor, "7").await?.state(), CommandState::Completed);
+    the_things_stack(&nodes, &admin).await
+}
 
-    broker::create_device(&nodes, "things", "ttn").await?;
+async fn the_things_stack(nodes: &Nodes, admin: &Admin) -> Result<()> {
+    let server = TcpListener::bind("127.0.0.1:0").await?;
+    let url = format!("http://{}", server.local_addr()?);
+    let ttn = json!({
+        "dialect": "ttn", "own": ["{device}/#"], "children": {},
+        "settings": {"downlinks": {"device": "things", "url": url, "webhook": "hub", "key": "NNSXS.K"}},
+    });
+    broker::create_device(nodes, "things", "ttn").await?;
+    put(admin, "device-type", "ttn", ttn.clone()).await?;
+    let sensor = "things~00000000000000ab";
     let mut webhook = Https::connect(nodes.https(0), &nodes.tls()?).await?;
     let login = format!("Authorization: Basic {}", STANDARD.encode(format!("things:{PASSWORD}")));
     for level in [1, 2] {
         let message =
             json!({"f_port": 1, "frm_payload": "Kg==", "decoded_payload": {"level": level}});
-        let up =
-            json!({"end_device_ids": {"dev_eui": "00000000000000AB"}, "uplink_message": message});
+        let application = json!({"application_id": "farm"});
+        let ids = json!({"dev_eui": "00000000000000AB", "device_id": "cow", "application_ids": application});
+        let up = json!({"end_device_ids": ids, "uplink_message": message});
         let answer =
             webhook.ask("POST /ingest/things/up", &[&login], up.to_string().as_bytes()).await?;
         assert_eq!(answer.outcome(), (204, ""));
-        assert_eq!(last_body(&admin, "things~00000000000000ab").await?, json!({ "level": level }));
+        assert_eq!(last_body(admin, sensor).await?, json!({ "level": level }));
     }
+
+    for (id, status, reason) in
+        [("1", "200 OK", ""), ("2", "403 Forbidden", "The Things Stack answered 403 Forbidden")]
+    {
+        send(admin, sensor, "bell", id).await?;
+        let request = timeout(PATIENCE, answer_push(&server, status)).await??;
+        let path = "/api/v3/as/applications/farm/webhooks/hub/devices/cow/down/push";
+        ensure!(request.starts_with(&format!("POST {path} ")), "{request}");
+        ensure!(request.contains("Bearer NNSXS.K"), "{request}");
+        ensure!(request.contains(&format!(r#""decoded_payload":{{"bell":{id}}}"#)), "{request}");
+        let state =
+            if reason.is_empty() { CommandState::Completed } else { CommandState::Rejected };
+        until_state(admin, sensor, id, state).await;
+        let command = admin.command(sensor, id).await?;
+        assert_eq!((command.unconfirmed, command.reason.as_str()), (reason.is_empty(), reason));
+    }
+
+    let connection = nodes.drover(0, &["policies", "connection-string", "service"]).await?;
+    let as_back_end = async |arguments: &[&str]| {
+        let mut command = Command::new(program()?);
+        command.args(arguments).args(nodes.endpoint_arguments(0));
+        programs::run(command.args(["--connection-string", connection.trim()])).await
+    };
+    for read in [&["types", "get", "ttn"][..], &["definitions", "get", "device-type", "ttn"]] {
+        let shown = as_back_end(read).await?;
+        ensure!(shown.contains("downlinks") && !shown.contains("NNSXS"), "{shown}");
+    }
+    let refused = as_back_end(&["types", "put", "ttn", &ttn.to_string()]).await;
+    ensure!(refused.is_err_and(|error| error.to_string().contains("needs ClusterAdmin")));
     Ok(())
+}
+
+/// Plays the application server for one request, and returns it.
+async fn answer_push(server: &TcpListener, status: &str) -> Result<String> {
+    let ((mut socket, _), mut request) = (server.accept().await?, Vec::new());
+    while !request.ends_with(b"]}") {
+        ensure!(socket.read_buf(&mut request).await? > 0, "the request is cut off");
+    }
+    let answer = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+    socket.write_all(answer.as_bytes()).await?;
+    Ok(String::from_utf8(request)?)
 }
 
 /// These clients are large. `make large-clients` installs and runs them.

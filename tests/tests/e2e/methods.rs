@@ -30,7 +30,8 @@ async fn a_call_reaches_its_device_from_every_node_and_brings_its_answer() -> Re
             device.answer(&rid, status, r#"{"done":12345678901234567890}"#).await
         };
         let payload = format!("{{\"at\":{index}}}");
-        let (answer, told) = tokio::join!(admin.invoke("valve", "open", &payload), device_side);
+        let calling = admin.invoke_within("valve", "open", &payload, drover_tests::PATIENCE);
+        let (answer, told) = tokio::join!(calling, device_side);
         told?;
         let answer = answer?;
         assert_eq!(answer.status, status);

@@ -83,7 +83,8 @@ async fn a_module_lives_beside_its_device_and_each_hears_only_what_is_its_own() 
         module.answer(&rid, 201, r#"{"by":"module"}"#).await
     };
     let backend = nodes.admin(2)?;
-    let (answer, told) = tokio::join!(backend.invoke("pump/ai", "blink", "1"), module_side);
+    let calling = backend.invoke_within("pump/ai", "blink", "1", drover_tests::PATIENCE);
+    let (answer, told) = tokio::join!(calling, module_side);
     told?;
     assert_eq!(answer?.payload, r#"{"by":"module"}"#);
 

@@ -17,7 +17,7 @@ pub use post::{Post, Retain};
 pub use records::{BrokerRecords, BrokerWrite, Errand, Timer};
 pub use relay::{Outbox, Parcel, RelayNumber, Relays};
 pub use retained::{Account, Claim, Holdings, Retained, Usage};
-pub use session::{Entry, SessionState, Terms};
+pub use session::{Entry, Login, SessionState, Terms};
 
 use crate::level::FeatureLevel;
 

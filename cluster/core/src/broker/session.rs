@@ -5,12 +5,13 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
 use super::post::Post;
-use crate::ids::{LogTime, ShardCount};
+use crate::ids::{Etag, LogTime, ShardCount, stable_hash};
 
 /// What a connection of the broker asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Terms {
-    /// Published if the connection ends without a clean close. A revocation drops it (S-8).
+    /// Published if the connection ends without a clean close. A revocation drops it (S-8). Its expiry counts from 0: the shell
+    /// adds the time when it loads the will.
     #[n(0)]
     pub will: Vec<Post>,
     /// The will is dropped if the session is resumed within this time.
@@ -22,6 +23,38 @@ pub struct Terms {
     /// The device's type has children, so it gets the large quota of retained messages.
     #[n(3)]
     pub is_gateway: bool,
+    /// `None`: a device has logged in with a credential of its own.
+    #[n(4)]
+    pub login: Option<Login>,
+    /// The tag `deviceType` from which the connection has its rights, or empty for no tag. `None`: it is not checked.
+    #[n(5)]
+    pub device_type: Option<String>,
+}
+
+/// The version of an MQTT user with which a session was opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Login {
+    /// A hash of the cluster's id. A restore gives definitions new etags, so only those of one cluster can be compared.
+    #[n(0)]
+    pub cluster: u64,
+    /// Distinguishes the user from a deleted one of the same name.
+    #[n(1)]
+    pub origin: Etag,
+    #[n(2)]
+    pub etag: Etag,
+    /// A hash of the user's document. Putting the same content again changes only the etag.
+    #[n(3)]
+    pub digest: u64,
+}
+
+impl Login {
+    pub fn is_of_cluster(self, cluster_id: &str) -> bool {
+        self.cluster == stable_hash(cluster_id.bytes())
+    }
+
+    pub(crate) fn is_other_user(self, other: Self) -> bool {
+        self.cluster == other.cluster && self.origin != other.origin
+    }
 }
 
 /// The terms of a session, in the record of its identity. The will has a record of its own.
@@ -37,6 +70,8 @@ pub struct SessionState {
     pub will_delay_s: Option<u32>,
     #[n(3)]
     pub is_gateway: bool,
+    #[n(4)]
+    pub login: Option<Login>,
 }
 
 impl SessionState {

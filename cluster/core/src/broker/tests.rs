@@ -7,7 +7,8 @@ use crate::change::{DeviceChange, Done, Message, Outcome, Refusal, Sender, Strea
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, SessionEpoch, ShardCount, ShardId};
 use crate::message::Item;
 use crate::operations::{
-    Connect, Connected, Create, Disconnect, EndConnection, Join, Leave, Publish, RunSessionTimer,
+    Connect, Connected, Create, Disconnect, EndConnection, Join, Leave, Publish, RevokeLogin,
+    RunSessionTimer, UpdateTwin,
 };
 use crate::shard::{Records, Stream};
 use crate::shard_operations::Relay;
@@ -113,7 +114,7 @@ fn a_will_is_published_once_after_its_delay_or_at_the_end_of_its_session() {
         for (number, (will_delay_s, expiry_s, story, expected)) in stories.into_iter().enumerate() {
             let mut shard = Shard::of(id.clone());
             let terms =
-                Terms { will: vec![post("gone")], will_delay_s, expiry_s, is_gateway: false };
+                Terms { will: vec![post("gone")], will_delay_s, expiry_s, ..Terms::default() };
             assert!(!shard.join(0, false, terms));
             story(&mut shard);
             for second in 1..70 {
@@ -130,11 +131,67 @@ fn leave(shard: &mut Shard, publish_will: bool, expiry_s: Option<u32>) {
     shard.apply(1, Leave { epoch: shard.epoch, publish_will, expiry_s }).expect("it is live");
 }
 
+fn login(cluster: u64, origin: u64, digest: u64) -> Login {
+    Login { cluster, origin: Etag::new(origin), etag: Etag::new(origin + digest), digest }
+}
+
+/// A session of `login(1, 1, 1)` whose will is due in second 6.
+fn with_waiting_will(id: DeviceId) -> Shard {
+    let (mut shard, login) = (Shard::of(id), Some(login(1, 1, 1)));
+    let will = vec![post("gone")];
+    shard.join(0, false, Terms { will, will_delay_s: 5, expiry_s: 60, login, ..Terms::default() });
+    shard.lose(1);
+    shard
+}
+
+#[test]
+fn a_changed_user_loses_its_wills_and_a_deleted_one_also_its_sessions() {
+    let first = login(1, 1, 1);
+    for id in [topic::key_of("pump"), DeviceId::client("user", "one")] {
+        for (revoked, new, has_will, is_present) in [
+            (Some((first, false)), first, false, true),
+            (Some((first, true)), first, false, false),
+            (Some((login(1, 1, 2), true)), first, true, true),
+            (None, login(1, 1, 2), false, true),
+            (None, login(1, 9, 1), false, false),
+            // After a restore.
+            (None, login(2, 9, 1), true, true),
+        ] {
+            let mut shard = with_waiting_will(id.clone());
+            if let Some((login, is_deleted)) = revoked {
+                shard.apply(2, RevokeLogin { login, is_deleted }).expect("accepted");
+            }
+            let was_present = shard.join(9, false, Terms { login: Some(new), ..Terms::default() });
+            let found = (!shard.appended.is_empty(), was_present);
+            assert_eq!(found, (has_will, is_present), "{id}: {revoked:?}, then {new:?}");
+        }
+    }
+}
+
+#[test]
+fn a_new_type_ends_the_will_and_the_connection_and_a_login_that_saw_the_former_one() {
+    let tag = |shard: &mut Shard, tags| {
+        shard.apply(9, UpdateTwin::merge(Some(object(tags)), None)).expect("accepted");
+        shard.records[&shard.id].device.as_ref().expect("it exists").presence.live()
+    };
+    let of_type = |name: &str| Terms { device_type: Some(name.to_owned()), ..Terms::default() };
+    let mut shard = with_waiting_will(topic::key_of("pump"));
+    tag(&mut shard, "{deviceType:aws}");
+    let late = Join { connect: connect(false), terms: of_type(""), shards: one_shard() };
+    assert_eq!(shard.apply(9, Box::new(late)), Err(Refusal::CredentialsChanged));
+    assert!(shard.join(9, false, of_type("aws")));
+    assert_eq!(shard.appended, []);
+    assert_eq!(tag(&mut shard, "{deviceType:aws,site:north}"), Some(shard.epoch));
+    assert_eq!(tag(&mut shard, "{deviceType:null}"), None);
+    shard.apply(9, connect(false)).expect("accepted");
+    assert!(tag(&mut shard, "{deviceType:aws}").is_some(), "Azure's dialect has no such rights");
+}
+
 #[test]
 fn a_connection_in_azures_dialect_ends_the_session_of_the_broker() {
     let mut shard = Shard::of(topic::key_of("pump"));
     let terms =
-        Terms { will: vec![post("gone")], will_delay_s: 9, expiry_s: 60, is_gateway: false };
+        Terms { will: vec![post("gone")], will_delay_s: 9, expiry_s: 60, ..Terms::default() };
     shard.join(0, false, terms);
     shard.apply(1, connect(false)).expect("accepted");
     assert_eq!(shard.appended, [("gone".to_owned(), 1)]);

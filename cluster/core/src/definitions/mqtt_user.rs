@@ -7,8 +7,11 @@
 
 use super::guard::Existing;
 use super::{Define, Definition, Kind, Members, Spec, check_room, violation};
+use crate::broker::Login;
 use crate::broker::topic::{check_filter, covers, matches, overlaps};
 use crate::document::{Object, Violation};
+use crate::ids::stable_hash;
+use crate::json::render_object;
 use crate::meta::{MetaRefusal, is_legal_name};
 use crate::secret::{SecretHash, Secrets};
 
@@ -128,6 +131,16 @@ impl Definition {
     /// `None`: it is not a user of the broker.
     pub fn mqtt_user(&self) -> Option<&MqttUser> {
         if let Spec::MqttUser(user) = self.content.spec() { Some(user) } else { None }
+    }
+
+    /// What a session stores about this user.
+    pub fn login(&self, cluster_id: &str) -> Login {
+        Login {
+            cluster: stable_hash(cluster_id.bytes()),
+            origin: self.origin,
+            etag: self.etag,
+            digest: stable_hash(render_object(self.content.document()).into_bytes()),
+        }
     }
 }
 

@@ -62,6 +62,9 @@ pub fn apply_device(
         subject.device_mut().presence.active = Some(at);
     }
     if subject.stream.broker.is_some() {
+        if let Some(tags) = &tags_before {
+            subject.revoke_former_type(tags);
+        }
         tidy_broker(&mut subject, before.is_some(), before.flatten());
     }
     let applied = subject.applied;
@@ -79,7 +82,8 @@ fn admit(subject: &Subject<'_>, change: &DeviceChange) -> Result<(), Refusal> {
         return Err(Refusal::not_found(subject.id));
     }
     match subject.device().ok().and_then(|device| device.presence.gateway) {
-        Some(epoch) if needs_gateway(subject.id, change) && !change.facts().connects => {
+        // Other changes name the connection of the gateway themselves.
+        Some(epoch) if needs_gateway(subject.id, change) && change.facts().epoch.is_some() => {
             subject.check_gateway(epoch)
         }
         Some(_) | None => Ok(()),

@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 use crate::documents::iso_time;
 use crate::ids::{CommandId, CommandSequence, DeliveryNumber, LogTime, NodeId, SessionEpoch};
 use crate::refusal::Refusal;
-use crate::shard::ending::Ending;
+use crate::shard::ending::{Ending, Remark};
 use crate::shard::payload::Message;
 
 /// For how many deliveries a command keeps time and connection. All are counted.
@@ -50,6 +50,8 @@ pub struct Command {
     /// The last [`ATTEMPTS_MAX`] deliveries.
     #[n(13)]
     pub attempts: Vec<Attempt>,
+    #[n(14)]
+    pub remark: Option<Remark>,
 }
 
 /// The state of a command.
@@ -329,6 +331,7 @@ impl NewCommand {
             state: State::Queued,
             deliveries: 0,
             attempts: Vec::new(),
+            remark: None,
         }
     }
 }

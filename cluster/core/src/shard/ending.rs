@@ -25,6 +25,18 @@ pub enum Ending {
     Superseded,
 }
 
+/// What the sender of a command for a typed device learns besides its [`Ending`].
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
+pub enum Remark {
+    /// It is complete because it was sent. Nothing shows that the device has it.
+    #[n(0)]
+    Unconfirmed,
+    /// Why it was rejected.
+    #[n(1)]
+    Reason(#[n(0)] String),
+}
+
 impl Ending {
     pub const ALL: [Self; 7] = [
         Self::Completed,

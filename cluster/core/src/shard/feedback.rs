@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use crate::ids::{CommandId, DeviceId, GenerationId, LogTime, Offset, ShardId};
-use crate::shard::ending::Ending;
+use crate::shard::ending::{Ending, Remark};
 
 /// Where a shard's feedback begins and ends, and the cursors of its consumer groups.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -41,6 +41,8 @@ pub struct Feedback {
     pub at: LogTime,
     #[n(6)]
     pub deliveries: u32,
+    #[n(7)]
+    pub remark: Option<Remark>,
 }
 
 /// A feedback record with its position.

@@ -28,7 +28,7 @@ use crate::ids::{
 };
 use crate::mutants::{Mutation, is_planted};
 use crate::refusal::Refusal;
-pub use crate::shard::ending::Ending;
+pub use crate::shard::ending::{Ending, Remark};
 use crate::shard::payload::Message;
 
 /// How many commands are on their way to a connection at the same time. The others wait, so that a slow device cannot fill its
@@ -217,12 +217,16 @@ impl<'a> Mailbox<'a> {
         epoch: SessionEpoch,
         sequence: CommandSequence,
         settlement: Settlement,
+        remark: Option<&Remark>,
     ) -> Result<(), Refusal> {
         let not_found = || Refusal::CommandNotFound { command: format!("number {sequence}") };
         let command = self.commands.get(sequence).ok_or_else(not_found)?;
         self.check_waiting(command)?;
         if command.epoch() != Some(epoch) {
             return Err(Refusal::CommandNotLocked);
+        }
+        if let Some(command) = self.commands.loaded.get_mut(&sequence) {
+            command.remark = remark.cloned();
         }
         // Even if its lock has run out, the device has the command.
         self.conclude(sequence, settlement);
@@ -440,6 +444,7 @@ impl<'a> Mailbox<'a> {
                 queued: command.queued,
                 at: self.at,
                 deliveries: command.deliveries,
+                remark: command.remark.clone(),
             });
         }
         self.forget_beyond_limit();

@@ -151,9 +151,10 @@ fn the_pinned_bytes_of_every_record_keep_their_meaning() {
     samples.check("mqtt-filter", [SavedFilter { options, starts: vec![(shard, at)], replays }]);
     let message = Some(Address { shard, place: at, retained: topic });
     let open = vec![OpenDelivery { packet_id: 3, qos: 2, message }];
+    let origin = Some(subscription::Origin { cluster_id: "c".to_owned(), at: LogTime::new(4) });
     samples.check(
         "mqtt-checkpoint",
-        [subscription::Checkpoint { positions: vec![(shard, at)], open }],
+        [subscription::Checkpoint { positions: vec![(shard, at)], open, origin }],
     );
     samples.check::<Meta>("meta", [tests::meta()]);
     samples.check::<MetaEntry>("meta-entry", tests::meta_entries());

@@ -1,18 +1,20 @@
 //! Generators of the broker's changes and records.
 
 use drover_core::broker::{
-    Account, Entry, Outbox, Parcel, Post, RelayNumber, Relays, Retain, Retained, SessionState,
-    Terms, Timer, Usage,
+    Account, Entry, Login, Outbox, Parcel, Post, RelayNumber, Relays, Retain, Retained,
+    SessionState, Terms, Timer, Usage,
 };
 use drover_core::change::{DeviceChange, StreamChange};
 use drover_core::ids::{Etag, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId};
-use drover_core::operations::{Connect, Join, JoinChild, Leave, Publish, RunSessionTimer};
+use drover_core::operations::{
+    Connect, CreateChild, Join, JoinChild, Leave, Publish, RevokeLogin, RunSessionTimer,
+};
 use drover_core::shard_operations::{PutHint, Relay, RunTimers, TrimOutboxes};
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 
-use super::{device_id, message, object, sender};
+use super::{create, device_id, message, object, sender};
 
 fn shards() -> ShardCount {
     ShardCount::new(16).expect("a legal count")
@@ -34,6 +36,10 @@ fn account() -> impl Strategy<Value = Account> {
     (".{0,4}", any::<bool>()).prop_map(|(name, is_large)| Account { name, is_large })
 }
 
+fn login(seed: u64) -> Login {
+    Login { cluster: seed, origin: Etag::new(seed / 3), etag: Etag::new(seed / 2), digest: !seed }
+}
+
 fn posts() -> BoxedStrategy<Vec<Post>> {
     let retain = (".{0,4}", time(), any::<bool>());
     let retain = retain.prop_map(|(topic, expires, is_empty)| Retain { topic, expires, is_empty });
@@ -52,12 +58,14 @@ fn parcel() -> impl Strategy<Value = Parcel> {
 pub(super) fn change() -> BoxedStrategy<DeviceChange> {
     let entry = (".{0,4}", option::of(message()));
     let entry = entry.prop_map(|(name, value)| Entry::new(name.into(), value.map(|it| it.0)));
-    let join = (posts(), any::<(u32, u32, bool)>()).prop_map(|(will, terms)| {
-        let (will_delay_s, expiry_s, is_gateway) = terms;
+    let join = (posts(), any::<(u32, u32, bool, Option<u64>)>(), option::of(".{0,4}"));
+    let join = join.prop_map(|(will, terms, device_type)| {
+        let (will_delay_s, expiry_s, is_gateway, seed) = terms;
+        let login = seed.map(login);
         let (credentials, clean_session) = (Etag::new(1), true);
         Box::new(Join {
             connect: Connect { credentials, clean_session, node: None, model_id: None, will: None },
-            terms: Terms { will, will_delay_s, expiry_s, is_gateway },
+            terms: Terms { will, will_delay_s, expiry_s, is_gateway, login, device_type },
             shards: shards(),
         })
     });
@@ -76,6 +84,12 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
             Leave { epoch: SessionEpoch::new(epoch), publish_will, expiry_s }.into()
         }),
         Just(DeviceChange::from(RunSessionTimer)),
+        any::<(u64, bool)>().prop_map(|(seed, is_deleted)| {
+            DeviceChange::from(RevokeLogin { login: login(seed), is_deleted })
+        }),
+        (sender(), create()).prop_map(|(gateway, create)| {
+            DeviceChange::from(Box::new(CreateChild { gateway, create }))
+        }),
     ]
     .boxed()
 }
@@ -102,7 +116,9 @@ pub(super) fn stream_change() -> BoxedStrategy<StreamChange> {
 
 pub(super) fn session(seed: u64) -> Option<SessionState> {
     let (expiry_s, will_delay_s) = (seed as u32, Some((seed >> 32) as u32));
-    let session = SessionState { shards: shards(), expiry_s, will_delay_s, is_gateway: true };
+    let login = seed.is_multiple_of(4).then(|| login(seed));
+    let session =
+        SessionState { shards: shards(), expiry_s, will_delay_s, is_gateway: true, login };
     seed.is_multiple_of(2).then_some(session)
 }
 

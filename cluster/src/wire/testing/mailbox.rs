@@ -8,11 +8,11 @@ use drover_core::ids::{
     SessionEpoch,
 };
 use drover_core::mailbox::{
-    Ack, Attempt, Command, Ending, Expiry, Head, Limits, NewCommand, Settlement, State,
+    Ack, Attempt, Command, Ending, Expiry, Head, Limits, NewCommand, Remark, Settlement, State,
 };
 use drover_core::operations::{
-    CancelCommand, FetchCommand, HoldCommand, Lock, PurgeCommands, RunCommandTimers, SettleCommand,
-    SettleFetched,
+    CancelCommand, ConcludeCommand, FetchCommand, HoldCommand, Lock, PurgeCommands,
+    RunCommandTimers, SettleCommand, SettleFetched,
 };
 use proptest::prelude::*;
 
@@ -32,6 +32,10 @@ fn ack() -> impl Strategy<Value = Ack> {
 
 fn ending() -> impl Strategy<Value = Ending> {
     prop::sample::select(&Ending::ALL[..])
+}
+
+fn remark() -> impl Strategy<Value = Remark> {
+    text().prop_map(|reason| reason.map_or(Remark::Unconfirmed, Remark::Reason))
 }
 
 pub(super) fn event() -> impl Strategy<Value = Event> {
@@ -73,6 +77,10 @@ pub(super) fn change() -> impl Strategy<Value = DeviceChange> {
         1 => any::<[u64; 2]>().prop_map(|[epoch, sequence]| {
             let (epoch, sequence) = (SessionEpoch::new(epoch), CommandSequence::new(sequence));
             DeviceChange::HoldCommand(HoldCommand { epoch, sequence })
+        }),
+        1 => (any::<[u64; 2]>(), remark()).prop_map(|([epoch, sequence], remark)| {
+            let (epoch, sequence) = (SessionEpoch::new(epoch), CommandSequence::new(sequence));
+            DeviceChange::ConcludeCommand(ConcludeCommand { epoch, sequence, remark })
         }),
         1 => Just(DeviceChange::PurgeCommands(PurgeCommands)),
         1 => Just(DeviceChange::RunCommandTimers(RunCommandTimers)),
@@ -135,8 +143,9 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
     });
     let attempts = prop::collection::vec(attempt, 0..3);
     let counts = (any::<[u64; 6]>(), any::<[u32; 2]>(), prop::option::of(time()));
-    (command_id(), text(), ack(), counts, state, attempts).prop_map(
-        |(id, key, ack, (numbers, [deliveries, deliveries_max], not_before), state, attempts)| {
+    (command_id(), text(), ack(), counts, state, attempts, prop::option::of(remark())).prop_map(
+        |(id, key, ack, counts, state, attempts, remark)| {
+            let (numbers, [deliveries, deliveries_max], not_before) = counts;
             let [sequence, bytes, queued, expires, lock_ms, keep_ms] = numbers;
             Command {
                 sequence: CommandSequence::new(sequence),
@@ -153,14 +162,16 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
                 state,
                 deliveries,
                 attempts,
+                remark,
             }
         },
     )
 }
 
 pub(crate) fn feedback() -> impl Strategy<Value = Feedback> {
-    (device_id(), any::<u64>(), command_id(), ending(), time(), time(), any::<u32>()).prop_map(
-        |(device, generation, command, ending, queued, at, deliveries)| Feedback {
+    let end = (ending(), prop::option::of(remark()));
+    (device_id(), any::<u64>(), command_id(), end, time(), time(), any::<u32>()).prop_map(
+        |(device, generation, command, (ending, remark), queued, at, deliveries)| Feedback {
             device,
             generation: GenerationId::new(generation),
             command,
@@ -168,6 +179,7 @@ pub(crate) fn feedback() -> impl Strategy<Value = Feedback> {
             queued,
             at,
             deliveries,
+            remark,
         },
     )
 }

@@ -1,9 +1,11 @@
 //! A message as consumers get it (Azure IoT Hub: the message format of the built-in endpoint).
 
+use std::borrow::Cow;
+
 use drover_cluster::consumers::Routed;
 use drover_cluster::hub::built_in::Mark;
 use drover_cluster::wire::notifications::source_name;
-use drover_core::ids::LogTime;
+use drover_core::ids::{DeviceId, LogTime};
 use drover_core::message::{Source, StoredMessage};
 
 use crate::codec::Writer;
@@ -48,7 +50,8 @@ pub(super) fn write(message: &mut Writer<'_>, event: &Routed, hub_name: &str) {
         }
         if source == Source::Telemetry {
             map.symbol("iothub-connection-auth-generation-id").string(&generation.to_string());
-            map.symbol("iothub-connection-auth-method").string(auth_method(&event.stored));
+            map.symbol("iothub-connection-auth-method")
+                .string(&auth_method(&event.stored.device, event.stored.authentication));
         }
         for name in ANNOTATED {
             if let Some(value) = content.system_property(name) {
@@ -65,9 +68,14 @@ pub(super) fn write(message: &mut Writer<'_>, event: &Routed, hub_name: &str) {
     message.described(section::DATA).binary(&content.body);
 }
 
-fn auth_method(stored: &StoredMessage) -> &'static str {
-    let has_certificate = matches!(stored.authentication, "selfSigned" | "certificateAuthority");
-    match (stored.device.is_module(), has_certificate) {
+/// Logins that Azure IoT Hub does not have keep their own names. Any other identity without a key has used a policy's token.
+fn auth_method(sender: &DeviceId, kind: &str) -> Cow<'static, str> {
+    if matches!(kind, "password" | "token" | "shared") || kind == "none" && sender.is_child() {
+        let rest = r#""issuer":"iothub","acceptingIpFilterRule":null"#;
+        return format!(r#"{{"scope":"device","type":"{kind}",{rest}}}"#).into();
+    }
+    let has_certificate = matches!(kind, "selfSigned" | "certificateAuthority");
+    Cow::Borrowed(match (sender.is_module(), has_certificate) {
         (false, false) => {
             r#"{"scope":"device","type":"sas","issuer":"iothub","acceptingIpFilterRule":null}"#
         }
@@ -79,6 +87,29 @@ fn auth_method(stored: &StoredMessage) -> &'static str {
         }
         (true, true) => {
             r#"{"scope":"module","type":"x509","issuer":"iothub","acceptingIpFilterRule":null}"#
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_shared_access_signature_is_labelled_sas() {
+        for (sender, kind, label) in [
+            ("pump", "sas", "sas"),
+            ("pump", "none", "sas"),
+            ("pump", "selfSigned", "x509"),
+            ("pump", "password", "password"),
+            ("pump", "token", "token"),
+            ("pump", "shared", "shared"),
+            ("hall~lamp", "none", "none"),
+        ] {
+            let sas =
+                r#"{"scope":"device","type":"sas","issuer":"iothub","acceptingIpFilterRule":null}"#;
+            let found = auth_method(&sender.parse().expect("a legal id"), kind);
+            assert_eq!(found, sas.replace("sas", label));
         }
     }
 }

@@ -10,12 +10,11 @@ use drover_base::firmware::signature::PrivateKey;
 use serde_json::json;
 
 use crate::client::Client;
+use crate::definitions::ABSENT;
 use crate::output::Output;
 use crate::{Failure, definitions, files, json};
 
 const KIND: &str = "signing-key";
-/// The etag of a definition that does not exist.
-const ABSENT: &str = "0";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

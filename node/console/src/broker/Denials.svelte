@@ -37,6 +37,7 @@
     {#if found.denials.length > SHOWN}<p><button type="button" class="btn bare" onclick={() => (isAll = !isAll)}>{isAll ? 'Show fewer' : `Show all ${count(found.denials.length)}`}</button></p>{/if}
     {#if found.silentNodes.length}<p class="note">No answer from node {list(found.silentNodes)}. Denials there are missing.</p>{/if}
   {/if}
+  <p class="mid">Check whether a client may use a topic:</p>
   <form class="row" onsubmit={check}>
     <label class="field grow">User or device <input class="mono" bind:value={user} required spellcheck="false"></label>
     <label class="field grow">Topic <input class="mono" bind:value={topic} required spellcheck="false"></label>

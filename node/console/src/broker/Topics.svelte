@@ -76,7 +76,8 @@
 
 <style>
   section { display: grid; grid-template-columns: minmax(0, 1fr); gap: 8px; }
-  ul { max-height: 480px; overflow: auto; }
+  /* The height cuts a row in half, which shows that more follow. */
+  ul { max-height: 492px; overflow: auto; }
   li { min-height: 28px; gap: 12px; border-top: 1px solid var(--line); }
   li:hover { background: var(--sunk); }
   li > .dim { flex: none; font-size: 12px; line-height: 24px; }

@@ -19,8 +19,8 @@
     switch (command.state) {
       case QUEUED: return isLater ? `scheduled for ${time(scheduled ?? 0)}` : command.deliveryCount ? 'retry pending' : 'pending';
       case LOCKED: return 'sent, not acknowledged';
-      case COMPLETED: return took < SECOND ? `completed in ${Math.max(1, Math.round(took))} ms` : `completed after ${length(took)}`;
-      case REJECTED: return 'rejected by the device';
+      case COMPLETED: return command.unconfirmed ? 'sent, unconfirmed' : took < SECOND ? `completed in ${Math.max(1, Math.round(took))} ms` : `completed after ${length(took)}`;
+      case REJECTED: return command.reason ? 'rejected' : 'rejected by the device';
       case EXPIRED: return 'expired';
       case DEAD: return `failed after ${command.deliveryCount} deliveries`;
       case PURGED: case CANCELLED: return 'cancelled';
@@ -30,6 +30,7 @@
   });
   const isWell = $derived([QUEUED, LOCKED, COMPLETED].includes(command.state));
   const more = $derived([
+    command.reason && `Reason: ${command.reason}.`,
     command.expires && [QUEUED, LOCKED].includes(command.state) && `Expires at ${time(ms(command.expires) ?? 0)}.`,
     command.deliveryCount > 1 && `Sent ${count(command.deliveryCount)} times.`,
     command.supersedeKey && `Supersedes pending commands with the key ${command.supersedeKey}.`,

@@ -7,8 +7,9 @@ export const fact = ({ systemProperties }: Message, name: string): string | unde
 
 /** What the sender has sent. The body is the decoded JSON, if there is one. */
 export function payload(message: Message): string {
-  const binary = fact(message, 'raw-base64');
-  return fact(message, 'raw') ?? body(binary === undefined ? message.body : Uint8Array.from(atob(binary), (character) => character.charCodeAt(0)));
+  const text = fact(message, 'raw'), binary = fact(message, 'raw-base64');
+  if (text !== undefined) return body(new TextEncoder().encode(text));
+  return body(binary === undefined ? message.body : Uint8Array.from(atob(binary), (character) => character.charCodeAt(0)));
 }
 
 /** Why a message gave no readings although its sender may expect them; empty if nothing went wrong. */

@@ -53,12 +53,13 @@
     <!-- It scrolls, so the keyboard must reach it. -->
     <!-- svelte-ignore a11y_no_noninteractive_tabindex -->
     <div class="scroll" tabindex="0"><table>
-      <thead><tr><th>User</th><th>Client id</th><th>Connection</th><th>Since</th><th class="num">Expires</th></tr></thead>
+      <thead><tr><th>User</th><th>Client id</th><th>Connection</th><th>Since</th><th class="num" title="Items in its streams after its checkpoint, whether or not its filters match them">Lag</th><th class="num">Expires</th></tr></thead>
       <tbody>{#each sessions.value.all as one, i (i)}
         <tr>
           <td>{one.user}</td><td class="mono">{short(one.clientId, 64)}</td>
           <td><span class={one.connected ? 'on' : 'off'}></span> {one.connected ? `connected to node ${one.connectedNode.split('.')[0]}` : 'not connected'}</td>
           <td class="mid">{one.since ? time(ms(one.since) ?? 0) : ''}</td>
+          <td class="num">{one.lag ? count(one.lag) : ''}{one.missed ? ` (retention has removed ${count(one.missed)} more)` : ''}</td>
           <td class="num mid">{one.expires ? time(ms(one.expires) ?? 0) : ''}</td>
         </tr>
       {/each}</tbody>

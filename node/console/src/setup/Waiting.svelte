@@ -65,6 +65,7 @@
   {#if setup.credential === 'password' || setup.credential === 'token'}<p class="note"><b>Copy the {setup.credential} now.</b> The hub keeps only its hash.</p>{/if}
   {#if setup.paste}<Paste text={setup.paste(login)} />{/if}
   <p class="mid">
+    {#if login.host === 'localhost'}A device on another machine needs the name or the address of this one, in the place of localhost.{/if}
     With TLS, the device must trust the authority that signed this hub's certificate.
     {#if type && !setup.hasUrl}Its topics are <code>{list(type.topics.map((topic) => topic.replaceAll('{device}', () => id)), 6)}</code>.{/if}
   </p>

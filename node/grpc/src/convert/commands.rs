@@ -7,7 +7,7 @@ use drover_core::feedback::StoredFeedback;
 use drover_core::ids::{
     CommandId, CommandSequence, DeviceId, LogTime, Offset, SessionEpoch, ShardCount,
 };
-use drover_core::mailbox::{self, Ack, Attempt, Ending, Expiry, State};
+use drover_core::mailbox::{self, Ack, Attempt, Ending, Expiry, Remark, State};
 use drover_edge::service::commands;
 use drover_edge::service::stream_reader::{ReadFeedback, Start};
 use drover_proto::admin::read_feedback_request::From;
@@ -174,6 +174,8 @@ pub(crate) fn command(device: &DeviceId, command: mailbox::Command) -> admin::Co
         deliveries: command.attempts.iter().map(delivery).collect(),
         locked_until,
         bytes: command.bytes,
+        unconfirmed: command.remark == Some(Remark::Unconfirmed),
+        reason: reason(command.remark),
         ..admin::Command::default()
     }
 }
@@ -218,7 +220,13 @@ pub(crate) fn feedback(stored: StoredFeedback) -> admin::Feedback {
         queued: Some(timestamp(feedback.queued)),
         ended: Some(timestamp(feedback.at)),
         delivery_count: feedback.deliveries,
+        unconfirmed: feedback.remark == Some(Remark::Unconfirmed),
+        reason: reason(feedback.remark),
     }
+}
+
+fn reason(remark: Option<Remark>) -> String {
+    if let Some(Remark::Reason(reason)) = remark { reason } else { String::new() }
 }
 
 fn ending_state(ending: Ending) -> CommandState {

@@ -4,6 +4,7 @@ use drover_cluster::hub::broker::{ClientSession, RetainedMessage};
 use drover_cluster::wire::device_problem::DeviceProblem;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;
+use drover_cluster::wire::subscription::Lag;
 use drover_core::definitions::{Definition, Role};
 use drover_core::document::{Object, Value};
 use drover_core::documents::{members, text};
@@ -57,7 +58,7 @@ pub(crate) fn user(definition: &Definition) -> admin::MqttUser {
     shown
 }
 
-pub(crate) fn session(session: ClientSession) -> admin::MqttSession {
+pub(crate) fn session((session, lag): (ClientSession, Lag)) -> admin::MqttSession {
     let connected = session.connected_since.is_some();
     let node = session.node.filter(|_| connected);
     let ended = session.expires.map(|at| at.minus_ms(u64::from(session.expiry_s) * 1_000));
@@ -68,6 +69,8 @@ pub(crate) fn session(session: ClientSession) -> admin::MqttSession {
         connected_node: node.map(|node| node.to_string()).unwrap_or_default(),
         since: session.connected_since.or(ended).map(timestamp),
         expires: session.expires.map(timestamp),
+        lag: lag.stored,
+        missed: lag.missed,
     }
 }
 

@@ -28,7 +28,7 @@ use crate::close::CloseReason;
 use crate::context::ServerContext;
 use crate::metrics::Meters;
 use crate::session::Now;
-use crate::socket::{OUTPUT_BYTES_MAX, Socket, Stream, poll_deadline};
+use crate::socket::{OUTPUT_BYTES_MAX, Socket, Stream, advance, poll_deadline};
 use crate::status;
 
 /// A client that has logged in.
@@ -82,7 +82,12 @@ impl Connection {
     pub(super) async fn serve(&mut self) -> End {
         let mut now = self.shared.now();
         loop {
-            self.advance(now);
+            advance(
+                self,
+                |it| it.parse(now),
+                |it| it.respond(now),
+                |it| it.client.session.wants_packets(),
+            );
             if let Some(end) = self.client.session.ended() {
                 return end.clone();
             }
@@ -215,19 +220,6 @@ impl Connection {
         Ok(())
     }
 
-    /// Does everything that is possible without waiting.
-    fn advance(&mut self, now: Now) {
-        // Received packets come before the next read, or the input would grow without end.
-        loop {
-            self.parse(now);
-            let was_full = !self.client.session.wants_packets();
-            self.respond(now);
-            if !was_full || !self.client.session.wants_packets() || self.socket.input().is_empty() {
-                return;
-            }
-        }
-    }
-
     fn respond(&mut self, now: Now) {
         self.client.session.handle_time(now);
         if self.unread_deadline().is_some_and(|deadline| deadline <= now.instant) {
@@ -268,13 +260,13 @@ impl Connection {
     fn begin(&mut self, request: Request) -> Option<BoxFuture<'static, Done>> {
         let Client { in_cluster, rights, role, subscriber, .. } = &mut self.client;
         Some(match (request, role.agent()) {
-            (Request::Publish(publications, entries), Some(agent)) => {
-                requests::publish_of_device(agent, rights.clone(), publications, entries)
+            (Request::Publish(publications, marks), Some(agent)) => {
+                requests::publish_of_device(agent, rights.clone(), publications, marks)
             }
-            (Request::Publish(publications, entries), None) => {
+            (Request::Publish(publications, marks), None) => {
                 let (shared, session) = (Arc::clone(&self.shared), Arc::clone(in_cluster));
                 let back_end = BackEnd { shared, session, rights: rights.clone() };
-                Box::pin(back_end.publish(publications, entries))
+                Box::pin(back_end.publish(publications, marks))
             }
             (Request::Subscribe(wanted), _) => {
                 Box::pin(requests::subscribe(subscriber.take()?, wanted))

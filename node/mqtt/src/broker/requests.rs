@@ -9,13 +9,13 @@ use drover_cluster::wire::publication::{Meaning, Publication};
 use drover_core::broker::Post;
 use drover_core::change::Refusal;
 use drover_edge::auth::broker::Rights;
-use drover_types::agent::{Agent, Verdict};
+use drover_types::agent::{Agent, Marks, Verdict};
 use futures::future::BoxFuture;
 use tracing::debug;
 
 use super::fanout::{Options, Subscriber, hub_topics};
 use super::packets::{Reason, Subscription};
-use super::session::{Entries, Outcome};
+use super::session::Outcome;
 use crate::context::ServerContext;
 
 /// A request that has ended.
@@ -59,10 +59,10 @@ pub(super) fn publish_of_device(
     agent: &Agent,
     rights: Rights,
     publications: Vec<Publication>,
-    entries: Entries,
+    marks: Marks,
 ) -> BoxFuture<'static, Done> {
     let topics: Vec<String> = publications.iter().map(|it| it.topic.clone()).collect();
-    let verdicts = agent.publish(publications, entries);
+    let verdicts = agent.publish(publications, marks);
     let reason = move |(verdict, topic): (Verdict, String)| match verdict {
         Verdict::Accepted => Reason::SUCCESS,
         Verdict::Denied => {
@@ -84,14 +84,14 @@ pub(super) struct BackEnd {
 }
 
 impl BackEnd {
-    pub(super) async fn publish(self, publications: Vec<Publication>, entries: Entries) -> Done {
+    pub(super) async fn publish(self, publications: Vec<Publication>, marks: Marks) -> Done {
         Done::Published(match &publications[..] {
-            [only] if hub_topics::is_hub_topic(&only.topic) => self.ask_hub(only, entries).await,
-            all => self.post(all, entries).await,
+            [only] if hub_topics::is_hub_topic(&only.topic) => self.ask_hub(only, &marks).await,
+            all => self.post(all, &marks).await,
         })
     }
 
-    async fn post(&self, publications: &[Publication], entries: Entries) -> Result<Outcome, Error> {
+    async fn post(&self, publications: &[Publication], marks: &Marks) -> Result<Outcome, Error> {
         let (catalog, mut reasons, mut posts) = (self.rights.catalog(), Vec::new(), Vec::new());
         for publication in publications {
             let is_denied = !self.rights.may_publish(&publication.topic);
@@ -99,21 +99,26 @@ impl BackEnd {
             let meaning = Meaning { is_denied, ..Meaning::default() };
             posts.push(catalog.posts(self.rights.sender(), false, publication, &meaning));
         }
-        match self.commit(&posts.concat(), &entries).await {
+        let committed = self.commit(&posts.concat(), marks, 0, &reasons).await;
+        match committed {
             Err(Error::Refused(Refusal::RetainedQuota { .. })) => {}
             done => return done.map(|()| reasons),
         }
-        // Only some of the messages may be beyond the quota.
-        for (posts, reason) in posts.iter().zip(&mut reasons) {
-            match self.commit(posts, &Entries::new()).await {
-                Err(Error::Refused(Refusal::RetainedQuota { .. })) => *reason = Reason::OVER_QUOTA,
+        // Only some of the messages may be beyond the quota. Marks are removed even if all are.
+        self.commit(&[], marks, 0, &[]).await?;
+        for (place, posts) in posts.iter().enumerate() {
+            let committed = self.commit(posts, marks, place, &reasons[place..=place]).await;
+            match committed {
+                Err(Error::Refused(Refusal::RetainedQuota { .. })) => {
+                    reasons[place] = Reason::OVER_QUOTA;
+                }
                 done => done?,
             }
         }
-        self.commit(&[], &entries).await.map(|()| reasons)
+        Ok(reasons)
     }
 
-    async fn ask_hub(&self, publication: &Publication, entries: Entries) -> Result<Outcome, Error> {
+    async fn ask_hub(&self, publication: &Publication, marks: &Marks) -> Result<Outcome, Error> {
         let Self { shared, session, rights } = self;
         let asking = || hub_topics::publish(&shared.feeds, session, rights, publication);
         let reason = match patiently(asking, || true).await {
@@ -125,10 +130,21 @@ impl BackEnd {
             }
             Err(error) => return Err(error),
         };
-        self.commit(&[], &entries).await.map(|()| vec![reason])
+        let reasons = vec![reason];
+        self.commit(&[], marks, 0, &reasons).await?;
+        Ok(reasons)
     }
 
-    async fn commit(&self, posts: &[Post], entries: &Entries) -> Result<(), Error> {
+    /// Commits the part of a batch that begins at the place `first`. It has a reason for each of its messages.
+    async fn commit(
+        &self,
+        posts: &[Post],
+        marks: &Marks,
+        first: usize,
+        reasons: &[Reason],
+    ) -> Result<(), Error> {
+        let entries =
+            marks.entries(first..first + reasons.len(), |index| !reasons[index].is_failure());
         if posts.is_empty() && entries.is_empty() {
             return Ok(());
         }

@@ -802,6 +802,7 @@ fn sent(sequence: u64, deliveries: u32, expires_ms: u64) -> Delivery {
         state: State::Locked { until: LogTime::new(expires_ms) },
         deliveries,
         attempts: Vec::new(),
+        remark: None,
     };
     let content = Content { body: format!("b{sequence}").into(), ..Content::default() };
     Delivery::Command(Box::new(SentCommand {

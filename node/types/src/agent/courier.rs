@@ -168,7 +168,7 @@ impl Courier<'_> {
             Err(error) => {
                 self.link.orders.ended(sequence);
                 let reply = Reply { id: None, value: Value::Null, error: Some(error) };
-                self.link.finish(cluster, origin, Some(&reply)).await?;
+                self.link.finish(cluster, origin, &reply).await?;
             }
             Ok(outgoing) if outgoing.completion == Completion::LateReply => {
                 let session = &self.link.session;

@@ -7,22 +7,24 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
 use drover_cluster::hub::session::Session;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::{Cluster, Error};
 use drover_core::delivery::Delivery;
+use drover_core::mailbox::Remark;
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, mpsc};
 use tracing::debug;
 
 use super::hub::Hub;
+use super::marks::Marks;
 use super::queues::{Deliveries, Downlink, End, Event, OWN, Queues, Token};
 use super::uplink::Verdict;
 use super::worker::Worker;
 use crate::catalogs::Catalogs;
 use crate::device_type::Type;
 use crate::formats::Decoders;
+use crate::up::shortened;
 
 /// Stores the messages of one connection, and turns commands, method calls and desired properties into its downlinks.
 pub struct Agent {
@@ -54,18 +56,18 @@ impl Agent {
         Self { worker, queues, deliveries }
     }
 
-    /// Checks, decodes and commits messages, and the entries of the session with them. Returns a verdict for each message.
+    /// Checks, decodes and commits messages, each with its mark. Returns a verdict for each message.
     ///
     /// It waits while it is throttled. After an error some messages may be stored: close the connection.
     pub fn publish(
         &self,
         publications: Vec<Publication>,
-        entries: Vec<(Box<str>, Option<Bytes>)>,
+        marks: Marks,
     ) -> BoxFuture<'static, Result<Vec<Verdict>, Error>> {
         let worker = Arc::clone(&self.worker);
         Box::pin(async move {
             let mut worker = worker.lock().await;
-            worker.as_mut().ok_or(Error::Stopping)?.publish(publications, entries).await
+            worker.as_mut().ok_or(Error::Stopping)?.publish(publications, &marks).await
         })
     }
 
@@ -81,15 +83,23 @@ impl Agent {
 
     /// A downlink of QoS 0 is in the connection's output.
     pub fn written(&mut self, token: Token) {
-        self.acknowledged(token);
+        self.received(token, Some(Remark::Unconfirmed));
+    }
+
+    /// The receiver has refused a downlink for good.
+    pub fn refused(&mut self, token: Token, reason: &str) {
+        self.received(token, Some(Remark::Reason(shortened(reason))));
     }
 
     /// The device has acknowledged a downlink of QoS 1.
     pub fn acknowledged(&mut self, token: Token) {
-        if let Some(serial) = token.completes {
-            self.queues.push(Event::Received(serial, token));
-            self.work();
-        }
+        self.received(token, None);
+    }
+
+    /// Connects the children that the dialect can send commands to. It is for a gateway whose messages arrive another way.
+    pub fn wake_children(&mut self) {
+        self.queues.push(Event::Wake);
+        self.work();
     }
 
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Next> {
@@ -118,6 +128,13 @@ impl Agent {
         // Boxed: a connection has room for the largest future that it awaits as long as it lives.
         if let Err(error) = Box::pin(worker.close()).await {
             debug!(%error, "an agent was not closed in order: open commands are sent again");
+        }
+    }
+
+    fn received(&self, token: Token, remark: Option<Remark>) {
+        if let Some(serial) = token.completes {
+            self.queues.push(Event::Received(serial, token, remark));
+            self.work();
         }
     }
 

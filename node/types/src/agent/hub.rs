@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drover_cluster::sessions::back_off;
 use drover_cluster::{Cluster, Error};
-use futures::future::join_all;
+use futures::{StreamExt as _, stream};
 
 use super::queues::Queues;
 use crate::catalogs::Catalogs;
@@ -30,10 +30,5 @@ where
 
 /// Runs one request for each of many children. The results keep the order.
 pub(super) async fn together<F: Future>(requests: Vec<F>) -> Vec<F::Output> {
-    let (mut left, mut results) = (requests.into_iter(), Vec::new());
-    while !left.as_slice().is_empty() {
-        let some: Vec<F> = left.by_ref().take(TOGETHER_MAX).collect();
-        results.extend(join_all(some).await);
-    }
-    results
+    stream::iter(requests).buffered(TOGETHER_MAX).collect().await
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::{Cluster, Error};
 use drover_core::access::ProvenDevice;
-use drover_core::change::Refusal;
+use drover_core::change::{Refusal, Sender};
 use drover_core::device::Status;
 use drover_core::ids::DeviceId;
 
@@ -37,7 +37,8 @@ pub async fn ingest(
     }
     let mut dialect = dialects::start(device_type, device);
     let mut uplinks = [reader.read(device_type, &tags, &mut dialect, publication).await];
-    let children = children(cluster, reader, (device, device_type), &mut uplinks).await?;
+    let gateway = (device, Sender::Request(proven.credentials), &**device_type);
+    let children = children(cluster, reader, gateway, &mut uplinks).await?;
     // The gateway comes first, because its entry checks its credential.
     let mut writes = Writes::default();
     uplinks[0].write(&catalog, &mut writes);
@@ -53,33 +54,42 @@ pub async fn ingest(
 async fn children(
     cluster: &Cluster,
     reader: Reader<'_>,
-    gateway: (&DeviceId, &Type),
+    gateway: (&DeviceId, Sender, &Type),
     uplinks: &mut [Uplink; 1],
 ) -> Result<Vec<(ProvenDevice, Writes)>, Error> {
     let (wanted, mut refused) = (roster::wanted(uplinks, |_| false), Refused::new());
     let only = wanted.keys().next().filter(|_| wanted.len() == 1);
     // The usual webhook is about one known child, and needs no list of all.
-    let admitted = match only.and_then(|name| gateway.0.child(name).ok()) {
-        Some(child) if cluster.credentials(&child).await?.is_some() => vec![child],
-        _ if wanted.is_empty() => return Ok(Vec::new()),
-        _ => {
+    let only = only.and_then(|name| gateway.0.child(name).ok());
+    let known = if let Some(child) = &only { cluster.credentials(child).await? } else { None };
+    let admitted = match only.zip(known) {
+        Some((child, found)) => vec![(child, Ok(Some(found)))],
+        None if wanted.is_empty() => return Ok(Vec::new()),
+        None => {
             // Requests at the same time would each see the whole room.
             static TURNS: [tokio::sync::Mutex<()>; 64] =
                 [const { tokio::sync::Mutex::const_new(()) }; 64];
             let sum: usize = gateway.0.as_str().bytes().map(usize::from).sum();
-            let _turn = TURNS[sum % TURNS.len()].lock().await;
-            Roster::default().admit(cluster, gateway, &wanted, &mut refused).await?
+            let turn = TURNS[sum % TURNS.len()].lock().await;
+            let admitted = Roster::default().admit(cluster, gateway, &wanted, &mut refused).await?;
+            drop(turn);
+            let reads: Vec<_> = admitted.iter().map(|child| cluster.credentials(child)).collect();
+            let found = together(reads).await;
+            admitted.into_iter().zip(found).collect()
         }
     };
     let (mut all, mut stored) = (Vec::new(), BTreeSet::new());
-    for child in admitted {
-        let (name, found) = (child.child_name(), cluster.credentials(&child).await?);
+    for (child, found) in admitted {
+        let (name, found) = (child.child_name(), found?);
         let Some(found) = found.filter(|found| found.status == Status::Enabled) else {
             let reason = Refusal::DeviceDisabled { device: child }.to_string();
             refused.extend(name.map(|name| (name, reason)));
             continue;
         };
-        let (tags, mut writes) = (Tags::of(&cluster.twin(&child).await?), Writes::default());
+        let (mut tags, mut writes) = (Tags::default(), Writes::default());
+        if uplinks[0].shares.iter().any(|share| share.child == name && share.needs_codec()) {
+            tags = Tags::of(&cluster.twin(&child).await?);
+        }
         for share in &uplinks[0].shares {
             if share.child == name {
                 reader.write((&child, &tags), share, &uplinks[0].publication, &mut writes).await;

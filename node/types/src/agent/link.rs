@@ -10,16 +10,17 @@ use drover_cluster::sessions::commands::{Unsent, is_settled};
 use drover_cluster::{Cluster, Error};
 use drover_core::device::{Channel, Qos, Subscriptions};
 use drover_core::document::Value;
-use drover_core::ids::CallId;
+use drover_core::ids::{CallId, CommandSequence};
 use drover_core::json::render_value;
-use drover_core::mailbox::Settlement;
+use drover_core::mailbox::{Remark, Settlement};
 use drover_core::method::{Call, CallReport, METHOD_PAYLOAD_BYTES_MAX, MethodResponse};
+use drover_core::operations::ConcludeCommand;
 use drover_core::twin::Twin;
 use tokio::time::Instant;
 
 use super::hub::patiently;
 use super::orders::{Orders, Origin};
-use super::queues::Serial;
+use super::queues::{Serial, Token};
 use super::uplink::Tags;
 use crate::dialects::Outgoing;
 use crate::up::{Reply, shortened};
@@ -75,31 +76,53 @@ impl Link {
         Ok(())
     }
 
-    /// Settles a command, or answers a call. A command without a reply is completed.
+    /// Settles a command, or answers a call.
     pub(super) async fn finish(
         &self,
         cluster: &Cluster,
         origin: Origin,
-        reply: Option<&Reply>,
+        reply: &Reply,
     ) -> Result<(), Error> {
-        let error = reply.and_then(|reply| reply.error.as_deref());
         match origin {
             Origin::Desired => Ok(()),
             Origin::Call(call) => {
-                let status = if error.is_some() { 500 } else { 200 };
-                let report = answer(status, reply.map_or(&Value::Null, |reply| &reply.value));
-                self.report(call, report).await;
+                let status = if reply.error.is_some() { 500 } else { 200 };
+                self.report(call, answer(status, &reply.value)).await;
                 Ok(())
             }
             Origin::Command(sequence) => {
-                if let Some(error) = error {
-                    self.note(cluster, &format!("command number {sequence} was rejected: {error}"));
-                }
-                let how = if error.is_some() { Settlement::Reject } else { Settlement::Complete };
-                let settled = patiently(|| self.session.settle(sequence, how)).await;
-                if is_settled(&settled) { Ok(()) } else { settled }
+                let reason = reply.error.as_deref().map(shortened).map(Remark::Reason);
+                self.settle(cluster, sequence, reason).await
             }
         }
+    }
+
+    /// Settles the command of a downlink that needs no reply.
+    pub(super) async fn received(
+        &mut self,
+        cluster: &Cluster,
+        token: Token,
+        remark: Option<Remark>,
+    ) -> Result<(), Error> {
+        let Some(Origin::Command(sequence)) = self.orders.received(token) else { return Ok(()) };
+        self.settle(cluster, sequence, remark).await
+    }
+
+    async fn settle(
+        &self,
+        cluster: &Cluster,
+        sequence: CommandSequence,
+        remark: Option<Remark>,
+    ) -> Result<(), Error> {
+        let session = &self.session;
+        let settled = match remark {
+            None => patiently(|| session.settle(sequence, Settlement::Complete)).await,
+            Some(remark) => {
+                let conclude = ConcludeCommand { epoch: session.epoch(), sequence, remark };
+                patiently(|| cluster.ask(session.device(), conclude.clone())).await
+            }
+        };
+        if is_settled(&settled) { Ok(()) } else { settled }
     }
 
     /// A failure changes nothing for the connection: the caller times out.

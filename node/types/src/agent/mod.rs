@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `handle`, `queues` | what the connection calls, and the queues between it and the worker |
 //! | `worker`, `publish` | make the requests to the cluster, one event or one batch of messages at a time |
+//! | `marks` | the entries of the session that are committed with each message |
 //! | `uplink` | turns a message into what it says about the device and its children |
 //! | `family`, `roster` | the connected children; those that exist, and their creation |
 //! | `link`, `orders` | the session of the device or of a child, and its open commands and calls |
@@ -16,6 +17,7 @@ mod handle;
 mod hub;
 mod ingest;
 mod link;
+mod marks;
 mod orders;
 mod publish;
 mod queues;
@@ -25,5 +27,6 @@ mod worker;
 
 pub use handle::{Agent, Next};
 pub use ingest::ingest;
+pub use marks::Marks;
 pub use queues::{Downlink, End, Token};
 pub use uplink::Verdict;

@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use drover_cluster::Error;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;
-use drover_core::change::Refusal;
+use drover_core::change::{Refusal, Sender};
 use drover_core::ids::ShardId;
 use drover_core::operations::PatchShadow;
 use drover_core::twin::check_reported;
@@ -19,6 +18,7 @@ use tokio::time::Instant;
 use super::courier::Courier;
 use super::hub::{patiently, together};
 use super::link::Link;
+use super::marks::Marks;
 use super::queues::{OWN, Serial};
 use super::roster::{self, Refused};
 use super::uplink::{Reader, Share, Uplink, Verdict, Writes};
@@ -31,13 +31,11 @@ const PART_BYTES: usize = 512 * 1024;
 /// After this much decoding, other connections of the thread get their turn.
 const TURN: Duration = Duration::from_millis(5);
 
-type Entries = Vec<(Box<str>, Option<Bytes>)>;
-
 impl Worker {
     pub(super) async fn publish(
         &mut self,
         publications: Vec<Publication>,
-        entries: Entries,
+        marks: &Marks,
     ) -> Result<Vec<Verdict>, Error> {
         let catalog = self.catalog();
         self.prepare().await?;
@@ -49,7 +47,8 @@ impl Worker {
         for publication in publications {
             if bytes >= PART_BYTES {
                 let full = std::mem::take(&mut part);
-                verdicts.extend(Box::pin(self.store(&catalog, full, Entries::new())).await?);
+                let stored = Box::pin(self.store(&catalog, full, marks, verdicts.len())).await?;
+                verdicts.extend(stored);
                 bytes = 0;
             }
             if self.dialect.is_some() && turn.elapsed() >= TURN {
@@ -62,7 +61,8 @@ impl Worker {
             bytes += uplink.bytes();
             part.push(uplink);
         }
-        verdicts.extend(self.store(&catalog, part, entries).await?);
+        let stored = self.store(&catalog, part, marks, verdicts.len()).await?;
+        verdicts.extend(stored);
         Ok(verdicts)
     }
 
@@ -98,25 +98,27 @@ impl Worker {
         self.serve(serials).await
     }
 
+    /// `first` is the place of the first uplink in its batch.
     async fn store(
         &mut self,
         catalog: &Catalog,
         mut uplinks: Vec<Uplink>,
-        entries: Entries,
+        marks: &Marks,
+        first: usize,
     ) -> Result<Vec<Verdict>, Error> {
         if uplinks.iter().any(|uplink| uplink.children().next().is_some()) {
             Box::pin(self.store_children(catalog, &mut uplinks)).await?;
         }
         let mut verdicts: Vec<_> = uplinks.iter().map(Uplink::verdict).collect();
-        if !self.commit(catalog, &uplinks, &entries).await? {
-            // Only some of the messages may be beyond the quota.
+        if !self.commit(catalog, &uplinks, marks, first).await? {
+            // Only some of the messages may be beyond the quota. Marks are removed even if all are.
+            Box::pin(self.commit(catalog, &[], marks, first)).await?;
             for (index, verdict) in verdicts.iter_mut().enumerate() {
-                if !Box::pin(self.commit(catalog, &uplinks[index..=index], &Entries::new())).await?
-                {
+                let one = &uplinks[index..=index];
+                if !Box::pin(self.commit(catalog, one, marks, first + index)).await? {
                     *verdict = Verdict::OverQuota;
                 }
             }
-            Box::pin(self.commit(catalog, &[], &entries)).await?;
         }
         if uplinks.iter().any(|uplink| !uplink.shares.is_empty() || !uplink.answers.is_empty()) {
             Box::pin(self.act(&uplinks)).await?;
@@ -129,9 +131,12 @@ impl Worker {
         &self,
         catalog: &Catalog,
         uplinks: &[Uplink],
-        entries: &Entries,
+        marks: &Marks,
+        first: usize,
     ) -> Result<bool, Error> {
-        let mut writes = Writes::default();
+        let is_accepted = |index: usize| uplinks[index].verdict() == Verdict::Accepted;
+        let entries = marks.entries(first..first + uplinks.len(), is_accepted);
+        let mut writes = Writes { posts: Vec::with_capacity(uplinks.len()), reported: Vec::new() };
         for uplink in uplinks {
             uplink.write(catalog, &mut writes);
         }
@@ -157,7 +162,7 @@ impl Worker {
         let wanted = roster::wanted(uplinks, |name| family.serial(name).is_some());
         let mut refused = Refused::new();
         if !wanted.is_empty() {
-            let gateway = (own.session.device(), &**kind);
+            let gateway = (own.session.device(), Sender::Session(own.session.epoch()), &**kind);
             let admitted = family.roster.admit(cluster, gateway, &wanted, &mut refused).await?;
             family.connect(hub, (&own.session, dialect), &admitted, &mut refused).await?;
         }
@@ -220,7 +225,7 @@ async fn act(courier: Courier<'_>, share: &Share, request: &Publication) -> Resu
     if let Some(reply) = &share.reply {
         let untaken = hub.queues.first_untaken();
         if let Some(origin) = link.orders.replied(reply.id.as_deref(), untaken, cluster.now()) {
-            link.finish(cluster, origin, Some(reply)).await?;
+            link.finish(cluster, origin, reply).await?;
         }
     }
     let Some(dialect) = dialect.as_mut().filter(|_| share.asks) else { return Ok(()) };

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use drover_cluster::Error;
 use drover_core::broker::topic;
 use drover_core::delivery::{Delivery, EndReason};
+use drover_core::mailbox::Remark;
 use futures::stream::{self, BoxStream, SelectAll, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -56,8 +57,10 @@ pub enum End {
 #[derive(Debug)]
 pub(super) enum Event {
     Subscribed,
-    /// A downlink was written at QoS 0, or acknowledged.
-    Received(Serial, Token),
+    /// A downlink was acknowledged or, with a remark, only written or refused.
+    Received(Serial, Token, Option<Remark>),
+    /// The gateway may have new children.
+    Wake,
     /// `None`: the queue of the session was dropped.
     Delivery(Serial, Option<Box<Delivery>>),
     /// A command may have stopped waiting.
@@ -98,8 +101,14 @@ impl Queues {
         }
     }
 
+    /// At most one [`Event::Wake`] waits: it can take longer than its period, and would crowd out the deliveries.
     pub(super) fn push(&self, event: Event) {
-        self.0.lock().events.push_back(event);
+        let mut state = self.0.lock();
+        let is_wake = |it: &Event| matches!(it, Event::Wake);
+        if is_wake(&event) && state.events.iter().any(is_wake) {
+            return;
+        }
+        state.events.push_back(event);
     }
 
     /// Turns deliveries and timers into events. Returns the end, once there is one.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drover_cluster::{Cluster, Error};
-use drover_core::change::{DeviceSpec, Refusal};
+use drover_core::change::{DeviceSpec, Refusal, Sender};
 use drover_core::definitions::DeviceType;
 use drover_core::device::{Authentication, Status};
 use drover_core::document::{Object, Value};
@@ -38,7 +38,7 @@ impl Roster {
     pub(super) async fn admit(
         &mut self,
         cluster: &Cluster,
-        (gateway, kind): (&DeviceId, &Type),
+        (gateway, sender, kind): (&DeviceId, Sender, &Type),
         wanted: &Wanted,
         refused: &mut Refused,
     ) -> Result<Vec<DeviceId>, Error> {
@@ -54,7 +54,8 @@ impl Roster {
                 Ok(id) if self.known.contains(&id) => admitted.push(id),
                 Ok(_) if self.known.len() >= limit => {}
                 Ok(id) => {
-                    creations.push(create(cluster, id.clone(), spec(kind, profile.as_deref())));
+                    let spec = spec(kind, profile.as_deref());
+                    creations.push(create(cluster, sender, id.clone(), spec));
                     self.known.insert(id.clone());
                     admitted.push(id);
                 }
@@ -108,9 +109,14 @@ fn spec(kind: &Type, profile: Option<&str>) -> DeviceSpec {
     }
 }
 
-async fn create(cluster: &Cluster, id: DeviceId, spec: DeviceSpec) -> Result<(), Error> {
-    match patiently(|| cluster.create_device(id.clone(), spec.clone())).await {
+async fn create(
+    cluster: &Cluster,
+    gateway: Sender,
+    id: DeviceId,
+    spec: DeviceSpec,
+) -> Result<(), Error> {
+    match patiently(|| cluster.create_child(gateway, &id, spec.clone())).await {
         Err(Error::Refused(Refusal::DeviceAlreadyExists { .. })) => Ok(()),
-        created => created.map(|_| counter!(CHILDREN_CREATED).increment(1)),
+        created => created.map(|()| counter!(CHILDREN_CREATED).increment(1)),
     }
 }

@@ -116,10 +116,11 @@ impl Reader<'_> {
             Ok(None) => {
                 let context = self.context(sender, tags);
                 let up = self.decoders.up(kind, context, &uplink.publication).await;
-                uplink.add_row(up);
+                uplink.add_row(kind, up);
             }
             Err(error) => uplink.fail(&error),
         }
+        uplink.meaning.etags.clone_from(&kind.etags);
         uplink
     }
 
@@ -140,7 +141,8 @@ impl Reader<'_> {
             let publication = Publication { user, ..of_child(&radio.payload) };
             let up = self.decoders.up(&kind, self.context(child, tags), &publication).await;
             if up.row.is_some() {
-                writes.posts.push(publication.post(None, &received(up.meaning, radio), false));
+                let meaning = Meaning { etags: kind.etags.clone(), ..received(up.meaning, radio) };
+                writes.posts.push(publication.post(None, &meaning, false));
                 writes.reported.extend(up.reported);
                 return;
             }
@@ -198,7 +200,8 @@ impl Uplink {
 
     fn add_part(&mut self, part: Part) {
         let Part { child, profile, readings, radio, reported, is_offline, reply, asks } = part;
-        let mut readings = readings.map(|json| Bytes::from(json.to_string()));
+        let render = |json| serde_json::to_vec(&json).expect("memory does not fail");
+        let mut readings = readings.map(render).map(Bytes::from);
         if readings.take_if(|json| json.len() > READINGS_BYTES_MAX).is_some() {
             self.fail(&format!("the readings are larger than {READINGS_BYTES_MAX} bytes"));
         }
@@ -212,13 +215,13 @@ impl Uplink {
         self.shares.push(share);
     }
 
-    fn add_row(&mut self, Up { meaning, reported, reply, child, presence, .. }: Up) {
+    fn add_row(&mut self, kind: &Type, Up { meaning, reported, reply, child, presence, .. }: Up) {
         let is_offline = presence == Some(false);
         let mut share = Share { child, reported, is_offline, reply, ..Share::default() };
         if share.child.is_none() {
             self.meaning = meaning;
         } else if meaning != Meaning::default() {
-            share.meaning = Some(meaning);
+            share.meaning = Some(Meaning { etags: kind.etags.clone(), ..meaning });
         }
         if share.child.is_some() || share.reported.is_some() || share.reply.is_some() {
             self.shares.push(share);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use drover_cluster::Error;
 use drover_cluster::hub::session::Session;
 use drover_core::delivery::{Delivery, EndReason};
-use drover_core::device::Channel;
+use drover_core::device::{Channel, Status};
 use drover_core::method::CallReport;
 
 use super::courier::Courier;
@@ -13,6 +13,7 @@ use super::family::Family;
 use super::hub::{Hub, patiently, together};
 use super::link::{self, Link};
 use super::queues::{End, Event, OWN, Serial};
+use super::roster::Refused;
 use crate::catalog::Catalog;
 use crate::device_type::Type;
 use crate::dialects::{self, Dialect};
@@ -51,7 +52,10 @@ impl Worker {
         self.catalog();
         let serial = match &event {
             Event::Subscribed => return self.prepare().await,
-            Event::Received(serial, _) | Event::Delivery(serial, _) | Event::Due(serial) => *serial,
+            Event::Wake => return Box::pin(self.wake()).await,
+            Event::Received(serial, ..) | Event::Delivery(serial, _) | Event::Due(serial) => {
+                *serial
+            }
         };
         let handled = self.handle_for(serial, event).await;
         self.tolerate(serial, handled)
@@ -100,6 +104,32 @@ impl Worker {
         Ok(())
     }
 
+    /// Connects the children whose reported properties give the dialect a topic for their commands.
+    async fn wake(&mut self) -> Result<(), Error> {
+        let Self { hub, dialect, own, family, .. } = self;
+        let (cluster, gateway) = (&hub.cluster, &*own.session);
+        let (family, mut reachable) = (family.get_or_insert_default(), Vec::new());
+        for child in patiently(|| cluster.children(gateway.device())).await? {
+            let Some(name) = child.child_name().filter(|it| family.serial(it).is_none()) else {
+                continue;
+            };
+            // A refused connection would cost an entry in the log each time.
+            let found = patiently(|| cluster.credentials(&child)).await?;
+            let is_enabled = found.is_some_and(|found| found.status == Status::Enabled);
+            let Some(dialect) = dialect.as_mut().filter(|_| is_enabled) else { continue };
+            dialect.recall(&name, &patiently(|| cluster.twin(&child)).await?.reported.properties);
+            if !dialect.topics(Some(&name), Channel::Commands).is_empty() {
+                reachable.push(child);
+            }
+        }
+        if reachable.is_empty() {
+            return Ok(());
+        }
+        family.connect(hub, (gateway, dialect), &reachable, &mut Refused::new()).await?;
+        let serials = self.serials();
+        self.serve(serials).await
+    }
+
     /// `None`: the child has been disconnected.
     pub(super) fn courier(&mut self, serial: Serial) -> Option<Courier<'_>> {
         let Self { hub, kind, dialect, own, family, .. } = self;
@@ -124,10 +154,9 @@ impl Worker {
     pub(super) async fn close(mut self) -> Result<(), Error> {
         for event in self.hub.queues.take_events() {
             match event {
-                Event::Received(serial, token) => {
+                Event::Received(serial, token, remark) => {
                     let Some(Courier { hub, link, .. }) = self.courier(serial) else { continue };
-                    let Some(origin) = link.orders.received(token) else { continue };
-                    let finished = link.finish(&hub.cluster, origin, None).await;
+                    let finished = link.received(&hub.cluster, token, remark).await;
                     self.tolerate(serial, finished)?;
                 }
                 Event::Delivery(serial, Some(delivery)) => {
@@ -136,7 +165,7 @@ impl Worker {
                         courier.link.report(call.id, CallReport::NotSent).await;
                     }
                 }
-                Event::Subscribed | Event::Delivery(_, None) | Event::Due(_) => {}
+                Event::Subscribed | Event::Wake | Event::Delivery(_, None) | Event::Due(_) => {}
             }
         }
         let children = self.family.map(|family| family.links).unwrap_or_default();
@@ -149,12 +178,10 @@ impl Worker {
         let Some(mut courier) = self.courier(serial) else { return Ok(()) };
         let hub = courier.hub;
         match event {
-            Event::Subscribed => {}
+            Event::Subscribed | Event::Wake => {}
             Event::Due(_) => courier.link.is_reminded = false,
-            Event::Received(_, token) => {
-                if let Some(origin) = courier.link.orders.received(token) {
-                    courier.link.finish(&hub.cluster, origin, None).await?;
-                }
+            Event::Received(_, token, remark) => {
+                courier.link.received(&hub.cluster, token, remark).await?;
             }
             Event::Delivery(_, delivery) => match delivery.map(|delivery| *delivery) {
                 Some(Delivery::Command(sent)) => courier.take_command(sent),

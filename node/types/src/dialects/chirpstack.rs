@@ -5,13 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use drover_core::device::Channel;
 use drover_core::document::{Object, Value};
 use drover_core::ids::LogTime;
-use serde_json::json;
 
 use super::dialect::{Completion, Dialect, Heard, Order, Outgoing, Part};
 use super::lorawan::{self, Uplink};
@@ -20,8 +17,6 @@ use crate::up::Reply;
 
 /// The reported property that the topic of a downlink needs.
 const APPLICATION: &str = "applicationId";
-/// For downlinks whose codec or command names no port.
-const DEFAULT_PORT: u8 = 1;
 
 pub(super) struct Chirpstack {
     /// Whether sensors must acknowledge downlinks, unless the command says otherwise.
@@ -73,17 +68,9 @@ impl Dialect for Chirpstack {
     fn command(&self, order: &Order<'_>) -> Result<Outgoing, String> {
         let found = order.child.and_then(|eui| Some((eui, self.down_topic(eui)?)));
         let (eui, topic) = found.ok_or("ChirpStack has not reported this sensor")?;
-        let (mut body, given) = (json!({"devEui": eui, "fPort": DEFAULT_PORT}), &order.value);
-        if let Some(encoded) = &order.encoded {
-            body["data"] = STANDARD.encode(&encoded.payload).into();
-            body["fPort"] = encoded.port.unwrap_or(DEFAULT_PORT).into();
-        } else if let (Some(data), Some(port)) = (given["data"].as_str(), given["fPort"].as_u64()) {
-            body["data"] = data.into();
-            body["fPort"] = port.into();
-        } else {
-            body["object"] = order.members()?.into();
-        }
-        let is_confirmed = given["confirmed"].as_bool().unwrap_or(self.is_confirmed);
+        let mut body = lorawan::downlink(order, ["fPort", "data", "object"])?;
+        let is_confirmed = order.value["confirmed"].as_bool().unwrap_or(self.is_confirmed);
+        body["devEui"] = eui.into();
         body["confirmed"] = is_confirmed.into();
         body["id"] = uuid(eui, is_confirmed, order.id).into();
         Ok(Outgoing { completion: Completion::LateReply, ..Outgoing::json(topic, &body) })

@@ -1,10 +1,13 @@
-//! An uplink of a LoRaWAN sensor, from any network server. The server is the gateway, and the sensor is its child.
+//! Uplinks and downlinks of a LoRaWAN sensor, for any network server. The server is the gateway, and the sensor is its child.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::dialect::{Part, Radio};
+use super::dialect::{Order, Part, Radio};
 use super::values::{self, Json};
+
+/// For downlinks whose codec or command names no port.
+const DEFAULT_PORT: u8 = 1;
 
 /// The members of a server's message. A missing one is `null`.
 pub(super) struct Uplink<'a> {
@@ -24,6 +27,20 @@ pub(super) fn sensor(eui: &str) -> Result<Part, String> {
         return Err("a DevEUI has 16 hexadecimal digits".to_owned());
     }
     Ok(Part::of(&eui.to_ascii_lowercase()))
+}
+
+/// The members of a downlink, with the server's names for the port, the bytes, and an object for the server's own codec.
+pub(super) fn downlink(order: &Order<'_>, [port, data, object]: [&str; 3]) -> Result<Json, String> {
+    let given = (order.value["fPort"].as_u64(), order.value["data"].as_str());
+    let members: [(&str, Json); 2] = match (&order.encoded, given) {
+        (Some(encoded), _) => [
+            (port, encoded.port.unwrap_or(DEFAULT_PORT).into()),
+            (data, STANDARD.encode(&encoded.payload).into()),
+        ],
+        (None, (Some(number), Some(bytes))) => [(port, number.into()), (data, bytes.into())],
+        (None, _) => [(port, DEFAULT_PORT.into()), (object, order.members()?.into())],
+    };
+    Ok(values::given(members).into())
 }
 
 impl Uplink<'_> {

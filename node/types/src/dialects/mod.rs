@@ -28,6 +28,6 @@ pub(crate) fn start(device_type: &Type, device: &DeviceId) -> Option<Box<dyn Dia
         DialectName::Aws => Box::new(aws::Aws::new(device)),
         DialectName::Zigbee2mqtt => Box::new(zigbee2mqtt::Zigbee2mqtt::new(device)),
         DialectName::Chirpstack => Box::new(chirpstack::Chirpstack::new(&device_type.settings)),
-        DialectName::Ttn => Box::new(ttn::Ttn),
+        DialectName::Ttn => Box::new(ttn::Ttn::new(device)),
     })
 }

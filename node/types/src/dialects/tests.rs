@@ -169,7 +169,8 @@ fn a_zigbee_device_keeps_its_address_when_it_is_renamed() {
     let dialect = &mut *start("zigbee2mqtt", "z");
     let list = |name: &str| {
         let features = json!([{"property": "state", "access": 7}]);
-        let exposes = json!([{"features": features}, {"property": "power", "access": 1}]);
+        let exposes =
+            json!([{"features": features}, {"property": "power", "access": 1, "unit": "W"}]);
         json!([
             {"ieee_address": "0x0", "friendly_name": "Coordinator", "type": "Coordinator"},
             {"ieee_address": "0x1", "friendly_name": name, "definition": {"exposes": exposes}},
@@ -183,7 +184,8 @@ fn a_zigbee_device_keeps_its_address_when_it_is_renamed() {
 
     let state = json!({"state": "ON", "power": 3});
     let reported = json!({"state": "ON"}).as_object().cloned();
-    let part = Part { readings: Some(state.clone()), reported, ..Part::of("0x1") };
+    let readings = Some(json!({"state": "ON", "power": 3, "power_unit": "W"}));
+    let part = Part { readings, reported, ..Part::of("0x1") };
     assert_eq!(hear(dialect, "z/hall/my plug", state).parts, [part]);
     let set = json!([["z/hall/my plug/set", {"state": "OFF"}]]);
     let command = dialect.command(&order(Some("0x1"), Some("state"), json!("OFF")));
@@ -236,6 +238,21 @@ fn the_things_stack_names_its_sensor_in_upper_case() {
     let reported = json!({"deviceId": "d"}).as_object().cloned();
     let part = Part { readings: Some(json!({"t": 1, "rssi": -70})), reported, ..Part::of(EUI) };
     assert_eq!(hear(&mut *start("ttn", "ttn"), "ttn/up", body).parts, [part]);
+}
+
+#[test]
+fn a_downlink_for_the_things_stack_needs_ids_that_are_safe_in_a_url() {
+    let dialect = &mut *start("ttn", "things");
+    dialect.recall(EUI, &object(json!({"applicationId": "farm", "deviceId": "../x"})));
+    assert!(dialect.topics(Some(EUI), Channel::Commands).is_empty());
+    dialect.recall(EUI, &object(json!({"applicationId": "farm", "deviceId": "cow-7"})));
+    for (value, downlink) in [
+        (json!({"fPort": 3, "data": "AQ=="}), json!({"f_port": 3, "frm_payload": "AQ=="})),
+        (json!({"bell": true}), json!({"f_port": 1, "decoded_payload": {"bell": true}})),
+    ] {
+        let down = sent(&[dialect.command(&order(Some(EUI), None, value)).unwrap()]);
+        assert_eq!(down, json!([["things/down/farm/cow-7", {"downlinks": [downlink]}]]));
+    }
 }
 
 fn encoded(metrics: Vec<Metric>) -> Vec<Bytes> {

@@ -1,13 +1,34 @@
-//! The webhooks of The Things Stack. They carry uplinks only.
+//! The webhooks of The Things Stack.
+//!
+//! A downlink has the topic `GATEWAY/down/APPLICATION/DEVICE`, and the body that the server's `down/push` takes.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use drover_core::ids::LogTime;
+use drover_core::device::Channel;
+use drover_core::document::{Object, Value};
+use drover_core::ids::{DeviceId, LogTime};
+use serde_json::json;
 
-use super::dialect::{Dialect, Heard, Part};
+use super::dialect::{Dialect, Heard, Order, Outgoing, Part};
 use super::lorawan::{self, Uplink};
 use super::values::{self, Json};
+use crate::push_target::is_id;
 
-pub(super) struct Ttn;
+/// The reported properties that name a sensor at the server.
+const IDS: [&str; 2] = ["applicationId", "deviceId"];
+
+pub(super) struct Ttn {
+    gateway: DeviceId,
+    /// The topic of each child's downlinks.
+    topics: BTreeMap<String, String>,
+}
+
+impl Ttn {
+    pub(super) fn new(gateway: &DeviceId) -> Self {
+        Self { gateway: gateway.clone(), topics: BTreeMap::new() }
+    }
+}
 
 impl Dialect for Ttn {
     fn hear(&mut self, _: &str, payload: &Bytes, _: LogTime) -> Result<Option<Heard>, String> {
@@ -15,7 +36,7 @@ impl Dialect for Ttn {
         let Some(message) = body.get("uplink_message") else { return Ok(None) };
         let ids = &body["end_device_ids"];
         let application = ids["application_ids"]["application_id"].clone();
-        let about = [("applicationId", application), ("deviceId", ids["device_id"].clone())];
+        let about = [(IDS[0], application), (IDS[1], ids["device_id"].clone())];
         let sensor = Part {
             profile: message["version_ids"]["model_id"].as_str().map(str::to_owned),
             reported: Some(values::given(about)),
@@ -29,5 +50,25 @@ impl Dialect for Ttn {
             receptions: &message["rx_metadata"],
         };
         Ok(Some(Heard::of([uplink.add_to(sensor)?])))
+    }
+
+    fn topics(&self, child: Option<&str>, channel: Channel) -> Vec<String> {
+        let topic = child.and_then(|eui| self.topics.get(eui)).cloned();
+        topic.filter(|_| channel == Channel::Commands).into_iter().collect()
+    }
+
+    fn command(&self, order: &Order<'_>) -> Result<Outgoing, String> {
+        let topic = order.child.and_then(|eui| self.topics.get(eui));
+        let topic = topic.ok_or("The Things Stack has not reported this sensor")?;
+        let downlink = lorawan::downlink(order, ["f_port", "frm_payload", "decoded_payload"])?;
+        Ok(Outgoing::json(topic, &json!({ "downlinks": [downlink] })))
+    }
+
+    fn recall(&mut self, child: &str, reported: &Object) {
+        let id = |key: &str| reported.get(key).and_then(Value::as_text).filter(|it| is_id(it));
+        if let [Some(application), Some(device)] = IDS.map(id) {
+            let topic = format!("{}/down/{application}/{device}", self.gateway);
+            self.topics.insert(child.to_owned(), topic);
+        }
     }
 }

@@ -24,7 +24,24 @@ pub(super) struct Zigbee2mqtt {
 struct Node {
     address: String,
     settable: BTreeSet<String>,
+    /// By property.
+    units: BTreeMap<String, String>,
     is_offline: bool,
+}
+
+impl Node {
+    fn new(address: &str, exposes: &Json, is_offline: bool) -> Self {
+        let (mut settable, mut units) = (BTreeSet::new(), BTreeMap::new());
+        for (property, exposed) in properties(exposes) {
+            if exposed["access"].as_u64().is_some_and(|bits| bits & SETTABLE != 0) {
+                settable.insert(property.to_owned());
+            }
+            if let Some(unit) = exposed["unit"].as_str() {
+                units.insert(property.to_owned(), unit.to_owned());
+            }
+        }
+        Self { address: address.to_owned(), settable, units, is_offline }
+    }
 }
 
 impl Zigbee2mqtt {
@@ -45,8 +62,7 @@ impl Zigbee2mqtt {
             let [Some(address), Some(name)] = texts else { continue };
             let (definition, is_offline) = (&device["definition"], former.remove(address));
             let is_offline = is_offline.unwrap_or(false);
-            let settable = settable(&definition["exposes"]).into_iter().collect();
-            let node = Node { address: address.to_owned(), settable, is_offline };
+            let node = Node::new(address, &definition["exposes"], is_offline);
             self.nodes.insert(name.to_owned(), node);
             self.names.insert(address.to_owned(), name.to_owned());
             let [vendor, model] = ["vendor", "model"].map(|key| definition[key].clone());
@@ -73,9 +89,15 @@ impl Dialect for Zigbee2mqtt {
             return Ok(Some(Heard::of(self.list(payload)?)));
         }
         if let Some(node) = self.nodes.get_mut(path) {
-            let state = values::parse(payload)?;
+            let mut state = values::parse(payload)?;
             let settable = state.iter().filter(|(key, _)| node.settable.contains(*key));
             let reported: Members = settable.map(|(key, it)| (key.clone(), it.clone())).collect();
+            // As for SenML, a unit is a reading beside its value.
+            for (property, unit) in &node.units {
+                if state.get(property).is_some_and(Json::is_number) {
+                    state.entry(format!("{property}_unit")).or_insert_with(|| unit.as_str().into());
+                }
+            }
             let (readings, reported) = (Some(state.into()), Some(reported));
             node.is_offline = false;
             return Ok(Some(Heard::of([Part { readings, reported, ..Part::of(&node.address) }])));
@@ -112,14 +134,14 @@ impl Dialect for Zigbee2mqtt {
     }
 }
 
-/// The properties that can be set. A light or a switch has no property of its own, only features.
-fn settable(exposes: &Json) -> Vec<String> {
-    let properties = |exposed: &Json| {
-        let Some(property) = exposed["property"].as_str() else {
-            return settable(&exposed["features"]);
-        };
-        let is_settable = exposed["access"].as_u64().is_some_and(|bits| bits & SETTABLE != 0);
-        is_settable.then(|| property.to_owned()).into_iter().collect()
-    };
-    exposes.as_array().into_iter().flatten().flat_map(properties).collect()
+/// Each property with its description. A light or a switch has no property of its own, only features.
+fn properties(exposes: &Json) -> Vec<(&str, &Json)> {
+    let mut found = Vec::new();
+    for exposed in exposes.as_array().into_iter().flatten() {
+        match exposed["property"].as_str() {
+            Some(property) => found.push((property, exposed)),
+            None => found.extend(properties(&exposed["features"])),
+        }
+    }
+    found
 }

@@ -13,13 +13,10 @@ use tokio::time::timeout;
 
 pub use self::identities::{PASSWORD, create_device, create_user};
 pub use self::packets::*;
-use crate::PATIENCE;
+use crate::{PATIENCE, Stream};
 
 /// Settings for tests on several nodes. A needless election on a busy machine would close their connections.
 pub const CALM: [(&str, &str); 2] = [("raft.election_min", "2s"), ("raft.election_max", "3s")];
-
-trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
 
 /// One connection. Dropping it closes the socket without a DISCONNECT.
 pub struct Client {

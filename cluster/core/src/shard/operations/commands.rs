@@ -86,7 +86,7 @@ impl Operation for SettleCommand {
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
         subject.device()?.presence.check_live(self.epoch)?;
-        subject.mail(|mailbox| mailbox.settle(self.epoch, self.sequence, self.settlement))
+        subject.mail(|mailbox| mailbox.settle(self.epoch, self.sequence, self.settlement, None))
     }
 }
 

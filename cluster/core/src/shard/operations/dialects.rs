@@ -1,4 +1,4 @@
-//! Operations that only the dialects of other clouds and of LoRaWAN need. Both are fenced by the connection's epoch (P4).
+//! Operations that only typed devices and their dialects need. All are fenced by the connection's epoch (P4).
 
 use minicbor::{Decode, Encode};
 
@@ -7,6 +7,7 @@ use crate::broker;
 use crate::document::Object;
 use crate::ids::{CommandSequence, SessionEpoch, Version};
 use crate::level::FeatureLevel;
+use crate::mailbox::{Remark, Settlement};
 use crate::refusal::Refusal;
 use crate::subject::Subject;
 use crate::twin::Twin;
@@ -18,6 +19,17 @@ pub struct HoldCommand {
     pub epoch: SessionEpoch,
     #[n(1)]
     pub sequence: CommandSequence,
+}
+
+/// Settles a command with a remark for its sender. A reason rejects it; otherwise it is complete.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct ConcludeCommand {
+    #[n(0)]
+    pub epoch: SessionEpoch,
+    #[n(1)]
+    pub sequence: CommandSequence,
+    #[n(2)]
+    pub remark: Remark,
 }
 
 /// A device patches both sections of its twin, as with a shadow of AWS IoT: both patches or none. Returns the new twin.
@@ -46,6 +58,26 @@ impl Operation for HoldCommand {
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
         subject.device()?.presence.check_live(self.epoch)?;
         subject.mail(|mailbox| mailbox.hold(self.epoch, self.sequence))
+    }
+}
+
+impl Operation for ConcludeCommand {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = broker::LEVEL;
+
+    fn facts(&self) -> Facts<'_> {
+        let (epoch, activity) = (Some(self.epoch), Activity::Always);
+        Facts { epoch, activity, mail: Mail::All, frees_room: true, ..Facts::NONE }
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        subject.device()?.presence.check_live(self.epoch)?;
+        let how = match self.remark {
+            Remark::Unconfirmed => Settlement::Complete,
+            Remark::Reason(_) => Settlement::Reject,
+        };
+        subject.mail(|mailbox| mailbox.settle(self.epoch, self.sequence, how, Some(&self.remark)))
     }
 }
 

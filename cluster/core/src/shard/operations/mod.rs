@@ -25,7 +25,7 @@ pub use commands::{
 };
 pub use configure::Configure;
 pub use connection::{Connect, Connected, Disconnect, Subscribe, Unsubscribe};
-pub use dialects::{HoldCommand, PatchShadow};
+pub use dialects::{ConcludeCommand, HoldCommand, PatchShadow};
 pub use end_connection::EndConnection;
 pub use firmware::{ActionStep, MoveAction, NewOffer};
 pub use import::{Import, ImportVersion};
@@ -34,7 +34,7 @@ pub use provision::{AssignElsewhere, ForgetRegistration, Provision, Registrant, 
 pub use publish::{Publish, Published};
 pub use registration::{Create, Delete, Update};
 pub(crate) use sessions::needs_gateway;
-pub use sessions::{Join, JoinChild, Leave, RunSessionTimer};
+pub use sessions::{CreateChild, Join, JoinChild, Leave, RevokeLogin, RunSessionTimer};
 pub use supplement::Supplement;
 pub use telemetry::{Appended, Telemetry};
 pub use uploads::{BeginUpload, EndUpload};
@@ -211,6 +211,9 @@ operations! {
     34 => RunSessionTimer(RunSessionTimer),
     35 => HoldCommand(HoldCommand),
     36 => PatchShadow(PatchShadow),
+    37 => ConcludeCommand(ConcludeCommand),
+    38 => RevokeLogin(RevokeLogin),
+    39 => CreateChild(Box<CreateChild>),
 }
 
 /// The answer of an operation, as one variant of [`Done`].

@@ -2,36 +2,57 @@
 
 use std::collections::BTreeMap;
 
-use minicbor::{Decode, Encode};
+use bytes::Bytes;
+use minicbor::{Decode, Decoder, Encode};
 
 use super::{Facts, Operation, firmware, properties};
 use crate::broker::{
-    self, Account, BrokerWrite, Claim, Entry, Errand, Parcel, Post, RelayNumber, Retained,
+    self, Account, BrokerWrite, Claim, Entry, Errand, Parcel, Post, RelayNumber, Retain, Retained,
 };
 use crate::device::{Device, Sender};
 use crate::document::{self, Object};
+use crate::encoding::{self, Decoded, Input};
 use crate::ids::{DeviceId, Offset, ShardCount, ShardId};
 use crate::level::FeatureLevel;
 use crate::message::Item;
 use crate::refusal::Refusal;
 use crate::shard::effect::Effect;
+use crate::shard::payload::Message;
 use crate::subject::Subject;
 
 /// Commits posts, patches and entries together. A patch that the twin refuses, or that changes nothing, is skipped.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
+#[cbor(context_bound = "Input")]
 pub struct Publish {
     #[n(0)]
     pub sender: Sender,
     /// Finds the homes of the posts.
     #[n(1)]
     pub shards: ShardCount,
-    #[n(2)]
+    #[cbor(n(2), decode_with = "decode_posts")]
     pub posts: Vec<Post>,
     #[n(3)]
     pub reported: Vec<Object>,
     /// They are ignored without a session of the broker.
     #[n(4)]
     pub entries: Vec<Entry>,
+}
+
+/// Every replica decodes every post, so their messages are views of the input.
+fn decode_posts(decoder: &mut Decoder<'_>, input: &mut impl Input) -> Decoded<Vec<Post>> {
+    #[derive(Decode)]
+    #[cbor(context_bound = "Input")]
+    struct Viewed {
+        #[n(0)]
+        key: Option<DeviceId>,
+        #[cbor(n(1), decode_with = "encoding::view")]
+        message: Bytes,
+        #[n(2)]
+        retain: Option<Retain>,
+    }
+    let post = |Viewed { key, message, retain }| Post { key, message: Message(message), retain };
+    let count = encoding::length(decoder.array()?)?;
+    (0..count).map(|_| decoder.decode_with(input).map(post)).collect()
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

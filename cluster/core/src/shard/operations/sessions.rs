@@ -4,16 +4,20 @@
 
 use minicbor::{Decode, Encode};
 
-use super::{Connect, Connected, DeviceChange, Disconnect, Facts, Operation};
-use crate::broker::{self, BrokerWrite, SessionState, Terms};
-use crate::device::{Authentication, Device, DeviceSpec, Status};
-use crate::document::Object;
+use super::{
+    Connect, Connected, Create, DeviceChange, Disconnect, EndConnection, Facts, Mail, Operation,
+};
+use crate::broker::{self, BrokerWrite, Login, SessionState, Terms};
+use crate::definitions::DeviceType;
+use crate::device::{Authentication, Device, DeviceSpec, Sender, Status};
+use crate::document::{Object, Value};
 use crate::ids::{DeviceId, GenerationId, LogTime, NodeId, SessionEpoch, ShardCount};
 use crate::level::FeatureLevel;
+use crate::mutants::{Mutation, is_planted};
 use crate::refusal::Refusal;
 use crate::subject::Subject;
 
-/// Connects to the broker. It resumes the session unless that has expired, or `connect` asks for a clean one.
+/// Connects to the broker. It resumes the session unless that has expired, is of a deleted user, or `connect` asks for a clean one.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct Join {
     /// The credentials of a back end are in the definition of its user, and are not checked here.
@@ -31,17 +35,26 @@ impl Operation for Box<Join> {
     const LEVEL: FeatureLevel = broker::LEVEL;
 
     fn facts(&self) -> Facts<'_> {
-        self.connect.facts()
+        Facts { twin: self.terms.device_type.is_some(), ..self.connect.facts() }
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<Connected, Refusal> {
         let Join { connect, terms, shards } = &**self;
         if !subject.id.is_client() {
             subject.device()?.check_credentials(connect.credentials)?;
+            if terms.device_type.as_ref().is_some_and(|it| it != type_name(&subject.twin().tags)) {
+                return Err(Refusal::CredentialsChanged);
+            }
         } else if subject.device().is_err() {
             subject.set_client(Some(client(subject.id, subject.stream.retired, subject.at)));
         }
-        let session_present = !connect.clean_session && !subject.has_expired();
+        // A login can come before the `RevokeLogin` of the former one.
+        let logins = subject.session().and_then(|former| former.login).zip(terms.login);
+        let is_foreign = logins.is_some_and(|(former, new)| former.is_other_user(new));
+        if is_foreign || logins.is_some_and(|(former, new)| former.digest != new.digest) {
+            subject.device_mut().presence.drop_will();
+        }
+        let session_present = !connect.clean_session && !is_foreign && !subject.has_expired();
         if session_present {
             subject.publish_will_if_due();
         } else {
@@ -50,9 +63,9 @@ impl Operation for Box<Join> {
         let had_will = subject.session().is_some_and(|former| former.will_delay_s.is_some());
         // The connection derives its channels from its filters.
         let connected = Connect { clean_session: true, ..connect.clone() }.open(subject);
-        let Terms { ref will, will_delay_s, expiry_s, is_gateway } = *terms;
+        let Terms { ref will, will_delay_s, expiry_s, is_gateway, login, .. } = *terms;
         let will_delay_s = (!will.is_empty()).then_some(will_delay_s);
-        let session = SessionState { shards: *shards, expiry_s, will_delay_s, is_gateway };
+        let session = SessionState { shards: *shards, expiry_s, will_delay_s, is_gateway, login };
         subject.device_mut().presence.session = Some(session);
         subject.stream.relays();
         if had_will || !will.is_empty() {
@@ -71,6 +84,70 @@ fn client(id: &DeviceId, retired: u64, at: LogTime) -> Device {
         desired: Object::new(),
     };
     Device::new(id.clone(), GenerationId::default(), &spec, retired, at)
+}
+
+fn type_name(tags: &Object) -> &str {
+    tags.get(DeviceType::TAG).and_then(Value::as_text).unwrap_or_default()
+}
+
+/// Ends what rests on a login whose user was changed or deleted: the connection and the will (S-8).
+///
+/// It changes nothing if the session has another login by now.
+#[derive(Debug, Clone, Copy, PartialEq, Encode, Decode)]
+pub struct RevokeLogin {
+    #[n(0)]
+    pub login: Login,
+    /// The user was deleted, so the session ends, too.
+    #[n(1)]
+    pub is_deleted: bool,
+}
+
+impl Operation for RevokeLogin {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = broker::LEVEL;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { mail: Mail::IfAnyWait, frees_room: true, ..Facts::NONE }
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        if subject.session().is_none_or(|session| session.login != Some(self.login)) {
+            return Ok(());
+        }
+        EndConnection.apply(subject)?;
+        let presence = &mut subject.device_mut().presence;
+        presence.drop_will();
+        if let Some(session) = presence.session.as_mut().filter(|_| self.is_deleted) {
+            session.expiry_s = 0;
+        }
+        subject.run_session_timer();
+        Ok(())
+    }
+}
+
+/// Registers a child for its gateway. It is refused once the gateway's connection or credential has ended (P4).
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct CreateChild {
+    #[n(0)]
+    pub gateway: Sender,
+    #[n(1)]
+    pub create: Create,
+}
+
+impl Operation for Box<CreateChild> {
+    type Answer = Box<Device>;
+
+    const LEVEL: FeatureLevel = broker::LEVEL;
+
+    fn facts(&self) -> Facts<'_> {
+        self.create.facts()
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<Box<Device>, Refusal> {
+        subject.gateway()?.check_sender(self.gateway)?;
+        self.create.apply(subject)
+    }
 }
 
 /// Connects a child through its gateway. The child's changes are refused once that connection has ended (P4).
@@ -110,7 +187,9 @@ impl Operation for JoinChild {
 pub(crate) fn needs_gateway(id: &DeviceId, change: &DeviceChange) -> bool {
     let is_fenced =
         || change.facts().epoch.is_some() && !matches!(change, DeviceChange::Disconnect(_));
-    id.is_child() && (matches!(change, DeviceChange::JoinChild(_)) || is_fenced())
+    id.is_child()
+        && (matches!(change, DeviceChange::JoinChild(_) | DeviceChange::CreateChild(_))
+            || is_fenced())
 }
 
 /// Ends a connection of the broker.
@@ -175,14 +254,27 @@ impl DeviceChange {
                 | Self::Disconnect(_)
                 | Self::EndConnection(_)
                 | Self::RunSessionTimer(_)
+                | Self::RevokeLogin(_)
         )
     }
 }
 
 impl Subject<'_> {
     pub(crate) fn check_gateway(&self, epoch: SessionEpoch) -> Result<(), Refusal> {
+        self.gateway()?.presence.check_live(epoch)
+    }
+
+    fn gateway(&self) -> Result<&Device, Refusal> {
         let missing = || Refusal::not_found(self.id.gateway().as_ref().unwrap_or(self.id));
-        self.owner().ok_or_else(missing)?.presence.check_live(epoch)
+        self.owner().ok_or_else(missing)
+    }
+
+    /// The connection and the will of a device have the rights of its type, so a new type ends both (S-6).
+    pub(crate) fn revoke_former_type(&mut self, former_tags: &Object) {
+        if self.session().is_some() && type_name(former_tags) != type_name(&self.twin().tags) {
+            self.device_mut().presence.drop_will();
+            self.follow(vec![(self.id.clone(), EndConnection.into())]);
+        }
     }
 
     /// Does what is due for a session without a connection.
@@ -233,5 +325,8 @@ impl Subject<'_> {
         self.device_mut().presence.drop_will();
         let (will, account) = (self.take_will_posts(), self.device_mut().account());
         self.post(&will, &account, session.shards);
+        if is_planted(Mutation::WillTwice) {
+            self.post(&will, &account, session.shards);
+        }
     }
 }

@@ -8,6 +8,7 @@ use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
 use crate::broker::{LEVEL, Parcel, RelayNumber, Timer};
 use crate::ids::{DeviceId, ShardId};
 use crate::level::FeatureLevel;
+use crate::mutants::{Mutation, is_planted};
 use crate::operations::RunSessionTimer;
 use crate::refusal::Refusal;
 use crate::stream::Stream;
@@ -34,7 +35,7 @@ impl ShardOperation for Relay {
     ) -> Result<(), Refusal> {
         let relays = stream.relays();
         for (number, parcel) in &self.parcels {
-            if !relays.has_received(self.from, *number) {
+            if !relays.has_received(self.from, *number) || is_planted(Mutation::RelayedTwice) {
                 relays.received.insert(self.from, *number);
                 transaction.follows.push((parcel.key.clone(), parcel.clone().into()));
             }

@@ -36,7 +36,7 @@ pub struct Hello<'a> {
     /// Empty: it has none.
     pub password: &'a [u8],
     pub clean_start: bool,
-    /// Its sender is replaced by the identity that the client proves.
+    /// Its sender is replaced by the identity that the client proves. Its expiry counts from 0.
     pub will: Option<Publication>,
     pub will_delay_s: u32,
     pub expiry_s: u32,
@@ -162,7 +162,8 @@ impl Authenticator {
     ) -> Result<Admitted, Failure> {
         let (device_type, rights) = self.device_rights(peer, &proven.device).await?;
         let assigned_id = hello.client_id.is_empty().then(|| proven.device.to_string());
-        let (session, deliveries) = self.join(hello, proven, &rights, Some(&device_type)).await?;
+        let (session, deliveries) =
+            self.join(hello, proven, &rights, Some(&device_type), fleet).await?;
         let left = || Duration::from_secs(expires_s.saturating_sub(self.cluster.now_s()));
         let ends = [
             grant.map(|grant| revocation::of(grant, self.cluster.watch_trust())),
@@ -212,7 +213,7 @@ impl Authenticator {
         let (cluster, catalogs) = (self.cluster.clone(), Arc::clone(&self.catalogs));
         let rights = Rights::of_back_end(cluster, catalogs, peer.address, id.clone(), &user.name);
         let proven = ProvenDevice { device: id, credentials: Etag::new(0) };
-        let (session, deliveries) = self.join(hello, proven, &rights, None).await?;
+        let (session, deliveries) = self.join(hello, proven, &rights, None, Some(user)).await?;
         let revocation = Some(revocation::of_user(user, self.cluster.watch_trust()));
         Ok(Admitted { session, deliveries, revocation, assigned_id, rights, device_type: None })
     }
@@ -223,14 +224,20 @@ impl Authenticator {
         proven: ProvenDevice,
         rights: &Rights,
         device_type: Option<&Type>,
+        user: Option<&Arc<Definition>>,
     ) -> Result<(Session, mpsc::Receiver<Box<Delivery>>), Failure> {
         let will = match &hello.will {
             Some(will) => self.posts_of_will(will, rights, device_type).await,
             None => Vec::new(),
         };
-        let is_gateway = device_type.is_some_and(|it| it.children.is_some());
-        let terms =
-            Terms { will, will_delay_s: hello.will_delay_s, expiry_s: hello.expiry_s, is_gateway };
+        let terms = Terms {
+            will,
+            will_delay_s: hello.will_delay_s,
+            expiry_s: hello.expiry_s,
+            is_gateway: device_type.is_some_and(|it| it.children.is_some()),
+            login: user.zip(self.cluster.meta()).map(|(user, meta)| user.login(&meta.cluster_id)),
+            device_type: rights.type_tag(),
+        };
         let (sender, deliveries) = mpsc::channel(DELIVERIES_MAX);
         let request = OpenSession {
             proven,
@@ -255,8 +262,7 @@ impl Authenticator {
             return Vec::new();
         }
         let device = rights.sender();
-        // An expiry would count from the login.
-        let will = Publication { sender: device.clone(), expires: None, ..will.clone() };
+        let will = Publication { sender: device.clone(), ..will.clone() };
         let mut meaning = Meaning::default();
         if let Some(device_type) = device_type {
             let context = Context { device, now: self.cluster.now(), variables: None };

@@ -1,6 +1,7 @@
 //! Finds out who a client claims to be, and checks its proof. The first kind of credential that it has decides:
 //! the password of a user, the password of a device, a certificate, a token, or nothing.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use drover_base::client_log;
@@ -14,6 +15,8 @@ use drover_core::ids::DeviceId;
 use drover_core::secret::Secrets;
 use tokio::time::Instant;
 
+use super::passwords::Passwords;
+use crate::auth::attempts::Attempts;
 use crate::auth::{Authenticator, Failure, OpenError, Refused};
 use crate::peer::Peer;
 
@@ -142,11 +145,7 @@ impl Authenticator {
         known: Option<&Secrets>,
         otherwise: Denied,
     ) -> Result<(), Failure> {
-        let is_suspect = || self.attempts.is_suspect(peer.address, &login.name(), Instant::now());
-        let mut unanswered = Unanswered(Some((self, peer.address, login.name())));
-        let checked = self.passwords.check(known, login.password, peer.address, is_suspect).await;
-        unanswered.0.take();
-        match checked {
+        match attempt(&self.attempts, &self.passwords, peer.address, login, known).await {
             Some(true) => Ok(()),
             Some(false) => Err(Failure::Denied(otherwise)),
             None => Err(Failure::Unchecked(Error::Busy { what: "the queue of passwords".into() })),
@@ -185,13 +184,48 @@ fn passwords(device: &Device) -> Option<&Secrets> {
     if let Authentication::Password(known) = &device.authentication { Some(known) } else { None }
 }
 
-/// Counts a check as failed if its client leaves before the answer.
-struct Unanswered<'a>(Option<(&'a Authenticator, std::net::IpAddr, DeviceId)>);
+/// Like [`Passwords::check`]. It counts as failed if it is dropped, or a guesser could leave when the answer takes long.
+async fn attempt(
+    attempts: &Attempts,
+    passwords: &Passwords,
+    address: IpAddr,
+    login: Login<'_>,
+    known: Option<&Secrets>,
+) -> Option<bool> {
+    let is_suspect = || attempts.is_suspect(address, &login.name(), Instant::now());
+    let mut unanswered = Unanswered(Some((attempts, address, login.name())));
+    let checked = passwords.check(known, login.password, address, is_suspect).await;
+    unanswered.0.take();
+    checked
+}
+
+struct Unanswered<'a>(Option<(&'a Attempts, IpAddr, DeviceId)>);
 
 impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
-        if let Some((node, address, name)) = self.0.take() {
-            node.attempts.failed(address, &name, Instant::now());
+        if let Some((attempts, address, name)) = self.0.take() {
+            attempts.failed(address, &name, Instant::now());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_guess_counts_although_its_client_leaves_before_the_answer() {
+        let (now, address) = (Instant::now(), IpAddr::from([10, 0, 0, 1]));
+        let (attempts, passwords) = (Attempts::new(1, now), Passwords::default());
+        let login = Login { user: "kettle", password: b"summer", client_id: "" };
+        // From now on its checks wait.
+        attempts.failed(address, &login.name(), now);
+        for _ in 1..10 {
+            assert!(!attempts.is_suspect(address, &key_of("other"), now));
+            assert_eq!(attempt(&attempts, &passwords, address, login, None).now_or_never(), None);
+        }
+        assert!(attempts.is_suspect(address, &key_of("other"), now), "ten failures at its address");
     }
 }

@@ -150,4 +150,17 @@ mod tests {
         let changed = Secrets { current: secret::hash("autumn"), former: None };
         assert_eq!(passwords.check(Some(&changed), b"winter", HOME, || false).await, None);
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_guess_of_a_burst_leaves_the_pool_if_earlier_ones_have_failed_meanwhile() {
+        let (passwords, has_failed) = (Passwords::default(), std::cell::Cell::new(false));
+        let busy = passwords.pool.acquire_many(THREADS as u32).await;
+        let mut turn = std::pin::pin!(passwords.turn(|| has_failed.get()));
+        assert!(turn.as_mut().now_or_never().is_none());
+        has_failed.set(true);
+        drop(busy);
+        assert!(turn.as_mut().now_or_never().is_none());
+        assert_eq!(passwords.pool.available_permits(), THREADS);
+        assert!(turn.await.is_some());
+    }
 }

@@ -31,7 +31,7 @@ struct Client {
 }
 
 enum Holder {
-    /// The type that its tag named at login.
+    /// The type that its tag named at login. A change of the tag ends the connection.
     Device(Option<String>),
     BackEnd {
         user: String,
@@ -100,6 +100,14 @@ impl Rights {
         if let Holder::BackEnd { user, .. } = &self.0.holder { Some(user) } else { None }
     }
 
+    /// The tag that a device's rights rest on, or empty for no tag. `None` for a back end.
+    pub(super) fn type_tag(&self) -> Option<String> {
+        match &self.0.holder {
+            Holder::Device(name) => Some(name.clone().unwrap_or_default()),
+            Holder::BackEnd { .. } => None,
+        }
+    }
+
     pub fn catalog(&self) -> Arc<Catalog> {
         self.0.catalogs.current(&self.0.cluster)
     }
@@ -114,8 +122,14 @@ impl Rights {
         self.check(Action::Subscribe, unshared(filter), "a subscription to")
     }
 
+    /// Every delivery asks this. A back end needs no catalog, because a private message is never delivered.
     pub fn may_receive(&self, topic: &str) -> bool {
-        self.decide(|grants, catalog| grants.allow(catalog, Action::Receive, topic))
+        let Holder::BackEnd { user, trust } = &self.0.holder else {
+            return self.decide(|grants, catalog| grants.allow(catalog, Action::Receive, topic));
+        };
+        let trust = trust.borrow();
+        let grants = trust.mqtt_users.get(user).map(|user| Grants::of_user(user));
+        matches!(grants, Some(Grants::BackEnd(grants)) if grants.to_receive(topic).is_granted())
     }
 
     pub(super) fn may_leave_will(&self, topic: &str) -> bool {
@@ -183,10 +197,8 @@ impl<'a> Grants<'a> {
                 catalog.may_publish(kind, device, topic)
             }
             Self::Device(device, kind) => catalog.may_subscribe(kind, device, topic),
-            // A private message is never delivered, so a delivery needs no such check.
             Self::BackEnd(grants) => {
-                access(grants, action, topic).is_granted()
-                    && (action == Action::Receive || !is_private(catalog, topic))
+                access(grants, action, topic).is_granted() && !is_private(catalog, topic)
             }
             Self::Gone => false,
         }

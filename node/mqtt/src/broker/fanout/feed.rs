@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::task::Waker;
 
 use drover_cluster::hub::subscriptions::StreamFollower;
+use drover_cluster::wire::publication::{self, Publication};
 use drover_cluster::wire::subscription::Place;
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::{DeviceId, Offset, ShardId};
@@ -21,6 +22,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
+use super::allowance::Allowance;
 use super::filter::Filter;
 use super::inbox::{Inbox, Pushed};
 use super::item::{self, Item};
@@ -44,6 +46,8 @@ pub(super) struct Node {
     pub(super) cluster: Cluster,
     catalogs: Arc<Catalogs>,
     feeds: Mutex<BTreeMap<ShardId, Weak<Feed>>>,
+    /// By the names of users.
+    allowances: Mutex<BTreeMap<String, Arc<Allowance>>>,
     pub(super) catch_ups: Semaphore,
     pub(super) calls: Arc<Semaphore>,
 }
@@ -52,13 +56,20 @@ impl Feeds {
     pub fn new(cluster: Cluster, catalogs: Arc<Catalogs>) -> Self {
         let (catch_ups, calls) =
             (Semaphore::new(CATCH_UPS_MAX), Arc::new(Semaphore::new(CALLS_MAX)));
-        Self(Arc::new(Node { cluster, catalogs, feeds: Mutex::default(), catch_ups, calls }))
+        let (feeds, allowances) = Default::default();
+        Self(Arc::new(Node { cluster, catalogs, feeds, allowances, catch_ups, calls }))
     }
 }
 
 impl Node {
     pub(super) fn catalog(&self) -> Arc<Catalog> {
         self.catalogs.current(&self.cluster)
+    }
+
+    /// `None`: for a device.
+    pub(super) fn allowance(&self, user: Option<&str>) -> Arc<Allowance> {
+        let Some(user) = user else { return Allowance::of_device() };
+        Arc::clone(self.allowances.lock().entry(user.to_owned()).or_insert_with(Allowance::of_user))
     }
 
     /// The end of a stream, linearizable.
@@ -167,14 +178,16 @@ impl Index {
                 count += 1;
             }
         };
-        if let Some(publication) = item::published(stored)
-            && let Some(inboxes) = self.matching(&publication.topic)
+        if let Some(content) = item::content(stored)
+            && let Some(inboxes) = publication::topic(&content).and_then(|it| self.matching(it))
+            && let Some(publication) = Publication::read(&content, &stored.device)
         {
             push(inboxes, Item::new(Place::of(stored.offset), publication));
         }
         if self.hub > 0
-            && let Some(inboxes) = item::hub_topic(stored).and_then(|topic| self.matching(&topic))
-            && let Some(item) = Item::of_hub(stored)
+            && let Some(topic) = item::hub_topic(stored)
+            && let Some(inboxes) = self.matching(&topic)
+            && let Some(item) = Item::under(topic, stored)
         {
             push(inboxes, item);
         }

@@ -11,6 +11,7 @@ use drover_core::ids::{DeviceId, ShardCount, ShardId};
 use drover_core::message::{Source, Sources};
 use drover_types::Catalog;
 
+use super::allowance::SEATS_MAX;
 use super::item::{HUB, hub_device};
 use super::matching;
 
@@ -37,6 +38,10 @@ pub enum Reason {
     Denied,
     #[error("a session may have at most {limit} {kind}: unsubscribe from one")]
     TooMany { limit: usize, kind: &'static str },
+    #[error(
+        "a user may have at most {SEATS_MAX} shared subscriptions at a node, counted in each shard that they read"
+    )]
+    NoSeats,
 }
 
 impl Reason {
@@ -45,7 +50,7 @@ impl Reason {
         match self {
             Self::Invalid(_) | Self::InvalidShare => 0x8F,
             Self::Denied => 0x87,
-            Self::TooMany { .. } => 0x97,
+            Self::TooMany { .. } | Self::NoSeats => 0x97,
         }
     }
 }

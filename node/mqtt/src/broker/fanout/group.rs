@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use super::allowance::Seats;
 use super::filter::plain_filter;
 use super::inbox::Inbox;
 use super::item::{HUB, Item};
@@ -51,9 +52,10 @@ struct Hand {
 }
 
 /// Its drop makes the tasks leave the group.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Membership {
     seats: Vec<(Arc<Seat>, JoinHandle<()>)>,
+    _allowed: Seats,
 }
 
 /// A membership in one shard.
@@ -100,28 +102,38 @@ impl Groups {
         Self { hand, memberships: BTreeMap::new() }
     }
 
-    /// Begins to ask the dealer of a shard, with this request.
+    /// Begins to ask the dealers of these shards, each with its request.
     pub(super) fn join(
         &mut self,
         cluster: &Cluster,
         filter: &Arc<str>,
-        shard: ShardId,
-        deal: Deal,
+        deals: impl Iterator<Item = (ShardId, Deal)>,
+        allowed: Seats,
     ) {
-        let (cards, finished, leave) = Default::default();
-        let (filter, keep_s) = (Arc::clone(filter), AtomicU32::new(deal.keep_s));
-        let seat = Arc::new(Seat { filter, cards, finished, leave, keep_s });
-        let hand = Arc::clone(&self.hand);
-        let member =
-            Member { cluster: cluster.clone(), shard, deal, seat: Arc::clone(&seat), hand };
-        let membership = self.memberships.entry(Arc::clone(&seat.filter)).or_default();
-        membership.seats.push((seat, tokio::spawn(member.run())));
+        let mut seats = Vec::new();
+        for (shard, deal) in deals {
+            let (cards, finished, leave) = Default::default();
+            let (filter, keep_s) = (Arc::clone(filter), AtomicU32::new(deal.keep_s));
+            let seat = Arc::new(Seat { filter, cards, finished, leave, keep_s });
+            let hand = Arc::clone(&self.hand);
+            let member =
+                Member { cluster: cluster.clone(), shard, deal, seat: Arc::clone(&seat), hand };
+            seats.push((seat, tokio::spawn(member.run())));
+        }
+        self.memberships.insert(Arc::clone(filter), Membership { seats, _allowed: allowed });
+    }
+
+    /// Changes how long a group keeps its cursor after this member has left.
+    pub(super) fn keep(&self, filter: &str, keep_s: u32) {
+        for (seat, _) in self.memberships.get(filter).into_iter().flat_map(|it| &it.seats) {
+            seat.keep_s.store(keep_s, Ordering::Relaxed);
+        }
     }
 
     /// Leaves a group for good.
     pub(super) async fn quit(&mut self, filter: &str) {
+        self.keep(filter, 0);
         let Some(membership) = self.memberships.remove(filter) else { return };
-        membership.seats.iter().for_each(|(seat, _)| seat.keep_s.store(0, Ordering::Relaxed));
         membership.leave().await;
         self.hand.queue.lock().retain(|(_, claim)| claim.filter() != filter);
     }
@@ -175,8 +187,7 @@ impl Member {
             self.hand.is_silent.store(true, Ordering::Relaxed);
             self.hand.inbox.wake();
         }
-        let keep_s = self.seat.keep_s.load(Ordering::Relaxed);
-        let last = Deal { is_leaving: true, keep_s, ..self.request() };
+        let last = Deal { is_leaving: true, ..self.request() };
         if let Err(error) = self.cluster.deal(self.shard, last).await {
             debug!(shard = %self.shard, %error, "a member could not leave its group, and will time out");
         }
@@ -205,6 +216,7 @@ impl Member {
     fn request(&self) -> Deal {
         let cards = self.seat.cards.lock();
         Deal {
+            keep_s: self.seat.keep_s.load(Ordering::Relaxed),
             done: cards.done.clone(),
             holds: cards.holds.iter().copied().collect(),
             ..self.deal.clone()

@@ -39,12 +39,18 @@ impl Item {
 
     /// A stored message under the topic that its sender gave it.
     pub(super) fn published(stored: &StoredMessage) -> Option<Arc<Self>> {
-        Some(Self::new(Place::of(stored.offset), published(stored)?))
+        let publication = Publication::read(&content(stored)?, &stored.device)?;
+        Some(Self::new(Place::of(stored.offset), publication))
     }
 
     /// An item of the stream under its [`hub_topic`].
     pub(super) fn of_hub(stored: &StoredMessage) -> Option<Arc<Self>> {
-        let (topic, routed) = (hub_topic(stored)?, Routed::from(stored.clone()));
+        Self::under(hub_topic(stored)?, stored)
+    }
+
+    /// The same for a caller that has this topic already.
+    pub(super) fn under(topic: String, stored: &StoredMessage) -> Option<Arc<Self>> {
+        let routed = Routed::from(stored.clone());
         let content = routed.content().ok().filter(|it| !publication::is_denied(it))?;
         let mut user = routed_properties::all(&routed, &content);
         user.retain(|name, value| is_mqtt_text(name) && is_mqtt_text(value));
@@ -79,12 +85,12 @@ pub(super) fn weight(publication: &Publication) -> usize {
         + user
 }
 
-/// `None`: the item has no topic, or this is not the copy that is delivered.
-pub(super) fn published(stored: &StoredMessage) -> Option<Publication> {
+/// `None`: the items of its source have no topics.
+pub(super) fn content(stored: &StoredMessage) -> Option<Content> {
     if !matches!(stored.source, Source::Telemetry | Source::Publications) {
         return None;
     }
-    Publication::read(&Content::decode(stored.message.clone()).ok()?, &stored.device)
+    Content::decode(stored.message.clone()).ok()
 }
 
 /// `None`: the item is not about a device.

@@ -8,9 +8,11 @@
 //! | `subscriber` | turns messages into deliveries; subscribes, saves checkpoints, resumes |
 //! | `window` | packet ids and open deliveries |
 //! | `group` | the member's side of a shared subscription |
+//! | `allowance` | limits what the subscriptions of a user or a device cost |
 //! | `filter`, `matching`, `item` | filters, their search, and messages as subscribers share them |
 //! | [`hub_topics`] | `$drover/devices/…` |
 
+mod allowance;
 mod feed;
 mod filter;
 mod group;

@@ -17,11 +17,13 @@ use drover_cluster::hub::session::Session;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::wire::subscription::{Address, Options};
 use drover_core::ids::ShardId;
+use drover_core::mutants::{Mutation, is_planted};
 use drover_edge::auth::broker::Rights;
 
 use self::checkpoint::Saver;
 use self::fetch::Fetch;
 use self::resume::Resends;
+use super::allowance::Allowance;
 use super::feed::Node;
 use super::filter::{Filter, Filters, Route};
 use super::group::Groups;
@@ -102,6 +104,7 @@ pub struct Subscriber {
     node: Arc<Node>,
     session: Arc<Session>,
     rights: Rights,
+    allowance: Arc<Allowance>,
     expiry_s: u32,
     filters: Filters,
     inbox: Arc<Inbox>,
@@ -331,7 +334,8 @@ impl Subscriber {
             let left_s = expires.since_ms(self.node.cluster.now()).div_ceil(1_000);
             delivery.expiry_s = Some(u32::try_from(left_s).unwrap_or(u32::MAX));
         }
-        let is_allowed = self.rights.may_receive(&delivery.publication.topic);
+        let is_allowed = self.rights.may_receive(&delivery.publication.topic)
+            || is_planted(Mutation::DeliveryUnchecked);
         (is_allowed && delivery.expiry_s != Some(0)).then_some(delivery)
     }
 

@@ -19,7 +19,7 @@ use drover_core::ids::{DeviceId, LogTime};
 use tokio::time::Instant;
 
 use self::queue::Queue;
-pub use self::queue::{Answer, Entries, Outcome, Request};
+pub use self::queue::{Answer, Outcome, Request};
 use super::packets::{
     ALIASES_MAX, Connect, Packet, Publish, Reason, Reply, Step, Subscription, Version, Welcome,
 };

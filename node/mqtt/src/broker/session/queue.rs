@@ -1,13 +1,14 @@
 //! The packets of a client that are not answered yet, in the order of their arrival, and its open messages of QoS 2.
 //!
 //! A persistent session commits the packet id of such a message together with the message, and removes it before the PUBCOMP. So a
-//! repetition is recognised at any node.
+//! repetition is recognised at any node. The id of a refused message is never committed.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
 
 use bytes::Bytes;
 use drover_cluster::wire::publication::Publication;
+use drover_types::agent::Marks;
 use tokio::time::Instant;
 
 use crate::broker::fanout::hub_topics::is_hub_topic;
@@ -17,14 +18,11 @@ use crate::config::Config;
 /// The start of the keys of session entries that hold packet ids.
 const UNRELEASED: &str = "q/";
 
-/// Changes of a session's stored entries. `None` removes an entry.
-pub type Entries = Vec<(Box<str>, Option<Bytes>)>;
-
 /// A request to the cluster.
 #[derive(Debug, PartialEq)]
 pub enum Request {
-    /// Commit the messages and the entries together. A message to one of the hub's own topics is alone in its request.
-    Publish(Vec<Publication>, Entries),
+    /// Commit the messages, each with its mark. A message to one of the hub's own topics is alone in its request.
+    Publish(Vec<Publication>, Marks),
     Subscribe(Vec<Subscription>),
     Unsubscribe(Vec<String>),
 }
@@ -198,25 +196,32 @@ impl Queue {
 
     /// Combines the exchanges at the front, up to the limits of a batch. The first one is always included.
     fn batch(&mut self, config: &Config) -> Request {
-        let (mut publications, mut ids, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
+        let mut publications = Vec::with_capacity(self.waiting.len().min(config.batch_messages));
+        let (mut marks, mut bytes) = (Marks::default(), 0);
         for work in self.waiting.iter_mut().take(config.batch_messages) {
             let Task::Exchange(exchange) = &mut work.task else { break };
             let is_alone = exchange.publication.as_ref().is_some_and(|it| is_hub_topic(&it.topic));
             bytes += work.bytes;
-            if self.in_progress > 0 && (is_alone || bytes > config.batch_bytes) {
+            let name: Option<Box<str>> =
+                exchange.stores_id.map(|_| format!("{UNRELEASED}{}", work.packet_id).into());
+            // A client may send a PUBREL before it has the PUBREC, but a batch removes its marks first.
+            let is_early = exchange.stores_id == Some(false)
+                && marks.added.values().any(|added| Some(added) == name.as_ref());
+            if self.in_progress > 0 && (is_alone || is_early || bytes > config.batch_bytes) {
                 break;
             }
             self.in_progress += 1;
+            if exchange.stores_id.take() == Some(true) {
+                marks.added.extend(name.map(|name| (publications.len(), name)));
+            } else {
+                marks.removed.extend(name);
+            }
             publications.extend(exchange.publication.take());
-            ids.extend(exchange.stores_id.take().map(|is_stored| (work.packet_id, is_stored)));
             if is_alone {
                 break;
             }
         }
-        let entries = ids.into_iter().map(|(packet_id, is_stored)| {
-            (format!("{UNRELEASED}{packet_id}").into(), is_stored.then(Bytes::new))
-        });
-        Request::Publish(publications, entries.collect())
+        Request::Publish(publications, marks)
     }
 
     /// Returns the reply to a change of subscriptions. Exchanges are answered by [`Queue::answer`].
@@ -248,9 +253,8 @@ impl Queue {
             // Before version 5, a denied message is acknowledged like any other.
             let is_hidden = self.version != Version::V5 && reason == Reason::PUBLISH_DENIED;
             if exchange.step == Some(Step::Pubrec) && reason.is_failure() && !is_hidden {
-                // No PUBREL follows. The id must be gone before the client may use it for another message.
+                // No PUBREL follows, and the client may use the id for another message.
                 self.unreleased.remove(&packet_id);
-                exchange.stores_id = self.is_persistent.then_some(false);
             }
             exchange.reason = Some(reason);
         }

@@ -76,7 +76,8 @@ impl Client {
     /// The next request: its topics, then `+KEY` for each stored entry and `-KEY` for each removed one.
     fn request(&mut self) -> String {
         match self.session.poll_request() {
-            Some(Request::Publish(publications, entries)) => {
+            Some(Request::Publish(publications, marks)) => {
+                let entries = marks.entries(0..publications.len(), |_| true);
                 let sign = |value: Option<Bytes>| if value.is_some() { '+' } else { '-' };
                 let entries =
                     entries.into_iter().map(|(key, value)| format!("{}{key}", sign(value)));
@@ -163,15 +164,28 @@ fn a_persistent_session_commits_the_id_of_quality_2_and_recognises_a_repeat() {
 }
 
 #[test]
-fn the_id_of_a_refused_message_is_removed_before_the_client_learns_of_it() {
+fn each_id_is_committed_with_its_own_message_and_never_after_its_release() {
+    let mut client = Client::new(Version::V5, 60);
+    client.publish("a", 1, 6);
+    client.publish("b", 2, 7);
+    client.publish("b", 2, 7);
+    client.publish("c", 2, 8);
+    client.release(7);
+    let Some(Request::Publish(_, marks)) = client.session.poll_request() else { panic!("none") };
+    assert_eq!(Vec::from_iter(marks.added), [(1, "q/7".into()), (2, "q/8".into())]);
+    assert_eq!(client.commit(&[OK, OK, OK]).len(), 4);
+    client.publish("d", 2, 7);
+    assert_eq!(client.request(), "d -q/7 +q/7");
+}
+
+#[test]
+fn the_id_of_a_refused_message_is_free_at_once() {
     let mut client = Client::new(Version::V5, 60);
     client.publish("a", 2, 7);
     client.publish("b", 1, 8);
     assert_eq!(client.request(), "a b +q/7");
-    assert_eq!(client.commit(&[Reason::PUBLISH_DENIED, OK]), []);
-    assert_eq!(client.request(), "-q/7");
     let replies = [ack(Step::Pubrec, 7, Reason::PUBLISH_DENIED), ack(Step::Puback, 8, OK)];
-    assert_eq!(client.commit(&[]), replies);
+    assert_eq!(client.commit(&[Reason::PUBLISH_DENIED, OK]), replies);
     client.publish("c", 2, 7);
     assert_eq!(client.request(), "c +q/7");
 }
@@ -183,9 +197,8 @@ fn before_version_5_a_denial_is_acknowledged_and_another_refusal_ends_the_connec
     client.publish("b", 2, 8);
     assert_eq!(client.request(), "a b +q/7 +q/8");
     let replies = client.commit(&[Reason::PUBLISH_DENIED, Reason::OVER_QUOTA]);
-    assert_eq!((replies, client.end()), (vec![ack(Step::Pubrec, 7, Reason::PUBLISH_DENIED)], None));
-    assert_eq!(client.request(), "-q/8", "its repetition must not count as stored");
-    assert_eq!((client.commit(&[]), client.fault()), (vec![], Some(0x97)));
+    assert_eq!(replies, [ack(Step::Pubrec, 7, Reason::PUBLISH_DENIED)]);
+    assert_eq!(client.fault(), Some(0x97));
 }
 
 #[test]
@@ -302,4 +315,25 @@ fn a_pubrec_that_refuses_a_message_completes_it() {
         let pubrec = Packet::Ack { step: Step::Pubrec, packet_id: 7, is_failure };
         assert_eq!(client.send(pubrec), Some(receipt));
     }
+}
+
+#[test]
+fn small_packets_that_cost_much_memory_stop_the_reading() {
+    let taken = |client: &mut Client, packet: &dyn Fn() -> Packet| {
+        let takes = |_: &usize| client.session.wants_packets() && client.send(packet()).is_none();
+        (0..10_000).take_while(takes).count()
+    };
+    let mut client = Client::new(Version::V5, 0);
+    assert_eq!(taken(&mut client, &|| Packet::Pingreq), REPLIES_MAX);
+    assert_eq!(client.replies().len(), REPLIES_MAX);
+    let filters = || Packet::Unsubscribe { packet_id: 1, filters: vec!["a".to_owned(); 1_000] };
+    assert!(taken(&mut client, &filters) < 64, "a filter costs more than its text");
+
+    let mut client = Client::new(Version::V5, 0);
+    let with_properties = || {
+        let user = vec![("name".to_owned(), "v".repeat(32_000))];
+        let properties = Properties { user, ..Properties::default() };
+        Packet::Publish { packet_id: 0, publish: Publish { properties, ..publish("a", 0) } }
+    };
+    assert!(taken(&mut client, &with_properties) < 64, "properties count towards the window");
 }

@@ -6,19 +6,20 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use drover_base::client_log;
 use drover_cluster::Error;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::wire::selection::Selection;
 use drover_cluster::wire::subscription::{Address, Place};
-use drover_core::ids::ShardId;
+use drover_core::ids::{DeviceId, ShardId};
 use drover_core::message::Sources;
 use futures::FutureExt as _;
 use metrics::counter;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::debug;
 
 use super::Subscriber;
+use crate::broker::fanout::allowance::Allowance;
 use crate::broker::fanout::feed::Node;
 use crate::broker::fanout::filter::plain_filter;
 use crate::broker::fanout::item::Item;
@@ -83,12 +84,16 @@ impl Subscriber {
                     selection.sources = Sources::PUBLICATIONS;
                     gap.end = gap.end.min(track.resumed);
                 }
-                tokio::spawn(read_gap(node, shard, gap, selection))
+                tokio::spawn(read_gap(node, self.session.device().clone(), shard, gap, selection))
             }
-            Need::Retained { filter, after } => tokio::spawn(async move {
-                let (page, _) = read_retained(&node, shard, plain_filter(&filter), after).await?;
-                Ok(Fetched::Retained(shard, page))
-            }),
+            Need::Retained { filter, after } => {
+                let allowance = Arc::clone(&self.allowance);
+                tokio::spawn(async move {
+                    let read =
+                        read_retained(&node, &allowance, shard, plain_filter(&filter), after);
+                    Ok(Fetched::Retained(shard, read.await?.0))
+                })
+            }
             Need::Feed(place) => tokio::spawn(async move {
                 feed.reached(place).await;
                 Ok(Fetched::Feed)
@@ -100,6 +105,7 @@ impl Subscriber {
 
 async fn read_gap(
     node: Arc<Node>,
+    reader: DeviceId,
     shard: ShardId,
     gap: Range<Place>,
     selection: Selection,
@@ -111,7 +117,7 @@ async fn read_gap(
     })
     .await?;
     if page.first > within.start {
-        debug!(%shard, from = %within.start, first = %page.first, "retention has overtaken a subscriber");
+        client_log::overtaken(&reader, shard, page.first.get() - within.start.get());
         counter!(MQTT_OVERTAKEN).increment(1);
     }
     let mut items = Vec::new();
@@ -125,11 +131,13 @@ async fn read_gap(
 /// A page of retained messages, and the end of the stream when it was read.
 pub(super) async fn read_retained(
     node: &Node,
+    allowance: &Allowance,
     shard: ShardId,
     filter: &str,
     after: Option<String>,
 ) -> Result<(Retained, Place), Error> {
     let page = patiently(|| node.cluster.retained(shard, filter, after.as_deref())).await?;
+    allowance.spend(page.work_percent as usize).await;
     let (catalog, count) =
         (node.catalog(), node.cluster.meta().ok_or(Error::NotInitialized)?.shard_count);
     let items = page.messages.into_iter().filter_map(|retained| {
@@ -147,11 +155,12 @@ pub(super) async fn read_retained(
 /// Reads the first of these messages again.
 pub(super) async fn read_resends(
     node: Arc<Node>,
+    allowance: Arc<Allowance>,
     addresses: Vec<Address>,
 ) -> Result<Fetched, Error> {
     let (mut items, mut bytes) = (Vec::new(), 0);
     for address in addresses {
-        let item = read_again(&node, &address).await?;
+        let item = read_again(&node, &allowance, &address).await?;
         bytes += item.as_ref().map_or(0, |item| item.bytes);
         items.push(item);
         if bytes >= RESEND_BYTES_MAX {
@@ -161,10 +170,14 @@ pub(super) async fn read_resends(
     Ok(Fetched::Resends(items))
 }
 
-async fn read_again(node: &Node, address: &Address) -> Result<Option<Arc<Item>>, Error> {
+async fn read_again(
+    node: &Node,
+    allowance: &Allowance,
+    address: &Address,
+) -> Result<Option<Arc<Item>>, Error> {
     let (shard, place) = (address.shard, address.place);
     if let Some(topic) = &address.retained {
-        let (page, _) = read_retained(node, shard, topic, None).await?;
+        let (page, _) = read_retained(node, allowance, shard, topic, None).await?;
         return Ok(page.items.into_iter().find(|item| item.place == place));
     }
     let all = || Selection { keys: Vec::new(), sources: Sources::ALL, filter: None };

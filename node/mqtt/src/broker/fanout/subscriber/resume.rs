@@ -10,6 +10,7 @@ use drover_cluster::wire::subscription::{
     self, Checkpoint, OpenDelivery, Place, Replay, SavedFilter,
 };
 use drover_core::ids::ShardId;
+use drover_core::mutants::{Mutation, is_planted};
 use drover_edge::auth::broker::Rights;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -20,6 +21,7 @@ use crate::broker::fanout::feed::Feeds;
 use crate::broker::fanout::filter::{Filter, Filters, Route};
 use crate::broker::fanout::inbox::Inbox;
 use crate::broker::fanout::item::Item;
+use crate::broker::fanout::retry::patiently;
 use crate::broker::fanout::track::Retained;
 use crate::broker::fanout::window::{Open, Window};
 
@@ -48,6 +50,7 @@ impl Feeds {
             node: Arc::clone(&self.0),
             session,
             inbox: Arc::new(Inbox::new(rights.is_device())),
+            allowance: self.0.allowance(rights.user()),
             rights,
             expiry_s: terms.expiry_s,
             filters: Filters::default(),
@@ -83,20 +86,26 @@ impl Subscriber {
             filters.push((filter, saved));
         }
         let ends = self.ends(shards).await?;
+        let mut limits = ends.clone();
+        let read = filters.iter().flat_map(|(_, saved)| &saved.starts).map(|it| it.0).collect();
+        limits.extend(self.restored_ends(&checkpoint, read).await?);
         let is_fed = |text: &str| self.rights.is_device() || !text.starts_with(subscription::SHARE);
         let positions = subscription::positions(entries, is_fed);
         for (&shard, &end) in &ends {
-            // After a restore, a stream may end before the session's position.
-            let from = positions.get(&shard).map_or(end, |position| end.min(*position));
+            let from = positions.get(&shard).copied().unwrap_or(end).min(limits[&shard]).min(end);
+            let from = if is_planted(Mutation::ResumeAtEnd) { end } else { from };
             self.add_track(self.node.feed(shard, end), from, end);
         }
         for (filter, saved) in filters {
-            self.restore(filter.shards(count), filter, saved, &ends);
+            self.restore(filter.shards(count), filter, saved, &limits).await?;
         }
         self.inbox.set_has_qos(self.filters.has_qos());
-        let (due, released): (VecDeque<_>, _) =
-            checkpoint.open.into_iter().partition(|open| open.message.is_some());
-        for open in released {
+        let is_stored = |open: &OpenDelivery| {
+            let limit = |shard| limits.get(&shard).copied().unwrap_or(Place::END);
+            open.message.as_ref().is_some_and(|address| address.place < limit(address.shard))
+        };
+        let (due, others): (VecDeque<_>, _) = checkpoint.open.into_iter().partition(is_stored);
+        for open in others.into_iter().filter(|open| open.qos == 2) {
             self.release_again(open.packet_id);
         }
         self.resends = (!due.is_empty()).then(|| Box::new(Resends { due, items: VecDeque::new() }));
@@ -106,13 +115,31 @@ impl Subscriber {
         Ok(())
     }
 
-    fn restore(
+    /// Empty, unless the session comes from a backup. Shards are copied at different moments, so the session may have read more than
+    /// a restored stream has. Whatever was appended after the session was saved is new to it, at any place.
+    async fn restored_ends(
+        &self,
+        checkpoint: &Checkpoint,
+        shards: BTreeSet<ShardId>,
+    ) -> Result<Vec<(ShardId, Place)>, Error> {
+        let (cluster, mut ends) = (&self.node.cluster, Vec::new());
+        let meta = cluster.meta().ok_or(Error::NotInitialized)?;
+        let origin = checkpoint.origin.as_ref().filter(|it| it.cluster_id != meta.cluster_id);
+        let Some(later) = origin.map(|origin| origin.at.plus_ms(1)) else { return Ok(ends) };
+        for shard in shards {
+            ends.push((shard, Place::of(patiently(|| cluster.offset_at(shard, later)).await?)));
+        }
+        Ok(ends)
+    }
+
+    /// `ends`: no place of the filter may be beyond these.
+    async fn restore(
         &mut self,
         shards: Vec<ShardId>,
         mut filter: Filter,
         saved: SavedFilter,
         ends: &BTreeMap<ShardId, Place>,
-    ) {
+    ) -> Result<(), Error> {
         let text = Arc::clone(&filter.text);
         let known: BTreeMap<_, _> = saved.starts.iter().copied().collect();
         let end = |shard: ShardId| ends.get(&shard).copied().unwrap_or(Place::END);
@@ -120,7 +147,7 @@ impl Subscriber {
         let start =
             |shard: ShardId| known.get(&shard).map_or(end(shard), |start| end(shard).min(*start));
         filter.starts = shards.into_iter().map(|shard| (shard, start(shard))).collect();
-        if *filter.starts != *saved.starts {
+        if *filter.starts != *saved.starts || !saved.replays.is_empty() {
             self.note_filter(&text);
         }
         for (shard, Replay { at, after }) in saved.replays {
@@ -130,9 +157,18 @@ impl Subscriber {
             }
         }
         if filter.route == Route::Dealers {
-            self.ask_dealers(&filter);
+            let what = "the user's table of shared subscriptions at this node";
+            let seats = self.allowance.seats(filter.starts.len());
+            let seats = seats.ok_or_else(|| Error::Busy { what: what.to_owned() })?;
+            if filter.options.qos > 0 {
+                self.ask_dealers(&filter, seats);
+            } else {
+                // No cursor was kept for this member, so its group would go back to the start of the subscription.
+                self.join(&mut filter, seats).await?;
+            }
         }
         self.add_filter(filter);
+        Ok(())
     }
 
     fn release_again(&mut self, packet_id: u16) {
@@ -149,7 +185,8 @@ impl Subscriber {
             if self.fetch.is_none() {
                 let first =
                     resends.due.iter().take(RESENDS_MAX).filter_map(|it| it.message.clone());
-                let read = read_resends(Arc::clone(&self.node), first.collect());
+                let (node, allowance) = (Arc::clone(&self.node), Arc::clone(&self.allowance));
+                let read = read_resends(node, allowance, first.collect());
                 self.fetch = Some(AbortOnDropHandle::new(tokio::spawn(read)));
             }
             return Pulled::Nothing;

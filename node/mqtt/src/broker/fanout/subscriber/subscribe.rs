@@ -14,6 +14,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::Subscriber;
 use super::fetch::read_retained;
+use crate::broker::fanout::allowance::{PACKET_UNITS, Seats};
 use crate::broker::fanout::feed::Feed;
 use crate::broker::fanout::filter::{self, Filter, Reason, Route, plain_filter};
 use crate::broker::fanout::group::{Groups, ROOM_MAX};
@@ -38,16 +39,17 @@ impl Subscriber {
         &mut self,
         requests: Vec<(String, Options)>,
     ) -> Result<Vec<Result<u8, Reason>>, Error> {
+        self.allowance.spend(PACKET_UNITS).await;
         // Its result may not fit the new filters.
         self.fetch = None;
         let (catalog, count) = (self.node.catalog(), self.shard_count()?);
         let (mut answers, mut beginnings) = (Vec::new(), Beginnings::default());
         for (text, options) in requests {
             let new = || Filter::new(&text, options, &catalog, self.session.device());
-            let admitted = filter::check(&text).and_then(|()| self.admit(new()));
-            answers.push(admitted.as_ref().map(|it| it.options.qos).map_err(|reason| *reason));
-            if let Ok(filter) = admitted {
-                self.accept(filter, count, &mut beginnings).await?;
+            let admitted = filter::check(&text).and_then(|()| self.admit(new(), count));
+            answers.push(admitted.as_ref().map(|(it, _)| it.options.qos).map_err(|reason| *reason));
+            if let Ok((filter, seats)) = admitted {
+                self.accept(filter, seats, count, &mut beginnings).await?;
             }
         }
         self.inbox.set_has_qos(self.filters.has_qos());
@@ -62,6 +64,7 @@ impl Subscriber {
 
     /// Returns for each filter whether the session had it.
     pub async fn unsubscribe(&mut self, texts: &[String]) -> Result<Vec<bool>, Error> {
+        self.allowance.spend(PACKET_UNITS + texts.len()).await;
         self.fetch = None;
         let mut answers = Vec::new();
         for text in texts {
@@ -87,24 +90,30 @@ impl Subscriber {
         Ok(answers)
     }
 
-    fn admit(&self, filter: Filter) -> Result<Filter, Reason> {
+    /// A new shared subscription also gets its seats.
+    fn admit(&self, filter: Filter, count: ShardCount) -> Result<(Filter, Option<Seats>), Reason> {
         let is_device = self.rights.is_device();
         if !self.rights.may_subscribe(&filter.text) || is_device && filter.is_hub() {
             return Err(Reason::Denied);
         }
-        if self.filters.get(&filter.text).is_none() {
-            self.filters.check_room(&filter, is_device)?;
+        if self.filters.get(&filter.text).is_some() {
+            return Ok((filter, None));
         }
-        Ok(filter)
+        self.filters.check_room(&filter, is_device)?;
+        let seats = || self.allowance.seats(filter.shards(count).len()).ok_or(Reason::NoSeats);
+        let seats = (filter.route == Route::Dealers).then(seats).transpose()?;
+        Ok((filter, seats))
     }
 
     async fn accept(
         &mut self,
         mut filter: Filter,
+        seats: Option<Seats>,
         count: ShardCount,
         beginnings: &mut Beginnings,
     ) -> Result<(), Error> {
         let (text, shards) = (Arc::clone(&filter.text), filter.shards(count));
+        self.allowance.spend(shards.len().max(1)).await;
         let (options, is_fed) = (filter.options, filter.route == Route::Feeds);
         let has_retained = is_fed && !filter.is_hub() && !text.starts_with(SHARE);
         // A repeated subscription keeps its start, so that its messages are not interrupted.
@@ -113,10 +122,12 @@ impl Subscriber {
             filter.starts = shards.iter().map(|shard| (*shard, Place::END)).collect();
             if is_fed {
                 self.add_tracks(&shards).await?;
-            } else if filter.route == Route::Dealers {
-                self.join(&mut filter).await?;
+            } else if let Some(seats) = seats {
+                self.join(&mut filter, seats).await?;
             }
             self.add_filter(filter);
+        } else if let Some(groups) = &self.groups {
+            groups.keep(&text, self.keep_s(options));
         }
         self.note_filter(&text);
         let starts = shards.into_iter().map(|shard| (shard, Arc::clone(&text)));
@@ -140,9 +151,10 @@ impl Subscriber {
         let mut bytes = if is_replaying { RETAINED_BYTES_MAX } else { 0 };
         let mut reads = Vec::new();
         for (shard, text) in filters {
-            let node = Arc::clone(&self.node);
+            let (node, allowance) = (Arc::clone(&self.node), Arc::clone(&self.allowance));
             reads.push(async move {
-                let read = Box::pin(read_retained(&node, shard, plain_filter(&text), None)).await?;
+                let read = read_retained(&node, &allowance, shard, plain_filter(&text), None);
+                let read = Box::pin(read).await?;
                 Ok::<_, Error>((shard, text, read))
             });
         }
@@ -216,7 +228,7 @@ impl Subscriber {
     }
 
     /// Joins the group of a new shared subscription in all its shards. Its starts become the group's cursors.
-    async fn join(&mut self, filter: &mut Filter) -> Result<(), Error> {
+    pub(super) async fn join(&mut self, filter: &mut Filter, seats: Seats) -> Result<(), Error> {
         let (cluster, deal) = (&self.node.cluster, &Deal { room: 0, ..self.deal(filter) });
         let mut joins = Vec::new();
         for &(shard, _) in &filter.starts {
@@ -227,18 +239,24 @@ impl Subscriber {
         }
         let starts: Vec<_> = stream::iter(joins).buffered(READS_AT_ONCE).try_collect().await?;
         filter.starts = starts.into();
-        self.ask_dealers(filter);
+        self.ask_dealers(filter, seats);
         Ok(())
     }
 
-    pub(super) fn ask_dealers(&mut self, filter: &Filter) {
+    pub(super) fn ask_dealers(&mut self, filter: &Filter, seats: Seats) {
         let deal = self.deal(filter);
         let groups =
             self.groups.get_or_insert_with(|| Box::new(Groups::new(Arc::clone(&self.inbox))));
-        for &(shard, start) in &filter.starts {
+        let deals = filter.starts.iter().map(|&(shard, start)| {
             let cursor = (start != Place::END).then(|| start.offset());
-            groups.join(&self.node.cluster, &filter.text, shard, Deal { cursor, ..deal.clone() });
-        }
+            (shard, Deal { cursor, ..deal.clone() })
+        });
+        groups.join(&self.node.cluster, &filter.text, deals, seats);
+    }
+
+    /// How long a group keeps its messages for this member after the connection.
+    fn keep_s(&self, options: Options) -> u32 {
+        if options.qos == 0 { 0 } else { self.expiry_s }
     }
 
     /// The first request of a member.
@@ -249,7 +267,7 @@ impl Subscriber {
             member: self.session.device().clone(),
             epoch: self.session.epoch(),
             cursor: None,
-            keep_s: if filter.options.qos == 0 { 0 } else { self.expiry_s },
+            keep_s: self.keep_s(filter.options),
             room: self.window.size().min(ROOM_MAX).into(),
             done: Vec::new(),
             holds: Vec::new(),

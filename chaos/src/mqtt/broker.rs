@@ -1,0 +1,222 @@
+//! A client of the broker in MQTT 3.1.1, with what Azure's dialect lacks: QoS 2, retained messages, wills and resumed sessions.
+//!
+//! It keeps no state of messages. Its caller chooses the packet ids, and sends each acknowledgement.
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::SocketAddr;
+
+use anyhow::{bail, ensure};
+use bytes::{Buf as _, Bytes};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::codec::{self, Malformed, put_length, put_text};
+use super::link::{CONNECT_TIMEOUT, Link};
+
+/// The password of all clients. It has the form of a generated one, which the hub checks quickly.
+pub const PASSWORD: &str = "drv_0123456789abcdefghijklmn";
+
+/// A message that is sent, or a will.
+#[derive(Debug, Clone, Copy)]
+pub struct Message<'a> {
+    pub topic: &'a str,
+    pub payload: &'a [u8],
+    pub qos: u8,
+    pub retain: bool,
+}
+
+/// The fields of a CONNECT, which has [`PASSWORD`].
+#[derive(Debug, Clone, Copy)]
+pub struct Login<'a> {
+    /// A user of the broker, or a device.
+    pub user: &'a str,
+    pub client_id: &'a str,
+    pub is_persistent: bool,
+    pub keep_alive_s: u16,
+    pub will: Option<Message<'a>>,
+}
+
+/// An acknowledgement, with the first byte of its packet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ack {
+    Puback = 0x40,
+    Pubrec = 0x50,
+    Pubrel = 0x62,
+    Pubcomp = 0x70,
+}
+
+/// A message that was received.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Delivery {
+    pub topic: Bytes,
+    pub payload: Bytes,
+    pub qos: u8,
+    pub retain: bool,
+    /// 0 at QoS 0.
+    pub id: u16,
+}
+
+/// The packets that a broker sends.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Incoming {
+    Publish(Delivery),
+    Ack(Ack, u16),
+    Connack { session_present: bool, code: u8 },
+    Suback { code: u8 },
+}
+
+/// One connection. Dropping it closes the socket without a DISCONNECT.
+pub struct Client {
+    link: Link,
+    /// Packets that arrived before a SUBACK.
+    ahead: VecDeque<Incoming>,
+    pub session_present: bool,
+}
+
+impl Client {
+    /// Connects without TLS, and waits until a CONNACK accepts the connection.
+    pub async fn open(address: SocketAddr, login: &Login<'_>) -> anyhow::Result<Self> {
+        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
+        stream.set_nodelay(true)?;
+        Self::over(stream, login).await
+    }
+
+    /// The same over any stream of bytes.
+    pub async fn over(
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        login: &Login<'_>,
+    ) -> anyhow::Result<Self> {
+        let mut link = Link::new(Box::pin(stream));
+        put_connect(&mut link.out, login);
+        let mut client = Self { link, ahead: VecDeque::new(), session_present: false };
+        client.flush().await?;
+        let answer = timeout(CONNECT_TIMEOUT, client.next()).await??;
+        let Incoming::Connack { session_present, code: 0 } = answer else {
+            bail!("{} was answered with {answer:?}", login.client_id)
+        };
+        Ok(Self { session_present, ..client })
+    }
+
+    /// Subscribes and waits for the SUBACK. Other packets that arrive meanwhile are returned later, in order.
+    pub async fn subscribe(&mut self, filter: &str, qos: u8) -> anyhow::Result<()> {
+        codec::put_subscribe(&mut self.link.out, u16::MAX, filter, qos);
+        self.flush().await?;
+        let mut before = VecDeque::new();
+        loop {
+            let packet = timeout(CONNECT_TIMEOUT, self.next()).await??;
+            if let Incoming::Suback { code } = packet {
+                self.ahead = before;
+                ensure!(code == qos, "{filter} was answered with {code:#04x}");
+                return Ok(());
+            }
+            before.push_back(packet);
+        }
+    }
+
+    /// Queues a PUBLISH for the next [`Client::flush`]. At QoS 0 it has no `id`.
+    pub fn publish(&mut self, message: &Message<'_>, id: u16) {
+        put_publish(&mut self.link.out, 0x30, message, id);
+    }
+
+    /// The same with the DUP flag.
+    pub fn publish_again(&mut self, message: &Message<'_>, id: u16) {
+        put_publish(&mut self.link.out, 0x38, message, id);
+    }
+
+    /// Queues an acknowledgement.
+    pub fn acknowledge(&mut self, ack: Ack, id: u16) {
+        let [high, low] = id.to_be_bytes();
+        self.link.out.extend_from_slice(&[ack as u8, 2, high, low]);
+    }
+
+    /// Sends DISCONNECT, and waits until the broker closes the connection.
+    pub async fn disconnect(mut self) -> anyhow::Result<()> {
+        codec::put_disconnect(&mut self.link.out);
+        self.flush().await?;
+        while timeout(CONNECT_TIMEOUT, self.next()).await?.is_ok() {}
+        Ok(())
+    }
+
+    /// Writes the queued packets.
+    pub async fn flush(&mut self) -> io::Result<()> {
+        self.link.flush().await
+    }
+
+    /// A packet that has already arrived.
+    pub fn arrived(&mut self) -> Result<Option<Incoming>, Malformed> {
+        if let Some(packet) = self.ahead.pop_front() {
+            return Ok(Some(packet));
+        }
+        let inbound = &mut self.link.inbound;
+        let frame = codec::frame(inbound)?.filter(|(header, body)| header + body <= inbound.len());
+        let Some((header_length, body_length)) = frame else { return Ok(None) };
+        let first = inbound[0];
+        inbound.advance(header_length);
+        let packet = parse(first, inbound.split_to(body_length).freeze());
+        packet.map(Some).ok_or(Malformed("a packet that brokers do not send"))
+    }
+
+    /// Waits for the next packet. Cancel safe.
+    pub async fn next(&mut self) -> anyhow::Result<Incoming> {
+        loop {
+            if let Some(packet) = self.arrived()? {
+                return Ok(packet);
+            }
+            self.link.fill().await?;
+        }
+    }
+
+    /// Frees the buffers of an idle connection.
+    pub fn shrink(&mut self) {
+        self.link.shrink();
+    }
+}
+
+fn put_connect(out: &mut Vec<u8>, login: &Login<'_>) {
+    let will = login.will.map_or(0, |will| 4 | (will.qos << 3) | (u8::from(will.retain) << 5));
+    let mut body = b"\x00\x04MQTT\x04".to_vec();
+    body.push(0xC0 | will | (u8::from(!login.is_persistent) << 1));
+    body.extend_from_slice(&login.keep_alive_s.to_be_bytes());
+    put_text(&mut body, login.client_id.as_bytes());
+    if let Some(will) = login.will {
+        put_text(&mut body, will.topic.as_bytes());
+        put_text(&mut body, will.payload);
+    }
+    put_text(&mut body, login.user.as_bytes());
+    put_text(&mut body, PASSWORD.as_bytes());
+    out.push(0x10);
+    put_length(out, body.len());
+    out.extend_from_slice(&body);
+}
+
+fn put_publish(out: &mut Vec<u8>, first: u8, message: &Message<'_>, id: u16) {
+    let Message { topic, payload, qos, retain } = *message;
+    let id = id.to_be_bytes();
+    let id = if qos == 0 { &id[..0] } else { &id[..] };
+    out.push(first | (qos << 1) | u8::from(retain));
+    put_length(out, 2 + topic.len() + id.len() + payload.len());
+    put_text(out, topic.as_bytes());
+    out.extend_from_slice(id);
+    out.extend_from_slice(payload);
+}
+
+fn parse(first: u8, mut body: Bytes) -> Option<Incoming> {
+    let number = body.try_get_u16().ok()?;
+    if first >> 4 == 3 {
+        let topic = (body.len() >= number.into()).then(|| body.split_to(number.into()))?;
+        let (qos, retain) = ((first >> 1) & 3, first & 1 == 1);
+        let id = if qos == 0 { 0 } else { body.try_get_u16().ok()? };
+        return Some(Incoming::Publish(Delivery { topic, payload: body, qos, retain, id }));
+    }
+    match (first, &body[..]) {
+        (0x20, []) => Some(Incoming::Connack { session_present: number > 255, code: number as u8 }),
+        (0x90, [code]) => Some(Incoming::Suback { code: *code }),
+        (_, []) => {
+            let acks = [Ack::Puback, Ack::Pubrec, Ack::Pubrel, Ack::Pubcomp];
+            acks.into_iter().find(|ack| *ack as u8 == first).map(|ack| Incoming::Ack(ack, number))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,190 @@
+//! Posts the commands for LoRaWAN sensors to The Things Stack, which does not connect to the hub.
+//!
+//! The leader of a gateway's shard opens a session in the gateway's place. Mailboxes, codecs and fencing then work as for a
+//! connected gateway, and each downlink becomes one request. A failed request ends the session, so its command is sent again (P3).
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_base::tls::trust;
+use drover_cluster::Cluster;
+use drover_cluster::error::with_causes;
+use drover_cluster::hub::session::{OpenSession, Session};
+use drover_cluster::sessions::DELIVERIES_MAX;
+use drover_core::access::ProvenDevice;
+use drover_core::definitions::Kind;
+use drover_core::delivery::Delivery;
+use drover_core::device::Status;
+use drover_edge::auth::Authenticator;
+use drover_types::agent::{Agent, Downlink, Next};
+use drover_types::{PushTarget, Type};
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{Client, StatusCode, redirect};
+use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::{debug, warn};
+
+use super::ANSWER_TIMEOUT;
+use super::webhook::beginning;
+
+/// How soon a changed type or a new leader is noticed.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// How soon a new sensor gets its commands.
+const WAKE_PERIOD: Duration = Duration::from_secs(3);
+/// Each new session costs the open commands one of their deliveries.
+const OUTAGE_PAUSE: Duration = Duration::from_secs(30);
+
+/// Runs a task for each type with a push target whose gateway this node leads. Dropping the future ends them.
+pub async fn push_downlinks(cluster: Cluster, authenticator: Arc<Authenticator>) {
+    let (mut version, mut types) = (None, Vec::new());
+    let mut running: Vec<(String, PushTarget, DropGuard)> = Vec::new();
+    loop {
+        sleep(CHECK_PERIOD).await;
+        let current = Some(cluster.definitions_version());
+        if version != current {
+            (version, types) = (current, pushing_types(&cluster, &authenticator));
+        }
+        let mut former = std::mem::take(&mut running);
+        for kind in &types {
+            let led = kind.push_target.as_ref().filter(|target| cluster.leads(&target.device));
+            let Some(target) = led else { continue };
+            if let Some(index) = former.iter().position(|it| it.0 == kind.name && it.1 == *target) {
+                running.push(former.swap_remove(index));
+                continue;
+            }
+            let stop = CancellationToken::new();
+            running.push((kind.name.clone(), target.clone(), stop.clone().drop_guard()));
+            let (cluster, authenticator) = (cluster.clone(), Arc::clone(&authenticator));
+            let (kind, target) = (Arc::clone(kind), target.clone());
+            tokio::spawn(Pusher { cluster, authenticator, kind, target, stop }.run());
+        }
+    }
+}
+
+/// Without such a type, no catalog is built.
+fn pushing_types(cluster: &Cluster, authenticator: &Authenticator) -> Vec<Arc<Type>> {
+    let all = cluster.all_definitions(Kind::DeviceType);
+    let pushing = all.iter().filter(|it| PushTarget::is_in(it.content.document()));
+    pushing.filter_map(|it| authenticator.catalogs().current(cluster).get(&it.name)).collect()
+}
+
+struct Pusher {
+    cluster: Cluster,
+    authenticator: Arc<Authenticator>,
+    kind: Arc<Type>,
+    target: PushTarget,
+    stop: CancellationToken,
+}
+
+impl Pusher {
+    async fn run(self) {
+        while !self.stop.is_cancelled() {
+            let mut pause = CHECK_PERIOD;
+            if let Err(problem) = Box::pin(self.connect()).await {
+                warn!(device = %self.target.device, problem, "The Things Stack gets no downlinks");
+                pause = OUTAGE_PAUSE;
+            }
+            self.stop.run_until_cancelled(sleep(pause)).await;
+        }
+    }
+
+    /// Serves one session to its end. An error is a failure of the receiver.
+    async fn connect(&self) -> Result<(), String> {
+        let (deliveries, delivered) = mpsc::channel(DELIVERIES_MAX);
+        let Some(proven) = self.gateway().await else { return Ok(()) };
+        let client = client()?;
+        let (model_id, will, terms) = (None, None, None);
+        let open = OpenSession { proven, clean_session: true, model_id, will, terms, deliveries };
+        let Ok(session) = self.cluster.open_session(open).await.map(Arc::new) else {
+            return Ok(());
+        };
+        let mut agent = self.agent(&session, delivered);
+        let served = self.stop.run_until_cancelled(self.serve(&client, &mut agent)).await;
+        agent.close().await;
+        if let Some(session) = Arc::into_inner(session) {
+            // If this fails, the session's end is announced.
+            session.close(None).await.ok();
+        }
+        served.unwrap_or(Ok(()))
+    }
+
+    /// `None`: it does not exist, is disabled, has another type, or cannot be read now.
+    async fn gateway(&self) -> Option<ProvenDevice> {
+        let device = self.target.device.clone();
+        let found = self.cluster.credentials(&device).await.ok()??;
+        let type_name = self.cluster.type_name(&device).await.ok()??;
+        let fits = found.status == Status::Enabled && type_name == self.kind.name;
+        fits.then_some(ProvenDevice { device, credentials: found.etag })
+    }
+
+    fn agent(&self, session: &Arc<Session>, delivered: mpsc::Receiver<Box<Delivery>>) -> Agent {
+        let Self { cluster, authenticator, kind, target, .. } = self;
+        let catalogs = Arc::clone(authenticator.catalogs());
+        let decoders = Arc::clone(authenticator.decoders());
+        let (session, kind) = (Arc::clone(session), Arc::clone(kind));
+        let mut agent = Agent::start(cluster.clone(), catalogs, decoders, session, delivered, kind);
+        agent.subscribed(&format!("{}/down/+/+", target.device), 0);
+        agent
+    }
+
+    async fn serve(&self, client: &Client, agent: &mut Agent) -> Result<(), String> {
+        let mut waking = interval(WAKE_PERIOD);
+        waking.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut has_stale_ids = false;
+        loop {
+            let next = tokio::select! {
+                biased;
+                next = poll_fn(|context| agent.poll_next(context)) => Some(next),
+                _ = waking.tick() => None,
+            };
+            let downlink = match next {
+                Some(Next::Downlink(downlink)) => downlink,
+                Some(Next::End(end)) => {
+                    debug!(device = %self.target.device, ?end, "the session for downlinks has ended");
+                    return Ok(());
+                }
+                // A new session reads the ids again. No downlink waits now, so none loses a delivery.
+                None if has_stale_ids => return Ok(()),
+                None => {
+                    agent.wake_children();
+                    continue;
+                }
+            };
+            let (status, text) = tokio::select! {
+                answer = self.post(client, &downlink) => answer?,
+                _ = poll_fn(|context| agent.poll_end(context)) => return Ok(()),
+            };
+            let problem = format!("The Things Stack answered {status} {text}");
+            let is_busy = [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS];
+            if status.is_success() {
+                agent.written(downlink.token);
+            } else if status.is_client_error() && !is_busy.contains(&status) {
+                agent.refused(downlink.token, problem.trim_end());
+            } else {
+                return Err(problem);
+            }
+            has_stale_ids |= status == StatusCode::NOT_FOUND;
+        }
+    }
+
+    /// Returns the status and the beginning of the answer.
+    async fn post(&self, client: &Client, down: &Downlink) -> Result<(StatusCode, String), String> {
+        let PushTarget { url, webhook, key, .. } = &self.target;
+        let mut levels = down.topic.rsplit('/');
+        let (device, application) = (levels.next().unwrap_or(""), levels.next().unwrap_or(""));
+        let hook = format!("{url}/api/v3/as/applications/{application}/webhooks/{webhook}");
+        let request = client.post(format!("{hook}/devices/{device}/down/push")).bearer_auth(key);
+        let request = request.header(CONTENT_TYPE, "application/json").body(down.payload.clone());
+        let answer = request.send().await.map_err(|error| with_causes(&error))?;
+        Ok((answer.status(), beginning(answer).await))
+    }
+}
+
+/// Redirects are not followed: the new address must not get the key.
+fn client() -> Result<Client, String> {
+    let trusted = Arc::unwrap_or_clone(trust::client_config(None)?);
+    let client = Client::builder().tls_backend_preconfigured(trusted).timeout(ANSWER_TIMEOUT);
+    client.redirect(redirect::Policy::none()).build().map_err(|error| error.to_string())
+}

@@ -1,0 +1,79 @@
+//! Where the hub posts the downlinks for The Things Stack: `settings.downlinks` of a type.
+//!
+//! It makes the hub call another host, and it contains a key. So, like a route, only administrators may write it or read the key.
+
+use drover_core::definitions::{Members, violation};
+use drover_core::document::{Object, Value, Violation};
+use drover_core::ids::DeviceId;
+
+use crate::rows::{parsed, within};
+
+const SETTINGS: &str = "settings";
+const DOWNLINKS: &str = "downlinks";
+const KEY: &str = "key";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PushTarget {
+    /// The gateway, which the webhook logs in as.
+    pub device: DeviceId,
+    /// Of the application server, without a final slash.
+    pub url: String,
+    pub webhook: String,
+    pub key: String,
+}
+
+impl PushTarget {
+    pub fn is_in(document: &Object) -> bool {
+        given(document).is_some()
+    }
+
+    /// The document of a type without the key.
+    pub fn concealed(document: &Object) -> Object {
+        let mut document = document.clone();
+        if let Some(Value::Object(settings)) = document.get_mut(SETTINGS)
+            && let Some(Value::Object(downlinks)) = settings.get_mut(DOWNLINKS)
+        {
+            downlinks.remove(KEY);
+        }
+        document
+    }
+
+    pub(crate) fn of(document: &Object) -> Result<Option<Self>, Violation> {
+        given(document).map(|it| within("settings.downlinks", it, Self::read)).transpose()
+    }
+
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::given(document);
+        let mut text = |name: &str, is_valid: fn(&str) -> bool, advice: &str| {
+            let found = members.text(name)?.filter(|text| is_valid(text));
+            found.map(str::to_owned).ok_or_else(|| violation(name, advice))
+        };
+        let url = text("url", is_url, "give a URL such as https://eu1.cloud.thethings.network")?;
+        let webhook = text("webhook", is_id, "give the id of the webhook")?;
+        let key = text(KEY, is_printable, "give an API key that may write downlinks")?;
+        let id = |text: &str| text.parse::<DeviceId>().map_err(|wrong| wrong.to_string());
+        let device = parsed(&mut members, "device", id)?;
+        let device = device.ok_or_else(|| violation("device", "give the id of the gateway"))?;
+        members.end()?;
+        Ok(Self { device, url: url.trim_end_matches('/').to_owned(), webhook, key })
+    }
+}
+
+/// Whether a text is an id of The Things Stack. Those are safe in the path of a URL.
+pub(crate) fn is_id(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+}
+
+fn is_url(text: &str) -> bool {
+    let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
+    rest.is_some_and(|rest| is_printable(rest) && !rest.contains(['@', '?', '#']))
+}
+
+fn is_printable(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+fn given(document: &Object) -> Option<&Value> {
+    let Value::Object(settings) = document.get(SETTINGS)? else { return None };
+    settings.get(DOWNLINKS)
+}
