@@ -39,6 +39,15 @@ pub async fn output(command: &mut Command) -> Result<Output> {
         .with_context(|| format!("{command:?} cannot be run: make setup and make test install it"))
 }
 
+/// Whether `make large-clients` has installed this file among the clients. If not, it reports the test as skipped.
+pub fn has_large_client(file: &str) -> bool {
+    let is_installed = clients().join(file).exists();
+    if !is_installed {
+        drover_chaos::skip::report("the large clients are not installed: run `make large-clients`");
+    }
+    is_installed
+}
+
 /// Whether a program is on the `PATH`, or where Debian puts it.
 pub fn is_installed(program: &str) -> bool {
     match program {

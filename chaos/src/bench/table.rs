@@ -21,6 +21,10 @@ enum Bar {
 }
 
 impl Claim {
+    fn ratio(what: &'static str, bar: Bar, over: Option<f64>, under: Option<f64>) -> Self {
+        Self { what, bar, value: over.zip(under).map(|(over, under)| over / under), unit: " ×" }
+    }
+
     fn line(&self) -> String {
         let (sign, bound) = match self.bar {
             Bar::AtLeast(bound) => ("≥", bound),
@@ -149,7 +153,7 @@ fn amqp_claims(figures: &Figures) -> [Claim; 5] {
     use Bar::{AtLeast, AtMost};
     let claim = |what, bar, row, metrics: [&str; 2]| {
         let [over, under] = metrics.map(|metric| figures.get(row, System::Drover3, metric));
-        Claim { what, bar, value: over.zip(under).map(|(over, under)| over / under), unit: " ×" }
+        Claim::ratio(what, bar, over, under)
     };
     let idle =
         |what, bound, metric| claim(what, AtMost(bound), Row::AmqpIdle, [metric, amqp::IDLE_MQTT]);
@@ -168,10 +172,7 @@ fn publishing_claims(figures: &Figures) -> [Claim; 7] {
     use Row::{Decoders, Owned, Sessions};
     use publishing::{AZURE, CBOR, JSON, Metrics, OWNED, SPARKPLUG, SUBSCRIBED};
     let ours = |row, [rate, _]: Metrics| figures.get(row, System::Drover3, rate);
-    let ratio = |what, bound, over: Option<f64>, under: Option<f64>| {
-        let value = over.zip(under).map(|(over, under)| over / under);
-        Claim { what, bar: Bar::AtLeast(bound), value, unit: " ×" }
-    };
+    let ratio = |what, bound, over, under| Claim::ratio(what, Bar::AtLeast(bound), over, under);
     let claim =
         |what, bound, row, over, under| ratio(what, bound, ours(row, over), ours(row, under));
     let nats = figures.get(Owned, System::Nats, SUBSCRIBED[0]);
@@ -201,8 +202,7 @@ fn publishing_claims(figures: &Figures) -> [Claim; 7] {
 fn subscribing_claims(figures: &Figures) -> [Claim; 7] {
     let delivered = |what, metric| {
         let get = |system| figures.get(Row::Broadcast, system, metric);
-        let value = get(System::Drover1).zip(get(System::Mosquitto)).map(|(ours, its)| ours / its);
-        Claim { what, bar: Bar::AtLeast(1.0), value, unit: " ×" }
+        Claim::ratio(what, Bar::AtLeast(1.0), get(System::Drover1), get(System::Mosquitto))
     };
     let [azure, bare, filters] =
         subscribing::IDLE.map(|metric| figures.get(Row::Filters, System::Drover3, metric));
@@ -212,8 +212,7 @@ fn subscribing_claims(figures: &Figures) -> [Claim; 7] {
     };
     let slowed = |what, metric| {
         let get = |metric| figures.get(Row::Retained, System::Drover3, metric);
-        let value = get(metric).zip(get(retained::QUIET)).map(|(with, without)| with / without);
-        Claim { what, bar: Bar::AtMost(2.0), value, unit: " ×" }
+        Claim::ratio(what, Bar::AtMost(2.0), get(metric), get(retained::QUIET))
     };
     [
         delivered(
@@ -363,12 +362,7 @@ fn device_time_claims(figures: &Figures) -> [Claim; 8] {
         value: ours(Row::Storage, metric),
         unit: " bytes",
     };
-    let ratio = |what, bar, over: Option<f64>, under: Option<f64>| Claim {
-        what,
-        bar,
-        value: over.zip(under).map(|(over, under)| over / under),
-        unit: " ×",
-    };
+    let ratio = Claim::ratio;
     let to_postgres = |what, bar, row, metric| {
         ratio(what, bar, ours(row, metric), figures.get(row, Postgres, metric))
     };

@@ -4,12 +4,10 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::SocketAddr;
 
 use anyhow::{bail, ensure};
 use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::codec::{self, Malformed, put_length, put_text};
@@ -76,14 +74,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects without TLS, and waits until a CONNACK accepts the connection.
-    pub async fn open(address: SocketAddr, login: &Login<'_>) -> anyhow::Result<Self> {
-        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
-        stream.set_nodelay(true)?;
-        Self::over(stream, login).await
-    }
-
-    /// The same over any stream of bytes.
+    /// Logs in over any stream of bytes, and waits until a CONNACK accepts the connection.
     pub async fn over(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         login: &Login<'_>,
@@ -145,7 +136,7 @@ impl Client {
     }
 
     /// A packet that has already arrived.
-    pub fn arrived(&mut self) -> Result<Option<Incoming>, Malformed> {
+    fn arrived(&mut self) -> Result<Option<Incoming>, Malformed> {
         if let Some(packet) = self.ahead.pop_front() {
             return Ok(Some(packet));
         }
@@ -166,11 +157,6 @@ impl Client {
             }
             self.link.fill().await?;
         }
-    }
-
-    /// Frees the buffers of an idle connection.
-    pub fn shrink(&mut self) {
-        self.link.shrink();
     }
 }
 

@@ -22,6 +22,7 @@ use crate::reads::broker::{
 };
 pub use crate::reads::broker::{RetainedMessage, RetainedPage};
 use crate::sessions::rate_limit::{RateLimit, check_rate};
+use crate::shard::serve::serving;
 
 /// Pause before a home is asked again, after an error.
 const AWAIT_PAUSE: Duration = Duration::from_millis(50);
@@ -74,9 +75,7 @@ impl Cluster {
 
     /// Whether this node leads the shard of a device.
     pub fn leads(&self, device: &DeviceId) -> bool {
-        let replicas = self.shared.router.replicas();
-        let replica = self.shard_of(device).ok().and_then(|shard| replicas.get(&shard));
-        replica.is_some_and(|replica| replica.leadership.borrow().serving)
+        self.shard_of(device).is_ok_and(|shard| serving(&self.shared, shard).is_ok())
     }
 
     /// The longest expiry of a session. It is the age at which retention deletes the messages that the session waits for.

@@ -7,7 +7,6 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_base::tls::trust;
 use drover_cluster::Cluster;
 use drover_cluster::error::with_causes;
 use drover_cluster::hub::session::{OpenSession, Session};
@@ -20,14 +19,14 @@ use drover_edge::auth::Authenticator;
 use drover_types::agent::{Agent, Downlink, Next};
 use drover_types::{PushTarget, Type};
 use reqwest::header::CONTENT_TYPE;
-use reqwest::{Client, StatusCode, redirect};
+use reqwest::{Client, StatusCode};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, warn};
 
 use super::ANSWER_TIMEOUT;
-use super::webhook::beginning;
+use super::webhook::{beginning, client_builder};
 
 /// How soon a changed type or a new leader is noticed.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -94,7 +93,8 @@ impl Pusher {
     async fn connect(&self) -> Result<(), String> {
         let (deliveries, delivered) = mpsc::channel(DELIVERIES_MAX);
         let Some(proven) = self.gateway().await else { return Ok(()) };
-        let client = client()?;
+        let client =
+            client_builder(None, ANSWER_TIMEOUT)?.build().map_err(|error| error.to_string())?;
         let (model_id, will, terms) = (None, None, None);
         let open = OpenSession { proven, clean_session: true, model_id, will, terms, deliveries };
         let Ok(session) = self.cluster.open_session(open).await.map(Arc::new) else {
@@ -180,11 +180,4 @@ impl Pusher {
         let answer = request.send().await.map_err(|error| with_causes(&error))?;
         Ok((answer.status(), beginning(answer).await))
     }
-}
-
-/// Redirects are not followed: the new address must not get the key.
-fn client() -> Result<Client, String> {
-    let trusted = Arc::unwrap_or_clone(trust::client_config(None)?);
-    let client = Client::builder().tls_backend_preconfigured(trusted).timeout(ANSWER_TIMEOUT);
-    client.redirect(redirect::Policy::none()).build().map_err(|error| error.to_string())
 }

@@ -11,7 +11,7 @@ use drover_edge::origin::FROM_ROUTE;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Client, Response, Url, redirect};
+use reqwest::{Client, ClientBuilder, Response, Url, redirect};
 
 use super::{cloud_event, explained};
 
@@ -36,13 +36,7 @@ impl Webhook {
     pub(super) fn new(route: &Route, hub: &Arc<str>) -> Result<Self, String> {
         let url = route.url.parse().map_err(|error| format!("url: {error}"))?;
         let timeout = Duration::from_secs(route.timeout_s.into());
-        let trusted = Arc::unwrap_or_clone(trust::client_config(route.ca.as_deref())?);
-        let client = Client::builder()
-            .tls_backend_preconfigured(trusted)
-            .timeout(timeout)
-            // Redirects are not followed: the new address must not get the events or the headers.
-            .redirect(redirect::Policy::none())
-            .default_headers(headers(route)?);
+        let client = client_builder(route.ca.as_deref(), timeout)?.default_headers(headers(route)?);
         let client = client.build().map_err(|error| error.to_string())?;
         Ok(Self { client, url, timeout, hub: Arc::clone(hub) })
     }
@@ -66,6 +60,13 @@ impl Webhook {
             _ => SinkError::Unavailable(problem),
         })
     }
+}
+
+/// The client follows no redirect: the new address must not get the body or the headers.
+pub(super) fn client_builder(ca: Option<&str>, timeout: Duration) -> Result<ClientBuilder, String> {
+    let trusted = Arc::unwrap_or_clone(trust::client_config(ca)?);
+    let builder = Client::builder().tls_backend_preconfigured(trusted).timeout(timeout);
+    Ok(builder.redirect(redirect::Policy::none()))
 }
 
 /// The first characters of an answer. The rest of a long one is not read.

@@ -52,17 +52,9 @@ mod large {
 
     use super::*;
 
-    fn is_installed(file: &str) -> bool {
-        let is_installed = programs::clients().join(file).exists();
-        if !is_installed {
-            drover_chaos::skip::report("the back ends are not installed: run `make large-clients`");
-        }
-        is_installed
-    }
-
     #[tokio::test]
     async fn home_assistant_discovers_a_device_shows_its_states_and_switches_it() -> Result<()> {
-        if !is_installed("home-assistant/installed.txt") {
+        if !programs::has_large_client("home-assistant/installed.txt") {
             return Ok(());
         }
         let nodes = Nodes::start(1).await?;
@@ -105,7 +97,7 @@ mod large {
 
     #[tokio::test]
     async fn a_flow_of_node_red_reads_at_quality_2_and_commands_a_device() -> Result<()> {
-        if !is_installed("node-red/installed.json") {
+        if !programs::has_large_client("node-red/installed.json") {
             return Ok(());
         }
         let nodes = Nodes::start(1).await?;

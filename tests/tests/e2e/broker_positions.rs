@@ -5,19 +5,15 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use drover_core::ids::{DeviceId, ShardCount, ShardId};
-use drover_tests::clients::broker::{Client, Connect, Kind, Publish, create_device, create_user};
+use drover_tests::clients::broker::{Kind, Publish, create_device, create_user};
 use drover_tests::nodes::{Nodes, SHARDS};
-use drover_tests::until_ok;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::backup::restore;
+use crate::broker_sessions::connect;
 
 const OVER_QUOTA: u8 = 0x97;
-
-async fn connect(nodes: &Nodes, login: &Connect) -> Client {
-    until_ok("a login", async || Client::connect(nodes.mqtt(0), login).await).await
-}
 
 async fn back_up(nodes: &Nodes, folder: &Path) -> Result<()> {
     let folder = folder.to_str().context("a path")?;
@@ -55,7 +51,8 @@ async fn a_session_that_is_ahead_of_its_restored_stream_gets_all_new_messages() 
     let user = create_user(&nodes, "app", json!({"subscribe": ["#"]})).await?.id(&id).persistent();
     let device = create_device(&nodes, "meter", "generic").await?;
     back_up(&nodes, &early).await?;
-    let (mut meter, mut reader) = (connect(&nodes, &device).await, connect(&nodes, &user).await);
+    let (mut meter, mut reader) =
+        (connect(&nodes, 0, &device).await, connect(&nodes, 0, &user).await);
     for _ in 0..5 {
         meter.publish("meter/dealt", "before the subscription").await?;
     }
@@ -79,7 +76,7 @@ async fn a_session_that_is_ahead_of_its_restored_stream_gets_all_new_messages() 
     let made = restore(&nodes, 1, &late).await?;
     ensure!(made.status.success(), "{made:?}");
     nodes.until_ready().await;
-    let mut meter = connect(&nodes, &device).await;
+    let mut meter = connect(&nodes, 0, &device).await;
     let mut expected = Vec::new();
     for number in 0..10 {
         for topic in ["meter/dealt", "meter/fed"] {
@@ -87,7 +84,7 @@ async fn a_session_that_is_ahead_of_its_restored_stream_gets_all_new_messages() 
             expected.push((topic.to_owned(), number.to_string(), false));
         }
     }
-    let (mut reader, mut received) = (connect(&nodes, &user).await, Vec::new());
+    let (mut reader, mut received) = (connect(&nodes, 0, &user).await, Vec::new());
     while received.iter().filter(|(_, text, _)| text == "9").count() < 2 {
         let message = reader.receive().await?;
         received.push((message.topic.clone(), message.text(), message.dup));
@@ -104,8 +101,8 @@ async fn groups_never_go_back_and_a_client_beyond_its_budget_leaves_room_for_oth
     let nodes = Nodes::start(1).await?;
     let grants = json!({"publish": ["#"], "subscribe": ["#"]});
     let user = create_user(&nodes, "app", grants.clone()).await?;
-    let (worker, mut sender) = (user.clone().id("w").persistent(), connect(&nodes, &user).await);
-    let mut member = connect(&nodes, &worker).await;
+    let (worker, mut sender) = (user.clone().id("w").persistent(), connect(&nodes, 0, &user).await);
+    let mut member = connect(&nodes, 0, &worker).await;
     member.subscribe("$share/g/jobs", 0).await?;
     for text in ["first", "second"] {
         sender.publish("jobs", text).await?;
@@ -115,7 +112,7 @@ async fn groups_never_go_back_and_a_client_beyond_its_budget_leaves_room_for_oth
         }
         member.disconnect().await?;
         sender.publish("jobs", format!("after the {text}")).await?;
-        member = connect(&nodes, &worker).await;
+        member = connect(&nodes, 0, &worker).await;
     }
     assert_eq!(member.receive().await?.text(), "after the second", "QoS 1 keeps messages");
 
@@ -124,18 +121,18 @@ async fn groups_never_go_back_and_a_client_beyond_its_budget_leaves_room_for_oth
     let filters: Vec<_> = filters.iter().map(|filter| (filter.as_str(), 1)).collect();
     let mut members = Vec::new();
     for _ in 0..2_048 / (64 * SHARDS) {
-        let mut member = connect(&nodes, &greedy).await;
+        let mut member = connect(&nodes, 0, &greedy).await;
         assert_eq!(member.subscribe_all(&filters, &[]).await?.code(), 1);
         members.push(member);
     }
-    let mut last = connect(&nodes, &greedy).await;
+    let mut last = connect(&nodes, 0, &greedy).await;
     assert_eq!(last.subscribe("$share/g/jobs", 1).await?, OVER_QUOTA);
     assert_eq!(sender.subscribe("$share/h/+/none", 1).await?, 1, "another user has its own");
     members[0].unsubscribe(filters[0].0).await?;
     assert_eq!(last.subscribe("$share/g/jobs", 1).await?, 1);
     drop(members);
 
-    let mut hoarder = connect(&nodes, &create_device(&nodes, "hoarder", "generic").await?).await;
+    let mut hoarder = connect(&nodes, 0, &create_device(&nodes, "hoarder", "generic").await?).await;
     let retained = |number: u32| Publish::new(&format!("hoarder/{number}"), "x").retained();
     for number in 0..1_000 {
         hoarder.begin(retained(number)).await?;

@@ -19,7 +19,7 @@ async fn create_user(nodes: &Nodes) -> Result<Connect> {
 }
 
 /// Retries, because the node may not know the user yet, or a shard may be without a leader.
-async fn connect(nodes: &Nodes, index: usize, login: &Connect) -> Client {
+pub(crate) async fn connect(nodes: &Nodes, index: usize, login: &Connect) -> Client {
     until_ok("a login", async || Client::connect(nodes.mqtt(index), login).await).await
 }
 

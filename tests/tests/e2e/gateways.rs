@@ -371,18 +371,10 @@ async fn answer_push(server: &TcpListener, status: &str) -> Result<String> {
 mod large {
     use super::*;
 
-    fn is_installed(file: &str) -> bool {
-        let is_installed = programs::clients().join(file).exists();
-        if !is_installed {
-            drover_chaos::skip::report("the gateways are not installed: run `make large-clients`");
-        }
-        is_installed
-    }
-
     #[tokio::test]
     async fn a_modbus_register_rises_and_a_rule_writes_another_through_thingsboard_gateway()
     -> Result<()> {
-        if !is_installed("thingsboard-gateway/installed.txt") {
+        if !programs::has_large_client("thingsboard-gateway/installed.txt") {
             return Ok(());
         }
         let nodes = hub_with_rule().await?;
@@ -394,7 +386,7 @@ mod large {
 
     #[tokio::test]
     async fn the_devices_of_zigbee2mqtt_get_readings_twins_and_commands() -> Result<()> {
-        if !is_installed("zigbee2mqtt/installed.json") {
+        if !programs::has_large_client("zigbee2mqtt/installed.json") {
             return Ok(());
         }
         let nodes = hub_with_rule().await?;

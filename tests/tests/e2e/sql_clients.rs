@@ -203,16 +203,6 @@ mod large {
         python
     }
 
-    fn is_installed() -> bool {
-        let is_installed = programs::clients().join("large/installed.txt").exists();
-        if !is_installed {
-            drover_chaos::skip::report(
-                "the large clients are not installed: run `make large-clients`",
-            );
-        }
-        is_installed
-    }
-
     #[tokio::test]
     async fn jdbc_reads_metadata_and_rows() -> Result<()> {
         needs!("javac", "/usr/share/java/postgresql.jar");
@@ -232,7 +222,7 @@ mod large {
     #[tokio::test]
     async fn odbc_and_duckdb_list_tables_and_read_rows() -> Result<()> {
         needs!("psql", "postgres", "odbcinst");
-        if is_installed() {
+        if programs::has_large_client("large/installed.txt") {
             let servers = Servers::start().await?;
             servers.compare(&mut python("odbc.py")).await?;
             servers.compare(&mut python("scanner.py")).await?;

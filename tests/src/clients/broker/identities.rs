@@ -1,15 +1,13 @@
 //! Creates the identities that clients of the broker log in as.
 
 use anyhow::Result;
+pub use drover_chaos::mqtt::broker::PASSWORD;
 use drover_proto::admin::authentication::Kind;
 use drover_proto::admin::{Authentication, CreateDeviceRequest, PutDefinitionRequest, Secret};
 use serde_json::{Value, json};
 
 use super::packets::Connect;
 use crate::nodes::Nodes;
-
-/// It has the form of a generated password, which is quick to check.
-pub const PASSWORD: &str = "drv_0123456789abcdefghijklmn";
 
 /// Creates a device of this type with [`PASSWORD`]. Returns its CONNECT in version 5.
 pub async fn create_device(nodes: &Nodes, id: &str, device_type: &str) -> Result<Connect> {
