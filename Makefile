@@ -69,6 +69,8 @@ fixture: build clients ## store a data folder and a backup of the latest feature
 
 long-runs: build clients
 	$(CHAOS) sim --seeds 200
+	$(CHAOS) grow --nodes 50
+	$(CHAOS) grow --nodes 50 --shards 128
 	$(CHAOS) run --minutes 10
 
 sim: build ## run the simulation: make sim ARGS="--seeds 100"

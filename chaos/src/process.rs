@@ -94,6 +94,11 @@ impl Process {
     }
 }
 
+/// The CPU time that this process has used.
+pub fn own_cpu() -> anyhow::Result<Duration> {
+    cpu_time(&fs::read_to_string("/proc/self/stat")?)
+}
+
 /// User and system time: fields 14 and 15. Counted after the name, which may contain anything.
 fn cpu_time(stat: &str) -> anyhow::Result<Duration> {
     let (_, fields) = stat.rsplit_once(')').context("no name in /proc/PID/stat")?;

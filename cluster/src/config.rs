@@ -77,21 +77,18 @@ pub struct Limits {
     pub node_requests_max: usize,
     /// Bytes of those requests: bounds the memory that a flood of large messages takes.
     pub node_bytes_max: usize,
-    /// Requests that wait for one shard: about a second of its throughput.
-    pub shard_requests_max: usize,
+    /// Requests that wait for one group of shards: about a second of its throughput. No shard gets all of them.
+    pub group_requests_max: usize,
     /// Requests that wait for one device: a flooding device is refused before it slows down its shard.
     pub device_requests_max: usize,
-    /// Calls of one shard's devices that wait for their answers, which may take minutes.
-    pub shard_calls_max: usize,
+    /// Calls of one group's devices that wait for their answers, which may take minutes.
+    pub group_calls_max: usize,
     /// Waiting calls of one device. Fewer than a connection's queue holds, so that they leave room in it.
     pub device_calls_max: u32,
     /// Changes in one log entry. More would only make each wait longer for its answer.
     pub entry_changes_max: usize,
     /// Bytes of one log entry: an append to a follower must fit into a heartbeat interval.
     pub entry_bytes_max: usize,
-    /// Entries of one shard that are in flight at the same time. One is enough when many shards share each fsync, and gives the
-    /// largest batches.
-    pub entries_in_flight_max: usize,
     /// How long an idle device actor stays. The address of its session stays in its shard's table.
     pub idle: Duration,
     /// How often a node repeats the list of its open sessions to the leaders.
@@ -102,6 +99,8 @@ pub struct Limits {
     pub retention_interval: Duration,
     /// How often shard leaders are asked for their load, to spread leaders.
     pub balance_interval: Duration,
+    /// A group that writes more than this to its log for six such intervals is split. Each entry counts a kilobyte more than its size.
+    pub split_bytes_per_second: u64,
     /// Live messages that are queued for one reader.
     pub live_queue: usize,
     /// Sessions per second that a drained node ends.
@@ -120,17 +119,17 @@ impl Default for Limits {
             deadline: Duration::from_secs(10),
             node_requests_max: 50_000,
             node_bytes_max: 256 * 1024 * 1024,
-            shard_requests_max: 16_384,
+            group_requests_max: 16_384,
             device_requests_max: 256,
-            shard_calls_max: 4096,
+            group_calls_max: 4096,
             device_calls_max: 16,
             entry_changes_max: 4096,
             entry_bytes_max: 1024 * 1024,
-            entries_in_flight_max: 1,
             idle: Duration::from_secs(30),
             announce_interval: Duration::from_mins(1),
             gone_after: Duration::from_secs(5),
             retention_interval: Duration::from_secs(10),
+            split_bytes_per_second: 16 * 1024 * 1024,
             balance_interval: Duration::from_secs(10),
             live_queue: 1024,
             drained_sessions_per_second: 100,

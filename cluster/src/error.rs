@@ -150,10 +150,6 @@ pub(crate) fn check_limit(limit: u32) -> Result<u32, Error> {
     Err(Error::Invalid { field: "limit".to_owned(), problem: "use 1 to 1000".to_owned() })
 }
 
-pub(crate) fn no_leader(shard: ShardId) -> Error {
-    Error::NoLeader { group: GroupId::Shard(shard) }
-}
-
 /// An answer that does not fit its request, as a newer node might give. The request may have been carried out.
 pub(crate) fn unexpected(shard: ShardId) -> Error {
     Error::LeaderLost { group: GroupId::Shard(shard) }

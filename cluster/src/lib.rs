@@ -29,6 +29,7 @@ pub mod clock;
 pub mod config;
 pub mod consumers;
 mod controllers;
+mod deferred;
 pub mod error;
 pub mod hub;
 mod leader_tasks;

@@ -17,8 +17,8 @@ use crate::artifacts::Artifacts;
 use crate::clock::{Clock, ClusterClock};
 use crate::config::Config;
 use crate::controllers::{
-    announce, dispatch, drain, heartbeat, leader_balance, replica_moves, scrub, seal, upgrade,
-    zones,
+    announce, dispatch, drain, heartbeat, leader_balance, replica_moves, scrub, seal, splits,
+    upgrade, zones,
 };
 use crate::error::Error;
 use crate::hub::Cluster;
@@ -144,6 +144,7 @@ fn start_tasks(cluster: &Cluster) {
     cluster.spawn(Arc::clone(&cluster.shared.artifacts).maintain());
     cluster.spawn(Arc::clone(&cluster.shared.artifacts).scrub_daily());
     cluster.spawn(replica_moves::run(cluster.detached()));
+    cluster.spawn(splits::run(cluster.detached()));
     cluster.spawn(leader_balance::run(cluster.detached()));
     cluster.spawn(upgrade::run(cluster.detached()));
     leader_tasks::start(cluster);

@@ -7,6 +7,7 @@ mod clock;
 mod commands;
 mod damage;
 mod emptied;
+mod held;
 mod history;
 mod leaders;
 mod live;
@@ -18,10 +19,12 @@ mod network;
 mod old_segments;
 mod partition;
 mod past;
+mod planned;
 mod presence;
 mod queries;
 mod requests;
 mod retention;
+mod splits;
 mod subscriptions;
 mod versions;
 
@@ -106,6 +109,14 @@ async fn start_in_memory_with(count: u32, configure: impl Fn(&mut Config)) -> Ve
     start_behind(switches_in_memory(count).1, configure).await
 }
 
+/// Nodes in memory with all shards in one group.
+async fn start_whole(count: u32, configure: impl Fn(&mut Config)) -> (Pipes, Vec<Node>) {
+    let (pipes, switches) = switches_in_memory(count);
+    let (nodes, members) = start_apart(switches, configure).await;
+    initialize_in(&nodes, members, 1).await;
+    (pipes, nodes)
+}
+
 /// The pipes can also connect nodes that are restarted.
 fn switches_in_memory(count: u32) -> (Pipes, BTreeMap<NodeId, (String, Switch)>) {
     let pipes = Pipes::default();
@@ -180,11 +191,23 @@ async fn restart(former: Node) -> Node {
     run(cluster.shared.config.clone(), disk, Switch::new(listener), BTreeMap::new()).await
 }
 
+/// A single node has one group. Several have one for each shard, so that each of them leads.
 async fn initialize(nodes: &[Node], members: BTreeMap<NodeId, Member>) {
-    let members = members.into_iter().collect();
-    let initialization =
-        Initialization { members, shard_count: SHARDS, replication_factor: 3, owner_key: None };
-    nodes[0].cluster.initialize(initialization).await.expect("a new cluster");
+    initialize_in(nodes, members, if nodes.len() == 1 { 1 } else { SHARDS }).await;
+}
+
+fn initialization(members: BTreeMap<NodeId, Member>, groups: u32) -> Initialization {
+    Initialization {
+        members: members.into_iter().collect(),
+        shard_count: SHARDS,
+        groups: Some(groups),
+        replication_factor: 3,
+        owner_key: None,
+    }
+}
+
+async fn initialize_in(nodes: &[Node], members: BTreeMap<NodeId, Member>, groups: u32) {
+    nodes[0].cluster.initialize(initialization(members, groups)).await.expect("a new cluster");
     until("every node is ready", async || nodes.iter().all(|node| node.cluster.ready().is_ok()))
         .await;
 }
@@ -375,11 +398,15 @@ async fn a_device_actor_that_panics_costs_only_its_own_callers_a_retry() {
     let replica = cluster.shared.router.replica(shard(&cluster, &failing)).expect("a replica");
     let panic = ShardMsg::PanicDevice(failing.clone());
     replica.actor.send_message(panic).expect("a running shard");
-    let (lost, undisturbed) =
-        tokio::join!(session.append(vec![message("a")]), bystander.append(vec![message("b")]));
+    let (lost, direct, undisturbed) = tokio::join!(
+        Box::pin(session.patch_reported(None, object("speed", 1))),
+        Box::pin(session.append(vec![message("a")])),
+        Box::pin(bystander.patch_reported(None, object("speed", 1))),
+    );
     assert_eq!(lost, Err(Error::Restarted { device: failing }));
+    direct.expect("the messages of a session pass no actor");
     undisturbed.expect("another device goes on");
-    session.append(vec![message("a")]).await.expect("the actor was restarted");
+    session.patch_reported(None, object("speed", 1)).await.expect("the actor was restarted");
 }
 
 #[tokio::test]
@@ -387,13 +414,14 @@ async fn a_device_that_floods_is_refused_while_its_queue_is_full() {
     let Node { cluster, .. } = single_with(|config| config.limits.device_requests_max = 2).await;
     let device = id("pump-7");
     create(&cluster, &device).await;
-    let (session, _queue) = open(&cluster, &device).await;
-    let flood = (0..8).map(|_| session.append(vec![message("a")]));
+    let credentials = cluster.device(&device).await.expect("a device").etag;
+    let requests = cluster.requests_of(ProvenDevice { device, credentials }).expect("a cluster");
+    let flood = (0..8).map(|_| requests.append(vec![message("a")]));
     let answers = futures::future::join_all(flood).await;
     let accepted = answers.iter().filter(|answer| answer.is_ok()).count();
     let busy = answers.iter().filter(|answer| matches!(answer, Err(Error::Busy { .. }))).count();
     assert_eq!((accepted, busy), (2, 6), "{answers:?}");
-    session.append(vec![message("b")]).await.expect("there is room again");
+    requests.append(vec![message("b")]).await.expect("there is room again");
 }
 
 #[tokio::test]

@@ -4,8 +4,8 @@ imagePullSecrets: []
 
 # 1, or 3 and more. Raising it adds nodes. Drain and remove a node before you lower it.
 replicas: 3
-# Cannot be changed later: use two for each node that the cluster will have.
-shards: 6
+# Cannot be changed later. Few Raft groups hold the shards, and split as the cluster grows.
+shards: 32
 # The names that devices use. The first goes into their connection strings. The Service's name is added.
 hostNames: []
 

@@ -17,7 +17,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} groups have no leader at {{ $labels.instance }}: their devices cannot write"
-          action: "Restart the unreachable nodes: drover cluster status --shards."
+          action: "Restart the unreachable nodes: drover cluster status --groups."
 
       - alert: DroverGroupStopped
         expr: drover_raft_groups_stopped_total > 0

@@ -7,12 +7,16 @@
 import json
 import logging
 import sys
+import threading
 
 import paho.mqtt.client
 from azure.iot.device import X509, Message
+from azure.iot.device.common.alarm import Alarm
 
 # The SDK renews a token this long before its end; there is no option for it.
 RENEWAL_MARGIN_SECONDS = 120
+RENEWALS = 2
+may_renew = threading.Semaphore(0)
 
 
 def say(what, value=""):
@@ -35,9 +39,31 @@ def use_port(port):
 class Renewals(logging.Handler):
     """Says when a token was renewed: the SDK tells nobody but its log."""
 
+    count = 0
+
     def emit(self, record):
         if "Connection reauthorization successful" in record.getMessage():
             say("renewed")
+            self.count += 1
+            if self.count < RENEWALS:
+                may_renew.release()
+
+
+def hold_renewals():
+    """A renewal closes the connection, and the SDK then waits for ever for the answer to a twin request that was in flight. So
+    its timer for the first renewal waits until the device listens, and that for each later one until the last has succeeded."""
+    run = Alarm.run
+
+    def run_in_turn(self):
+        may_renew.acquire()
+        run(self)
+
+    Alarm.run = run_in_turn
+
+
+def say_listening():
+    say("listening")
+    may_renew.release()
 
 
 def make_client(kind):
@@ -54,6 +80,7 @@ def make_client(kind):
         log = logging.getLogger("azure.iot.device")
         log.setLevel(logging.INFO)
         log.addHandler(Renewals())
+        hold_renewals()
     if "certificate" not in given:
         return kind.create_from_connection_string(given["connectionString"], **options)
     # This SDK takes certificates without a connection string.

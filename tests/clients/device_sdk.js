@@ -9,20 +9,20 @@ const { Client, Message, SharedAccessKeyAuthenticationProvider } = require('azur
 const { Mqtt, MqttWs } = require('azure-iot-device-mqtt');
 const { usePort, say } = require('./script');
 
-function makeClient({ websocket, connectionString, renewTokenAfter }) {
-  const transport = websocket ? MqttWs : Mqtt;
-  if (!renewTokenAfter) {
-    return Client.fromConnectionString(connectionString, transport);
-  }
-  // A token that is valid for twice as long as it is used: whoever did not renew would be disconnected for it.
-  const tokens = SharedAccessKeyAuthenticationProvider.fromConnectionString(
-    connectionString,
-    2 * renewTokenAfter,
-    renewTokenAfter
-  );
-  const client = Client.fromAuthenticationProvider(tokens, transport);
-  tokens.on('newTokenAvailable', () => say('renewed'));
-  return client;
+const RENEWALS = 2;
+const RENEWAL_MARGIN_SECONDS = 120;
+
+// The first renewal begins at once. A renewal closes the connection, and the SDK then waits for ever for the answer to a twin
+// request that was in flight: so call this only when the device listens.
+function renewTokens(tokens, everySeconds) {
+  let count = 0;
+  tokens.on('newTokenAvailable', () => {
+    say('renewed');
+    if (++count === RENEWALS) {
+      tokens.stop();
+    }
+  });
+  tokens.setTokenRenewalValues(RENEWAL_MARGIN_SECONDS + everySeconds, RENEWAL_MARGIN_SECONDS);
 }
 
 // With every system property; those that this SDK has no field for go by the keys that they have in a topic.
@@ -54,7 +54,12 @@ function propertiesOf(command) {
 
 async function main(given) {
   usePort(given.port);
-  const client = makeClient(given);
+  const { connectionString, renewTokenAfter, websocket } = given;
+  const transport = websocket ? MqttWs : Mqtt;
+  const tokens = renewTokenAfter && SharedAccessKeyAuthenticationProvider.fromConnectionString(connectionString);
+  const client = tokens
+    ? Client.fromAuthenticationProvider(tokens, transport)
+    : Client.fromConnectionString(connectionString, transport);
   const options = { ca: fs.readFileSync(given.ca, 'ascii') };
   if (given.certificate) {
     options.cert = fs.readFileSync(given.certificate, 'ascii');
@@ -86,6 +91,9 @@ async function main(given) {
   twin.on('properties.desired', (patch) => say('desired', patch));
   await new Promise((resolve, reject) => twin.get((error) => (error ? reject(error) : resolve())));
   say('listening');
+  if (tokens) {
+    renewTokens(tokens, renewTokenAfter);
+  }
 }
 
 main(JSON.parse(process.argv[2])).catch((error) => {

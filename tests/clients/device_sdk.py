@@ -10,7 +10,7 @@ import json
 from azure.iot.device import MethodResponse
 from azure.iot.device.aio import IoTHubDeviceClient
 
-from azure_device import make_client, say, say_command, say_connection, say_desired, say_method, telemetry
+from azure_device import make_client, say, say_command, say_connection, say_desired, say_listening, say_method, telemetry
 
 
 async def main():
@@ -33,7 +33,7 @@ async def main():
     client.on_connection_state_change = lambda: say_connection(client)
     # Setting a handler subscribes in the background; a request that follows is answered after it.
     await client.get_twin()
-    say("listening")
+    say_listening()
     await asyncio.Event().wait()
 
 

@@ -5,7 +5,7 @@ import threading
 
 from azure.iot.device import IoTHubDeviceClient, MethodResponse
 
-from azure_device import make_client, say, say_command, say_connection, say_desired, say_method, telemetry
+from azure_device import make_client, say, say_command, say_connection, say_desired, say_listening, say_method, telemetry
 
 
 def main():
@@ -27,7 +27,7 @@ def main():
     client.on_connection_state_change = lambda: say_connection(client)
     # Setting a handler subscribes in the background; a request that follows is answered after it.
     client.get_twin()
-    say("listening")
+    say_listening()
     threading.Event().wait()
 
 

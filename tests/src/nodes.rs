@@ -21,13 +21,35 @@ use crate::{PATIENCE, PAUSE, until_ok};
 
 /// Without the port for AMQP. Those follow the other ports of all nodes.
 const PORTS_A_NODE: u16 = 7;
-/// Enough to test spreading and forwarding, and few enough that three nodes start in a second or two.
-pub const SHARDS: u32 = 4;
 /// Twice the default timers, for clusters of several nodes. Other tests may stall a node, and an election would close connections.
 const ELECTIONS: [(&str, &str); 2] = [("raft.election_min", "1s"), ("raft.election_max", "1500ms")];
 
+/// The shards of a new cluster, and the Raft groups that hold them at first. 0 means the hub's default.
+#[derive(Debug, Clone, Copy)]
+pub struct Layout {
+    pub shards: u32,
+    pub groups: u32,
+}
+
+impl Layout {
+    /// 32 shards, in one group on up to three nodes.
+    pub const DEFAULT: Self = Self { shards: 0, groups: 0 };
+
+    /// The layout of a test that names none.
+    fn usual(nodes: usize, settings: &[(&str, &str)]) -> Self {
+        match nodes {
+            1 if settings.is_empty() => Self::DEFAULT,
+            // Each node leads a group of two shards, so requests are forwarded, and the loss of any node causes an election.
+            3 => Self { shards: 6, groups: 3 },
+            // Limits of a shard are reached sooner.
+            _ => Self { shards: 4, groups: 0 },
+        }
+    }
+}
+
 /// A cluster of real processes.
 pub struct Nodes {
+    layout: Layout,
     members: Vec<Node>,
     /// `None` when the folder is to be kept.
     folder: Option<TempDir>,
@@ -67,6 +89,13 @@ impl Nodes {
     /// The same with settings such as `("storage.reserve", "1GiB")`.
     pub async fn start_with(count: usize, settings: &[(&str, &str)]) -> Result<Self> {
         Self::prepare(count, settings)?.started(count).await
+    }
+
+    /// The same with these shards and groups.
+    pub async fn start_in(count: usize, layout: Layout, settings: &[(&str, &str)]) -> Result<Self> {
+        let mut nodes = Self::prepare(count, settings)?;
+        nodes.layout = layout;
+        nodes.started(count).await
     }
 
     /// The same with another build.
@@ -163,6 +192,7 @@ impl Nodes {
     fn prepare_as(count: usize, settings: &[(&str, &str)], build: Build) -> Result<Self> {
         let folder = TempDir::with_prefix("drover-test-")?;
         let base = prepare_folder(folder.path(), count, build)?;
+        let layout = Layout::usual(count, settings);
         let settings = ELECTIONS.iter().filter(|_| count > 1).chain(settings);
         let settings: Vec<_> = settings.map(|(key, value)| variable(key, value)).collect();
         let node = |number: usize| Node {
@@ -176,15 +206,16 @@ impl Nodes {
             process: None,
         };
         let members = (1..=count).map(node).collect();
-        Ok(Self { members, folder: Some(folder) })
+        Ok(Self { layout, members, folder: Some(folder) })
     }
 
     async fn initialize(&self, count: usize) -> Result<()> {
         let token = self.members[0].home.join("data/admin.token");
         let token = until_ok("the first node's token", async || fs::read_to_string(&token)).await;
         let members = self.addresses(count).collect();
+        let layout = (self.layout.shards, self.layout.groups);
         let admin =
-            Admin::initialize(&self.ca(), self.grpc(0), token.trim(), members, SHARDS).await?;
+            Admin::initialize(&self.ca(), self.grpc(0), token.trim(), members, layout).await?;
         self.keep_admin_key(&admin)
     }
 

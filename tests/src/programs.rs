@@ -188,7 +188,8 @@ impl Running {
             }
             bail!("the program ended before it said {wanted:?}")
         };
-        timeout(crate::PATIENCE, listen).await.with_context(|| format!("no {wanted:?}"))?
+        let heard = timeout(crate::PATIENCE, listen).await;
+        heard.with_context(|| format!("no {wanted:?} after {:?}", self.lines.last()))?
     }
 
     /// The same for a line whose rest is JSON.

@@ -179,16 +179,19 @@ fn layers_of_the_cluster_name_only_layers_below_them() {
     assert_none("a layer names one above it", &breaches.collect::<Vec<_>>());
 }
 
-/// One Raft group may come to hold several shards. So features name shards, and `Groups::group_of` finds the group.
+/// One Raft group holds several shards. So features name shards, and `Groups::group_of` finds the group.
 #[test]
 fn only_code_about_raft_groups_converts_between_a_shard_and_its_group() {
     let about_groups = [
         "cluster/src/raft/",
         "cluster/src/tests/",
+        "cluster/core/src/ids/span.rs",
+        "cluster/src/storage/import.rs",
         // Placement and routing.
         "cluster/src/controllers/dispatch.rs",
         "cluster/src/controllers/drain.rs",
         "cluster/src/controllers/replica_moves.rs",
+        "cluster/src/controllers/splits.rs",
         "cluster/src/shard/router.rs",
         "cluster/src/shard/supervisor.rs",
         // The status of groups, their backups, and errors that name one.
@@ -196,7 +199,7 @@ fn only_code_about_raft_groups_converts_between_a_shard_and_its_group() {
         "cluster/src/hub/backups.rs",
         "cluster/src/hub/members.rs",
         "cluster/src/hub/status.rs",
-        "cluster/src/shard/summary.rs",
+        "cluster/src/wire/request.rs",
         "node/grpc/src/backups.rs",
         "node/grpc/src/convert/cluster.rs",
     ];

@@ -1,11 +1,12 @@
 //! The figures that a benchmark collects: the median of several runs, and the runs themselves.
 
+use clap::ValueEnum;
 use serde::Serialize;
 
 use super::Row;
 
 /// The system under test.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum System {
     /// Three nodes.
@@ -13,6 +14,10 @@ pub enum System {
     Drover1,
     /// Five nodes, three replicas of each shard.
     Drover5,
+    /// Three nodes with three shards, each in a Raft group of its own.
+    ThreeInThree,
+    /// Three nodes with the default shards in three Raft groups.
+    ManyInThree,
     Mosquitto,
     /// Three nodes, its default: no fsync before an acknowledgement.
     Nats,
@@ -33,6 +38,8 @@ impl System {
             Self::Drover3 => "Drover, 3 nodes",
             Self::Drover1 => "Drover, 1 node",
             Self::Drover5 => "Drover, 5 nodes",
+            Self::ThreeInThree => "Drover, 3 shards in 3 groups",
+            Self::ManyInThree => "Drover, 32 shards in 3 groups",
             Self::Mosquitto => "mosquitto",
             Self::Nats => "NATS, 3 replicas, default sync",
             Self::NatsSync => "NATS, 3 replicas, sync always",
@@ -78,9 +85,20 @@ impl Figures {
     }
 
     pub fn get(&self, row: Row, system: System, metric: &str) -> Option<f64> {
+        self.find(row, system, metric).map(|figure| figure.median)
+    }
+
+    /// The ratio of two systems that took turns: the median of the ratios of their rounds, in which the machine's drift cancels.
+    pub fn ratio(&self, row: Row, metric: &str, over: System, under: System) -> Option<f64> {
+        let (over, under) = (self.find(row, over, metric)?, self.find(row, under, metric)?);
+        let ratios = over.runs.iter().zip(&under.runs).map(|(over, under)| over / under);
+        median(&ratios.collect::<Vec<_>>())
+    }
+
+    fn find(&self, row: Row, system: System, metric: &str) -> Option<&Figure> {
         let is_it =
             |figure: &&Figure| (figure.row, figure.system, figure.metric) == (row, system, metric);
-        self.measured.iter().find(is_it).map(|figure| figure.median)
+        self.measured.iter().find(is_it)
     }
 }
 
@@ -105,5 +123,14 @@ mod tests {
         assert_eq!(median(&[3.0, 1.0, 9.0]), Some(3.0));
         assert_eq!(median(&[4.0, 1.0]), Some(2.5));
         assert_eq!(median(&[]), None);
+    }
+
+    #[test]
+    fn systems_are_compared_round_by_round() {
+        let mut figures = Figures::default();
+        // The machine became twice as fast between the two turns of the second round.
+        figures.add(Row::Fleet, System::Drover3, "rate", vec![3.0, 3.0, 6.0]);
+        figures.add(Row::Fleet, System::Nats, "rate", vec![1.0, 2.0, 2.0]);
+        assert_eq!(figures.ratio(Row::Fleet, "rate", System::Drover3, System::Nats), Some(3.0));
     }
 }

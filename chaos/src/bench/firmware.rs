@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::figures::System;
-use super::hub::{DEVICES, RESTART_TIMEOUT, SETTLE, SHARDS, SHARDS_PER_NODE, start};
+use super::hub::{DEVICES, RESTART_TIMEOUT, SETTLE, SHARDS, start};
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::{Kind, downloads, open};
@@ -91,7 +91,7 @@ async fn small_images(sitting: &mut Sitting) -> anyhow::Result<()> {
 /// One node, so that the same process runs the campaign and reads the devices. It restarts before each measurement, which frees
 /// the store's write buffers. Both times it has read all twins, so the store's cache is equally warm.
 async fn waiting(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let (mut nodes, fleet) = start(1, SHARDS_PER_NODE).await?;
+    let (mut nodes, fleet) = start(1, SHARDS).await?;
     let count = sitting.options.scaled(100_000);
     nodes.admin().create_devices(&fleet, 0..count).await?;
     upload(&nodes, &random_image(1)).await?;

@@ -1,32 +1,38 @@
-//! Measures Drover itself: clusters of three nodes and of one, idle clusters, restarts and failovers.
+//! Starts the clusters of the benchmark, and measures idle clusters, restarts and failovers.
 
 use std::time::Duration;
 
 use anyhow::ensure;
+use drover_core::ids::ShardCount;
+use drover_proto::admin::{ClusterStatus, ShardStatus};
 use tokio::time::sleep;
 
-use super::beside::{closed_loop, telemetry};
 use super::figures::System;
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::kill::plan::Plan;
 use crate::load::{Kind, closed, idle, open};
 use crate::nodes::{Nodes, Shape};
+use crate::peers::until_ok;
 use crate::process::disk_bytes;
 use crate::{kill, process};
 
-/// A new cluster's default.
-pub(super) const SHARDS_PER_NODE: u32 = 2;
-pub(super) const SHARDS: u32 = 3 * SHARDS_PER_NODE;
-/// Shards of a cluster that is meant to grow.
-pub(super) const SHARDS_SPARE: u32 = 16;
-const SHARDS_MANY: u32 = 256;
+/// Every row uses a new cluster's default, and leaves the Raft groups to the hub unless it measures them.
+pub(super) const SHARDS: u32 = ShardCount::DEFAULT.get();
+/// The metrics of idle nodes, each with the shards and the groups of its cluster.
+pub(super) const IDLE_CPU: [(&str, u32, Option<u32>); 3] = [
+    ("% of a core a node, defaults", SHARDS, None),
+    ("% of a core a node, 16 groups", SHARDS, Some(16)),
+    ("% of a core a node, 256 groups", 256, Some(256)),
+];
 pub(super) const DEVICES: &str = "bench-{n}";
 /// Time for caches and compactions to settle before memory or idle CPU is read.
 pub(super) const SETTLE: Duration = Duration::from_secs(5);
 pub(super) const RESTART_TIMEOUT: Duration = Duration::from_mins(2);
 /// Messages a second at which the CPU per message is compared. Half of what a busy machine manages, so every run reaches it.
 const GROWTH_RATE: u32 = 2_000;
+/// Time for a new cluster to spread its leaders.
+const SPREAD_MAX: Duration = Duration::from_secs(30);
 const FILES: u32 = 65_536;
 /// The node that is killed and started again.
 pub(super) const RESTARTED: usize = 2;
@@ -34,16 +40,7 @@ pub(super) const RESTARTED: usize = 2;
 pub(super) async fn all(sitting: &mut Sitting) {
     let limit = process::raise_file_limit(FILES).await;
     sitting.note("file limit", limit);
-    let loaded = [Row::Telemetry, Row::Turns, Row::Single, Row::Latency, Row::Reported];
     let stored = [Row::Offline, Row::Restart, Row::Growth];
-    if sitting.options.wants_any(&loaded) {
-        let result = three(sitting).await;
-        sitting.note("Drover, 3 nodes", result);
-    }
-    if sitting.options.wants_any(&[Row::Telemetry, Row::Turns, Row::Single]) {
-        let result = one(sitting).await;
-        sitting.note("Drover, 1 node", result);
-    }
     if sitting.options.wants(Row::Idle) {
         for (by_tls, part) in [(false, "idle devices, plain"), (true, "idle devices, TLS")] {
             let result = memory(sitting, by_tls).await;
@@ -54,12 +51,9 @@ pub(super) async fn all(sitting: &mut Sitting) {
         let result = much(sitting).await;
         sitting.note("Drover with much to keep", result);
     }
-    for (shards, metric) in [
-        (SHARDS_SPARE, "% of a core a node, 16 shards"),
-        (SHARDS_MANY, "% of a core a node, 256 shards"),
-    ] {
+    for (metric, shards, groups) in IDLE_CPU {
         if sitting.options.wants(Row::IdleCpu) {
-            let result = idle_cpu(sitting, shards, metric).await;
+            let result = idle_cpu(sitting, &Shape { nodes: 3, shards, groups }, metric).await;
             sitting.note(metric, result);
         }
     }
@@ -70,18 +64,28 @@ pub(super) async fn all(sitting: &mut Sitting) {
 }
 
 pub(super) async fn start(nodes: usize, shards: u32) -> anyhow::Result<(Nodes, Fleet)> {
-    let nodes = Nodes::start(&Shape { nodes, shards }).await?;
+    let nodes = Nodes::start(&Shape { nodes, shards, groups: None }).await?;
     let fleet = nodes.fleet(DEVICES);
     Ok((nodes, fleet))
 }
 
-async fn three(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let (mut nodes, fleet) = start(3, SHARDS).await?;
-    nodes.admin().create_devices(&fleet, 0..100).await?;
-    let result = telemetry(sitting, System::Drover3, &fleet).await;
-    sitting.note("Drover, 3 nodes, telemetry", result);
-    closed_loop(sitting, Row::Reported, System::Drover3, &fleet, Kind::Reported, 100, 1).await?;
-    nodes.check_alive()
+/// The first shard of each Raft group but the meta group. The other shards of a group repeat its leader, term and replicas.
+pub(super) fn groups(status: &ClusterStatus) -> impl Iterator<Item = &ShardStatus> {
+    let shards = status.shards.iter().filter(|row| row.shard.is_some());
+    shards.filter(|row| row.group.is_none() || row.group == row.shard)
+}
+
+/// Waits until the nodes lead about equally many groups. A new cluster moves its leaders first, which would disturb a measurement.
+pub(super) async fn until_spread(nodes: &Nodes) -> anyhow::Result<()> {
+    until_ok("the leaders are spread", SPREAD_MAX, async || {
+        let status = nodes.admin().status().await?;
+        let leaders: Vec<_> = groups(&status).map(|group| group.leader).collect();
+        let share = leaders.len().div_ceil(nodes.count());
+        let led = |node: &Option<u32>| leaders.iter().filter(|leader| *leader == node).count();
+        ensure!(leaders.iter().all(|node| node.is_some() && led(node) <= share), "{leaders:?}");
+        Ok(())
+    })
+    .await
 }
 
 /// Uses a new cluster: memory that other rows have used and freed would hide the growth.
@@ -102,18 +106,6 @@ async fn memory(sitting: &mut Sitting, by_tls: bool) -> anyhow::Result<()> {
     let grown = nodes.usage()?.rss_bytes.saturating_sub(before);
     drop(links);
     sitting.add(Row::Idle, System::Drover3, metric, vec![grown as f64 / 1024.0 / count as f64]);
-    nodes.check_alive()
-}
-
-async fn one(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let (mut nodes, fleet) = start(1, SHARDS_PER_NODE).await?;
-    nodes.admin().create_devices(&fleet, 0..100).await?;
-    for (row, connections, window) in
-        [(Row::Telemetry, 100, 16), (Row::Turns, 100, 1), (Row::Single, 1, 1)]
-    {
-        let kind = Kind::Telemetry;
-        closed_loop(sitting, row, System::Drover1, &fleet, kind, connections, window).await?;
-    }
     nodes.check_alive()
 }
 
@@ -192,8 +184,12 @@ pub(super) async fn fill(fleet: &Fleet, messages: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn idle_cpu(sitting: &mut Sitting, shards: u32, metric: &'static str) -> anyhow::Result<()> {
-    let (mut nodes, _) = start(3, shards).await?;
+async fn idle_cpu(
+    sitting: &mut Sitting,
+    shape: &Shape,
+    metric: &'static str,
+) -> anyhow::Result<()> {
+    let mut nodes = Nodes::start(shape).await?;
     sleep(SETTLE * 2).await;
     let seconds = if sitting.options.quick { 5.0 } else { 15.0 };
     let cpu = |node| anyhow::Ok(nodes.usage_of(node)?.cpu);

@@ -25,7 +25,19 @@ pub(super) fn twin(number: usize) -> (String, String) {
 
 /// Returns 100 distinct rules for the devices that match a condition: ten kinds, with ten sets of limits each.
 pub(super) fn rules(devices: &str) -> impl Iterator<Item = Value> {
-    (0..10).flat_map(kinds).map(move |mut rule| {
+    (0..10).flat_map(|step| set(step, devices))
+}
+
+/// The same rules, with a set of limits for each site. So ten of them concern each sensor.
+pub(super) fn rules_by_site() -> impl Iterator<Item = Value> {
+    (0..10).flat_map(|step| {
+        let sites = format!("tags.site = 'site-{step}' OR tags.site = 'site-{}'", step + 10);
+        set(step, &format!("tags.kind = 'sensor' AND ({sites})"))
+    })
+}
+
+fn set(step: usize, devices: &str) -> [Value; 10] {
+    kinds(step).map(|mut rule| {
         rule["devices"] = devices.into();
         rule["alarm"] = "medium".into();
         rule

@@ -10,22 +10,23 @@ use drover_proto::admin::ClusterStatus;
 use tokio::time::{Instant, sleep};
 
 use super::figures::System;
-use super::hub::{DEVICES as DEVICE_IDS, SETTLE, SHARDS_SPARE as SHARDS, fill, start};
+use super::hub::{DEVICES as DEVICE_IDS, SETTLE, SHARDS, fill, groups};
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::http;
 use crate::load::steady::Steady;
-use crate::nodes::{NodeSetup, Nodes, Spare};
+use crate::nodes::{NodeSetup, Nodes, Shape, Spare};
 use crate::peers::until_ok;
 
 const DEVICES: usize = 64;
 /// Stored before the first move, so that there is data to copy. In messages of 200 bytes.
 const STORED: usize = 400_000;
 const REPLICAS: usize = 3;
+/// Enough for five nodes, so that no group splits and only moves are measured.
+const GROUPS: u32 = 16;
 const SENT_BYTES: &str = "drover_raft_snapshot_bytes_sent_total";
-/// After a few minutes a shard has written more entries than its log keeps, so a new replica needs a snapshot. With this setting
-/// the
-/// young shards of this test need one, too.
+/// After a few minutes a group has written more entries than its log keeps, so a new replica needs a snapshot. With this setting
+/// the young groups of this test need one, too.
 const ENTRIES_KEPT: [&str; 2] = ["DROVER_RAFT__LOG_ENTRIES_KEPT", "500"];
 /// Moves that take longer fail the measurement.
 const PATIENCE: Duration = Duration::from_mins(5);
@@ -53,7 +54,7 @@ async fn grow_and_shrink(sitting: &mut Sitting) -> anyhow::Result<()> {
         environment: vec![ENTRIES_KEPT.map(str::to_owned).into()],
         ..NodeSetup::default()
     };
-    let mut nodes = Nodes::start_at(vec![setup.clone(); 3], SHARDS).await?;
+    let mut nodes = Nodes::start_in(vec![setup.clone(); 3], SHARDS, Some(GROUPS)).await?;
     let fleet = nodes.fleet(DEVICE_IDS);
     nodes.admin().create_devices(&fleet, 0..100).await?;
     fill(&fleet, sitting.options.scaled(STORED)).await?;
@@ -74,7 +75,7 @@ async fn grow_and_shrink(sitting: &mut Sitting) -> anyhow::Result<()> {
         spares.iter().map(|spare| spare.number().context("it is no member yet")).collect()
     })
     .await?;
-    let share = SHARDS as usize * REPLICAS / 5;
+    let share = GROUPS as usize * REPLICAS / 5;
     let grown =
         watch.until(|status| joined.iter().all(|node| replicas(status, *node) >= share)).await?;
     sleep(SETTLE).await;
@@ -104,19 +105,18 @@ async fn throughput(sitting: &Sitting, load: &Steady) -> f64 {
     (load.acked() - acked) as f64 / begin.elapsed().as_secs_f64()
 }
 
-/// Replicas of shards on the node with this number.
+/// Replicas of groups on the node with this number.
 fn replicas(status: &ClusterStatus, node: u32) -> usize {
-    let shards = status.shards.iter().filter(|shard| shard.shard.is_some());
-    shards.flat_map(|shard| &shard.replicas).filter(|r| r.node == node).count()
+    groups(status).flat_map(|group| &group.replicas).filter(|r| r.node == node).count()
 }
 
-/// Size of a snapshot of one replica in bytes, averaged over all shards.
+/// Size of a snapshot of one replica in bytes, averaged over all groups.
 async fn replica_bytes(nodes: &Nodes) -> anyhow::Result<f64> {
-    let mut sum = 0;
-    for shard in 0..SHARDS {
-        sum += nodes.admin().snapshot_bytes(shard).await?;
+    let (status, mut sum) = (nodes.admin().status().await?, 0);
+    for first in groups(&status).filter_map(|group| group.shard) {
+        sum += nodes.admin().snapshot_bytes(first).await?;
     }
-    Ok(sum as f64 / f64::from(SHARDS))
+    Ok(sum as f64 / groups(&status).count() as f64)
 }
 
 /// Bytes of snapshots that all nodes have sent. A node that does not answer counts as 0.
@@ -226,7 +226,8 @@ impl Moved {
 
 /// Moves leaders by draining the two other nodes in turn. The balancer moves them back.
 async fn handovers(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let (mut nodes, mut fleet) = start(3, SHARDS).await?;
+    let mut nodes = Nodes::start(&Shape { nodes: 3, shards: SHARDS, groups: Some(GROUPS) }).await?;
+    let mut fleet = nodes.fleet(DEVICE_IDS);
     nodes.admin().create_devices(&fleet, 0..DEVICES).await?;
     fleet.addresses = vec![fleet.addresses[WATCHED]];
     let load = Steady::start(&fleet, DEVICES, PAUSE);

@@ -9,8 +9,10 @@ mod analysis;
 mod beside;
 mod broker;
 mod commands;
+mod compare;
 mod console;
 mod definitions;
+mod expansion;
 pub mod figures;
 mod firmware;
 mod https;
@@ -24,8 +26,10 @@ mod registrations;
 mod rules;
 mod scale;
 mod sealing;
+mod soak;
 pub mod table;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -39,16 +43,20 @@ use figures::{Figures, System};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Row {
+    /// Telemetry, 2,000 connections, one message in flight each.
+    Fleet,
     /// Telemetry, 100 connections, window 16.
     Telemetry,
     /// Telemetry, 100 connections, one message in flight each.
     Turns,
     /// Telemetry, one connection, one message in flight.
     Single,
-    /// Latency at 1,000 messages a second, open loop.
+    /// Latency and CPU per message at 1,000 messages a second, open loop.
     Latency,
     /// Patches of reported properties, 100 connections.
     Reported,
+    /// Telemetry with 32 shards in one Raft group and in three, and with three shards in three.
+    Groups,
     /// Memory of connected devices that send nothing.
     Idle,
     /// Memory of registered devices that are not connected.
@@ -79,6 +87,8 @@ pub enum Row {
     Grow,
     /// From five nodes to three, likewise.
     Shrink,
+    /// From one node to nine under load, with default settings: losses, and how evenly the nodes are loaded.
+    Expansion,
     /// 10,000 definitions: a change of one, and the start of a node.
     Definitions,
     /// Fleet queries over 100,000 devices, and what their index costs.
@@ -141,6 +151,8 @@ pub enum Row {
     Filters,
     /// A million retained messages: memory, a subscription to all, and the latency of telemetry meanwhile.
     Retained,
+    /// A million devices, of which 100,000 send once a minute for an hour: whether memory, disk and latency level off.
+    Soak,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -154,6 +166,9 @@ pub struct Options {
     /// Leave mosquitto, NATS and etcd out.
     #[arg(long)]
     alone: bool,
+    /// Let only these systems take turns in the rows from `fleet` to `groups`.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    systems: Vec<System>,
     /// Length of a run. Some rows use a multiple of it.
     #[arg(long, default_value_t = 8, default_value_if("quick", "true", "2"))]
     #[arg(value_parser = value_parser!(u16).range(1..))]
@@ -170,6 +185,19 @@ pub struct Options {
     #[arg(long, default_value_t = 168, default_value_if("quick", "true", "3"))]
     #[arg(value_parser = value_parser!(u16).range(1..=168))]
     hours: u16,
+    /// Length of the row `soak`.
+    #[arg(long, default_value_t = 60, default_value_if("quick", "true", "2"))]
+    #[arg(value_parser = value_parser!(u16).range(1..=1200))]
+    minutes: u16,
+    /// Connected devices in the row `soak`, before `--percent` applies.
+    #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u32).range(1..=1_000_000))]
+    connected: u32,
+    /// In the row `soak`, apply all 100 rules to each connected device, instead of the ten of its site.
+    #[arg(long)]
+    all_rules: bool,
+    /// Folder for the samples, the plot and the logs of the row `soak`.
+    #[arg(long, default_value = "target/soak")]
+    samples: PathBuf,
 }
 
 impl Options {
@@ -215,6 +243,7 @@ impl Sitting {
         );
         let mut sitting = Self { options, figures: Figures { setup, ..Figures::default() } };
         sitting.noise("before").await;
+        compare::all(&mut sitting).await;
         if !sitting.options.alone {
             beside::all(&mut sitting).await;
         }
@@ -235,6 +264,8 @@ impl Sitting {
         definitions::all(&mut sitting).await;
         scale::all(&mut sitting).await;
         members::all(&mut sitting).await;
+        expansion::all(&mut sitting).await;
+        soak::all(&mut sitting).await;
         sitting.noise("after").await;
         Ok(sitting)
     }

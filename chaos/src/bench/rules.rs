@@ -11,8 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at, sleep, timeout};
 
 use super::figures::System;
-use super::hub::{self, SHARDS, SHARDS_PER_NODE, start};
-use super::scale::until_spread;
+use super::hub::{self, SHARDS, groups, start, until_spread};
 use super::{Row, Sitting, input};
 use crate::fleet::Fleet;
 use crate::http::{self, metric};
@@ -186,8 +185,7 @@ async fn shown(nodes: &Nodes, name: &str) -> anyhow::Result<f64> {
 
 /// A test runs on one core. Of the four readings in each message, only the one counts that the rule looks at.
 async fn tested(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let mut nodes =
-        Nodes::start_at(vec![NodeSetup::default().sealing_soon()], SHARDS_PER_NODE).await?;
+    let mut nodes = Nodes::start_at(vec![NodeSetup::default().sealing_soon()], SHARDS).await?;
     let (fleet, each) = (nodes.fleet(hub::DEVICES), sitting.options.scaled(STORED) as u64);
     nodes.admin().create_devices(&fleet, 0..DEVICES).await?;
     let plan = closed::Plan::new(Kind::Telemetry, DEVICES, WINDOW, PATIENCE);
@@ -221,7 +219,7 @@ async fn tested(sitting: &mut Sitting) -> anyhow::Result<()> {
 
 /// A window has its full size from the moment when a rule meets the device, here by the event of its creation.
 async fn memory(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let (mut nodes, fleet) = start(1, SHARDS_PER_NODE).await?;
+    let (mut nodes, fleet) = start(1, SHARDS).await?;
     let devices = sitting.options.scaled(WATCHED);
     nodes.admin().create_devices(&fleet, 0..devices).await?;
     let mut allocated = Vec::new();
@@ -311,7 +309,7 @@ impl Truck {
     }
 }
 
-/// Kills a node under load and waits until the rules of all shards have read everything that was stored by then.
+/// Kills a leader under load and waits until the rules of all shards have read everything that was stored by then.
 async fn killed(sitting: &mut Sitting) -> anyhow::Result<()> {
     let (mut nodes, fleet) = start(3, SHARDS).await?;
     nodes.admin().create_devices(&fleet, 0..DEVICES).await?;
@@ -325,8 +323,11 @@ async fn killed(sitting: &mut Sitting) -> anyhow::Result<()> {
     };
     let kill = async {
         sleep(sitting.options.duration()).await;
+        let status = nodes.admin().status().await?;
+        let leader =
+            groups(&status).find_map(|group| group.leader).context("there is no leader")?;
         let began = Instant::now();
-        nodes.kill(0).await?;
+        nodes.kill(leader as usize - 1).await?;
         let under_way = (SLACK * RATE_AT_KILL / SHARDS).as_secs();
         anyhow::Ok((until_read(&nodes, under_way).await? - began).as_secs_f64())
     };

@@ -1,7 +1,6 @@
 //! Measures clusters of one, three and five nodes, the reconnect of ten thousand devices after a node dies, and twenty thousand
 //! devices that publish as fast as they can.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use super::figures::System;
-use super::hub::{SETTLE, SHARDS, SHARDS_PER_NODE, start};
+use super::hub::{SETTLE, SHARDS, groups, start, until_spread};
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::report::Tally;
@@ -28,8 +27,6 @@ const CROWD: usize = 20_000;
 const CROWD_TIMES: u32 = 4;
 /// The node that is killed.
 const KILLED: usize = 2;
-/// Time for a new cluster to spread its leaders.
-const SPREAD_MAX: Duration = Duration::from_secs(30);
 /// Devices that need longer to reconnect fail the measurement.
 const BACK_MAX: Duration = Duration::from_mins(3);
 /// Open files that a process needs in addition to one per device.
@@ -63,8 +60,11 @@ async fn overload(sitting: &mut Sitting) -> anyhow::Result<()> {
     let count = sitting.options.scaled(CROWD).min(files);
     let (mut nodes, fleet) = start(3, SHARDS).await?;
     nodes.admin().create_devices(&fleet, 0..count).await?;
-    let terms =
-        async || anyhow::Ok(nodes.admin().status().await?.shards.iter().map(|s| s.term).sum());
+    let terms = async || {
+        let status = nodes.admin().status().await?;
+        let meta = status.shards.iter().filter(|row| row.shard.is_none());
+        anyhow::Ok(meta.chain(groups(&status)).map(|group| group.term).sum())
+    };
     let duration = sitting.options.duration() * CROWD_TIMES;
     let plan = closed::Plan::new(Kind::Telemetry, count, 1, duration);
     until_spread(&nodes).await?;
@@ -82,29 +82,10 @@ async fn overload(sitting: &mut Sitting) -> anyhow::Result<()> {
     nodes.check_alive()
 }
 
-/// Waits until each node leads equally many shards. A new cluster moves its leaders first, which would disturb the measurement.
-pub(super) async fn until_spread(nodes: &Nodes) -> anyhow::Result<()> {
-    let deadline = Instant::now() + SPREAD_MAX;
-    loop {
-        let mut led = BTreeMap::new();
-        let shards = nodes.admin().status().await?.shards.into_iter();
-        for shard in shards.filter(|shard| shard.shard.is_some()) {
-            *led.entry(shard.leader).or_insert(0) += 1;
-        }
-        let counts: BTreeSet<usize> = led.values().copied().collect();
-        if led.len() == nodes.count() && counts.len() == 1 {
-            return Ok(());
-        }
-        ensure!(Instant::now() < deadline, "leaders are not spread: {led:?}");
-        sleep(Duration::from_millis(100)).await;
-    }
-}
-
 /// Puts the same load on clusters of one, three and five nodes. The CPU per message and node tells what nodes on separate
-/// machines
-/// could do.
+/// machines could do.
 async fn nodes(sitting: &mut Sitting, count: usize, system: System) -> anyhow::Result<()> {
-    let (mut nodes, fleet) = start(count, SHARDS_PER_NODE * count as u32).await?;
+    let (mut nodes, fleet) = start(count, SHARDS).await?;
     nodes.admin().create_devices(&fleet, 0..CONNECTIONS).await?;
     let plan = closed::Plan::new(Kind::Telemetry, CONNECTIONS, WINDOW, sitting.options.duration());
     let plan = closed::Plan { warm_up: Duration::ZERO, ..plan };

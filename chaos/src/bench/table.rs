@@ -4,7 +4,10 @@ use std::fmt::Write as _;
 
 use super::broker::{publishing, retained, subscribing};
 use super::figures::{Figure, Figures, System};
-use super::{Row, amqp, analysis, console, firmware, https, jobs, registrations, rules, sealing};
+use super::{
+    Row, amqp, analysis, compare, console, expansion, firmware, https, hub, jobs, registrations,
+    rules, sealing, soak,
+};
 
 /// A claim about a measured value, with its bound.
 struct Claim {
@@ -46,8 +49,10 @@ impl Claim {
 pub fn markdown(figures: &Figures) -> String {
     let mut text =
         format!("{}\n\n| claim | bar | measured | |\n|---|---|---|---|\n", figures.setup);
-    let all = throughput_claims(figures)
+    let all = comparison_claims(figures)
         .into_iter()
+        .chain(size_claims(figures))
+        .chain(throughput_claims(figures))
         .chain(cost_claims(figures))
         .chain(amqp_claims(figures))
         .chain(publishing_claims(figures))
@@ -103,30 +108,74 @@ fn figure_line(figures: &Figures, figure: &Figure) -> String {
     )
 }
 
-/// Claims about messages a second.
-fn throughput_claims(figures: &Figures) -> [Claim; 8] {
-    use System::{Drover1, Drover3, Etcd, Nats};
+/// Claims about the systems that take turns under the same load.
+fn comparison_claims(figures: &Figures) -> [Claim; 14] {
+    use Bar::{AtLeast, AtMost};
+    use Row::{Fleet, Groups, Latency, Reported, Single, Telemetry, Turns};
+    use System::{Drover1, Drover3, Etcd, ManyInThree, Nats, ThreeInThree};
+    use compare::{CPU, GROUPED, LOST, P50, RATE, UNANSWERED};
+    let claim = |what, bar, value| Claim { what, bar, value, unit: " ×" };
+    let to = |what, bar, row, metric, other| {
+        claim(what, bar, figures.ratio(row, metric, Drover3, other))
+    };
+    let grouped = |what, metric| {
+        claim(what, AtLeast(0.9), figures.ratio(Groups, metric, ManyInThree, ThreeInThree))
+    };
+    let total = |what, metric| {
+        let ours = figures.measured.iter().filter(|figure| compare::is_ours(figure.system));
+        let counts = ours.filter(|figure| figure.metric == metric).map(|figure| figure.median);
+        Claim { what, bar: AtMost(0.0), value: counts.reduce(|sum, count| sum + count), unit: "" }
+    };
+    [
+        to("2,000 connections, one in flight, to NATS (no fsync)", AtLeast(1.5), Fleet, RATE, Nats),
+        to("100 connections, one in flight, to NATS", AtLeast(1.0), Turns, RATE, Nats),
+        // One and a half times the 3.74 that Drover reached with a Raft group for each shard.
+        to("100 connections, 16 in flight, to NATS", AtLeast(5.6), Telemetry, RATE, Nats),
+        to("acknowledgement at 1,000/s, p50, to NATS", AtMost(2.0), Latency, P50, Nats),
+        to("CPU a message at 1,000/s, all nodes, to NATS", AtMost(0.7), Latency, CPU, Nats),
+        to("reported patches to etcd's puts, 100 clients", AtLeast(1.5), Reported, RATE, Etcd),
+        to("telemetry to etcd's puts, 1,600 clients", AtLeast(4.0), Telemetry, RATE, Etcd),
+        to("one connection to etcd's puts, 1 client", AtLeast(1.0), Single, RATE, Etcd),
+        claim("one node to three", AtLeast(2.0), figures.ratio(Telemetry, RATE, Drover1, Drover3)),
+        grouped("32 shards in 3 groups to 3 in 3: 2,000 connections", GROUPED[0].0),
+        grouped("the same with 100 connections", GROUPED[1].0),
+        grouped("the same with 16 in flight", GROUPED[2].0),
+        total("connections that Drover lost under these loads", LOST),
+        total("requests that it did not answer", UNANSWERED),
+    ]
+}
+
+/// Claims about a large fleet over an hour, and about a cluster that grows from one node to nine.
+fn size_claims(figures: &Figures) -> [Claim; 10] {
+    use Row::{Expansion, Soak};
+    let claim = |what, row, metric, bound, unit| {
+        let value = figures.get(row, System::Drover3, metric);
+        Claim { what, bar: Bar::AtMost(bound), unit, value }
+    };
+    let [memory, disk, p99] = soak::GROWN;
+    let [replicas, leaders, cpu] = expansion::UNEVEN;
+    [
+        claim("soak: memory in the last quarter, to the third", Soak, memory, 1.05, " ×"),
+        claim("soak: disk, likewise", Soak, disk, 1.1, " ×"),
+        claim("soak: p99 of an acknowledgement, likewise", Soak, p99, 1.5, " ×"),
+        claim("soak: backlog of the rules or the route", Soak, soak::BEHIND, 10.0, " s"),
+        claim("soak: connections lost", Soak, soak::LOST, 0.0, ""),
+        claim("1 to 9 nodes: acknowledged and lost", Expansion, expansion::MISSING, 0.0, ""),
+        claim("1 to 9 nodes: connections lost", Expansion, expansion::LOST, 0.0, ""),
+        claim("9 nodes: most replicated shards, to the mean", Expansion, replicas, 1.5, " ×"),
+        claim("9 nodes: most led shards, to the mean", Expansion, leaders, 1.5, " ×"),
+        claim("9 nodes: most CPU, to the mean", Expansion, cpu, 1.5, " ×"),
+    ]
+}
+
+/// Claims about messages a second beside other work, and by other protocols.
+fn throughput_claims(figures: &Figures) -> [Claim; 3] {
+    use System::Drover3;
     let get = |row, system, metric| figures.get(row, system, metric);
-    let rate = |row, system| get(row, system, "a second");
     let ratio = |over: Option<f64>, under: Option<f64>| Some(over? / under?);
-    let ours = rate(Row::Telemetry, Drover3);
-    let puts = rate(Row::Telemetry, Etcd);
     let at_least =
         |what, bound, value| Claim { what, bar: Bar::AtLeast(bound), value, unit: " ×" };
     [
-        at_least("telemetry to NATS (no fsync)", 2.0, ratio(ours, rate(Row::Telemetry, Nats))),
-        at_least("telemetry to etcd's puts, 1,600 clients", 4.0, ratio(ours, puts)),
-        at_least("one node to three", 2.0, ratio(rate(Row::Telemetry, Drover1), ours)),
-        at_least(
-            "one connection to etcd's puts, 1 client",
-            1.0,
-            ratio(rate(Row::Single, Drover3), rate(Row::Single, Etcd)),
-        ),
-        at_least(
-            "reported patches to etcd's puts, 100 clients",
-            1.0,
-            ratio(rate(Row::Reported, Drover3), rate(Row::Reported, Etcd)),
-        ),
         at_least(
             "telemetry while a job patches 100,000 twins, to telemetry alone",
             0.7,
@@ -250,7 +299,7 @@ fn console_claims(figures: &Figures) -> [Claim; 5] {
 const RSS_VARIES_BYTES: f64 = 64.0;
 
 /// Claims about how long a client waits, and what devices, messages and idle nodes cost.
-fn cost_claims(figures: &Figures) -> [Claim; 11] {
+fn cost_claims(figures: &Figures) -> [Claim; 12] {
     let get = |row, metric| figures.get(row, System::Drover3, metric);
     let at_most = |what, bound, unit, value| Claim { what, bar: Bar::AtMost(bound), value, unit };
     let absolute = |what, row, metric, bound, unit| at_most(what, bound, unit, get(row, metric));
@@ -268,14 +317,9 @@ fn cost_claims(figures: &Figures) -> [Claim; 11] {
             RSS_VARIES_BYTES,
             " bytes",
         ),
-        absolute("idle node, 16 shards", Row::IdleCpu, "% of a core a node, 16 shards", 3.0, " %"),
-        absolute(
-            "idle node, 256 shards",
-            Row::IdleCpu,
-            "% of a core a node, 256 shards",
-            10.0,
-            " %",
-        ),
+        absolute("idle node, defaults", Row::IdleCpu, hub::IDLE_CPU[0].0, 3.0, " %"),
+        absolute("idle node, 16 groups", Row::IdleCpu, hub::IDLE_CPU[1].0, 3.0, " %"),
+        absolute("idle node, 256 groups", Row::IdleCpu, hub::IDLE_CPU[2].0, 10.0, " %"),
         absolute(
             "leader killed to next acknowledgement, p99",
             Row::Failover,
@@ -549,11 +593,12 @@ mod tests {
     #[test]
     fn a_claim_is_reached_missed_or_not_measured() {
         let mut figures = Figures::default();
+        figures.add(Row::Fleet, System::Drover3, "a second", vec![300.0]);
+        figures.add(Row::Fleet, System::Nats, "a second", vec![100.0]);
         figures.add(Row::Telemetry, System::Drover3, "a second", vec![300.0]);
-        figures.add(Row::Telemetry, System::Nats, "a second", vec![100.0]);
         figures.add(Row::Telemetry, System::Etcd, "a second", vec![100.0]);
         let text = markdown(&figures);
-        assert!(text.contains("| telemetry to NATS (no fsync) | ≥ 2.00 × | 3.00 × | reached |"));
+        assert!(text.contains("to NATS (no fsync) | ≥ 1.50 × | 3.00 × | reached |"));
         assert!(text.contains("puts, 1,600 clients | ≥ 4.00 × | 3.00 × | missed |"));
         assert!(text.contains("| restart of a full node | ≤ 5.00 s | not measured |  |"));
     }

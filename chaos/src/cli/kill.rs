@@ -37,6 +37,7 @@ impl Kill {
         let mut plan = Plan::new(seed, Duration::from_secs(seconds));
         plan.devices = self.devices.unwrap_or(plan.devices);
         plan.shards = self.shards.unwrap_or(plan.shards);
+        plan.groups = plan.groups.min(plan.shards);
         let report =
             kill::run(&plan).await.with_context(|| format!("kill test with seed {seed}"))?;
         if let Some(path) = self.report {

@@ -7,9 +7,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
 use drover_chaos::fleet::{Credentials, Fleet};
+use drover_chaos::load::paced::Paced;
 use drover_chaos::load::{Kind, Payload, closed, idle, open};
 use drover_chaos::mqtt::link::Tls;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 #[derive(Args)]
 pub(super) struct Load {
@@ -27,6 +28,12 @@ pub(super) struct Load {
     /// Requests a second over all connections: makes it an open loop.
     #[arg(long)]
     rate: Option<u32>,
+    /// Seconds between two messages of a device (paced).
+    #[arg(long, default_value_t = 60.0)]
+    every: f64,
+    /// Number of the first device (paced).
+    #[arg(long, default_value_t = 0)]
+    first: usize,
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
     /// Seconds of load before measuring begins.
@@ -50,6 +57,8 @@ enum What {
     Telemetry,
     /// Patches of reported properties.
     Reported,
+    /// Send now and then, and print the latencies of each second as JSON.
+    Paced,
     /// Connect and send nothing.
     Idle,
     /// Connect and disconnect at once.
@@ -107,6 +116,16 @@ impl Load {
         let kind = match self.what {
             What::Telemetry => Kind::Telemetry,
             What::Reported => Kind::Reported,
+            What::Paced => {
+                let (mut paced, end) = (Paced::default(), Instant::now() + duration);
+                let numbers = self.first..self.first + self.connections;
+                paced.add(&fleet, numbers, Duration::from_secs_f64(self.every));
+                while Instant::now() < end {
+                    sleep(Duration::from_secs(1)).await;
+                    super::print(&"", &paced.take(), true)?;
+                }
+                return Ok(());
+            }
             What::Idle | What::Storm => {
                 let (links, report) = idle::connect(&fleet, 0..self.connections).await?;
                 super::print(&report, &report, self.json)?;

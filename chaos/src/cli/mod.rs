@@ -35,6 +35,9 @@ enum Job {
     /// Run seeds of the simulation.
     #[cfg(feature = "sim")]
     Sim(sim::Sim),
+    /// Simulate a cluster that grows from one node to many, and check that its load becomes even.
+    #[cfg(feature = "sim")]
+    Grow(sim::Grow),
 }
 
 impl Command {
@@ -47,6 +50,8 @@ impl Command {
             Job::Run(run) => run.run().await,
             #[cfg(feature = "sim")]
             Job::Sim(sim) => sim.run().await,
+            #[cfg(feature = "sim")]
+            Job::Grow(grow) => grow.run(),
         }
     }
 }

@@ -9,6 +9,7 @@ use drover_chaos::sim::plan::Plan;
 use drover_chaos::sim::seeds::{Runner, check_not_vacuous, known, total};
 use drover_chaos::sim::verdict::Verdict;
 use drover_chaos::sim::{self};
+use drover_core::ids::ShardCount;
 use drover_core::mutants::{Mutation, plant};
 
 /// Deep recursion in a debug build needs more than a thread's default stack.
@@ -30,6 +31,29 @@ pub(super) struct Sim {
     mutant: Option<Mutation>,
     #[arg(long)]
     json: bool,
+}
+
+#[derive(Args)]
+pub(super) struct Grow {
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=200))]
+    nodes: u32,
+    #[arg(long, default_value_t = ShardCount::DEFAULT.get())]
+    shards: u32,
+    #[arg(long, default_value_t = 0)]
+    seed: u64,
+    #[arg(long)]
+    json: bool,
+}
+
+impl Grow {
+    pub(super) fn run(self) -> anyhow::Result<()> {
+        let shards = ShardCount::new(self.shards).context("a cluster has 1 to 4096 shards")?;
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+        let running = thread.spawn(move || sim::growth::run(self.seed, self.nodes, shards))?;
+        let Ok(grown) = running.join() else { bail!("the simulation panicked") };
+        let grown = grown?;
+        super::print(&grown, &grown, self.json)
+    }
 }
 
 impl Sim {

@@ -86,5 +86,5 @@ fn led_by(status: &ClusterStatus, node: u32) -> Vec<u32> {
 
 /// The sum of all Raft groups' terms. It grows with each election.
 pub(super) fn terms(status: &ClusterStatus) -> u64 {
-    status.shards.iter().map(|group| group.term).sum()
+    status.shards.iter().filter(|row| row.group == row.shard).map(|group| group.term).sum()
 }

@@ -66,7 +66,7 @@ const DELIVERIES_MAX: u32 = 10;
 /// Runs the plan on a cluster of its own.
 pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
     let setups = vec![NodeSetup::default().sealing_soon(); plan.nodes];
-    let mut nodes = Nodes::start_at(setups, plan.shards).await?;
+    let mut nodes = Nodes::start_in(setups, plan.shards, Some(plan.groups)).await?;
     let kill = async |nodes: &mut Nodes, begin| faults::run(plan, nodes, begin).await;
     let (kills, driven) = drive(plan, &mut nodes, kill).await?;
     let kills = kills?;

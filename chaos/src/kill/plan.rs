@@ -14,6 +14,8 @@ pub struct Plan {
     pub duration: Duration,
     pub nodes: usize,
     pub shards: u32,
+    /// The number of Raft groups to begin with.
+    pub groups: u32,
     /// Devices that only send.
     pub devices: usize,
     /// Devices that get commands and calls.
@@ -42,6 +44,8 @@ impl Plan {
             duration,
             nodes: 3,
             shards: 8,
+            // Each node leads some shards.
+            groups: 4,
             devices,
             recipients: 12,
             has_rollouts: true,

@@ -1,8 +1,10 @@
 //! Closed-loop load: each connection keeps a fixed number of requests in flight.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -71,16 +73,17 @@ impl Connections {
     /// Runs to the end of the plan. A connection that fails or misses an answer is closed.
     pub async fn run(&mut self, plan: &Plan) -> anyhow::Result<Report> {
         let times = Times::from_now(plan);
+        // All connections share a histogram: thousands of them would not fit into the processor's caches.
+        let total = Arc::new(Mutex::new(Tally::new()));
         let mut tasks = JoinSet::new();
         for connection in self.0.drain(..) {
-            tasks.spawn(connection.run(times));
+            tasks.spawn(connection.run(times, Arc::clone(&total)));
         }
-        let mut total = Tally::new();
         let mut failed = Vec::new();
         let mut last = times.measure_from;
         while let Some(joined) = tasks.join_next().await {
             let (connection, ended, error) = joined.context("a connection's task panicked")?;
-            total.merge(&connection.tally);
+            total.lock().unanswered += connection.in_flight;
             if error.is_none() && connection.in_flight == 0 {
                 self.0.push(connection);
             }
@@ -89,7 +92,7 @@ impl Connections {
         }
         let elapsed = last.min(times.end).saturating_duration_since(times.measure_from);
         ensure!(!elapsed.is_zero(), "nothing was measured: {failed:?}");
-        Ok(total.report(elapsed, failed))
+        Ok(total.lock().report(elapsed, failed))
     }
 
     /// The requests of the last run, including those that were answered after its end.
@@ -120,23 +123,25 @@ struct Loop {
     sent_at: Vec<Option<Instant>>,
     in_flight: u64,
     sent: u64,
-    tally: Tally,
 }
 
 impl Loop {
     fn new(link: Link, requests: Requests, window: u16) -> Self {
         let sent_at = vec![None; usize::from(window)];
-        Self { link, requests, sent_at, in_flight: 0, sent: 0, tally: Tally::new() }
+        Self { link, requests, sent_at, in_flight: 0, sent: 0 }
     }
 
-    async fn run(mut self, times: Times) -> (Self, Instant, Option<anyhow::Error>) {
-        (self.tally, self.sent) = (Tally::new(), 0);
-        let ended = self.drive(times).await;
-        self.tally.unanswered = self.in_flight;
+    async fn run(
+        mut self,
+        times: Times,
+        tally: Arc<Mutex<Tally>>,
+    ) -> (Self, Instant, Option<anyhow::Error>) {
+        self.sent = 0;
+        let ended = self.drive(times, &tally).await;
         (self, Instant::now(), ended.err())
     }
 
-    async fn drive(&mut self, times: Times) -> anyhow::Result<()> {
+    async fn drive(&mut self, times: Times, tally: &Mutex<Tally>) -> anyhow::Result<()> {
         let start = Instant::now();
         for slot in 0..self.sent_at.len() {
             self.put(slot as u16, start);
@@ -152,7 +157,7 @@ impl Loop {
             let now = Instant::now();
             while let Some(packet) = self.link.arrived()? {
                 if let Some(slot) = self.requests.answered(&packet)? {
-                    self.answered(slot, now, times)?;
+                    self.answered(slot, now, times, tally)?;
                 }
             }
         }
@@ -166,12 +171,18 @@ impl Loop {
         self.sent += 1;
     }
 
-    fn answered(&mut self, slot: u16, now: Instant, times: Times) -> anyhow::Result<()> {
+    fn answered(
+        &mut self,
+        slot: u16,
+        now: Instant,
+        times: Times,
+        tally: &Mutex<Tally>,
+    ) -> anyhow::Result<()> {
         let sent = self.sent_at.get_mut(usize::from(slot)).and_then(Option::take);
         let sent = sent.with_context(|| format!("an answer for {slot}, which is not in flight"))?;
         self.in_flight -= 1;
         if now >= times.measure_from && now < times.end {
-            self.tally.record(now - sent);
+            tally.lock().record(now - sent);
         }
         if now < times.end && self.sent < times.requests_max {
             self.put(slot, now);

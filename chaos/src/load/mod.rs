@@ -3,7 +3,8 @@
 //! The closed loop ([`closed`]) measures the highest throughput: each connection keeps a window full. The open loop ([`open`])
 //! measures latency at a fixed rate, counted from when a message should have been sent. [`idle`] only connects, and [`herd`]
 //! reconnects. [`amqp`] uses AMQP, [`https`] sends single requests, and [`downloads`] fetches files. [`commands`] and [`methods`] act as back ends for
-//! [`recipients`]. [`steady`] keeps sending while the cluster changes. [`subscribers`] count what a broker delivers.
+//! [`recipients`]. [`steady`] keeps sending while the cluster changes, and [`paced`] is a large fleet that sends
+//! now and then. [`subscribers`] count what a broker delivers.
 //!
 //! The generator runs on one thread, beside the nodes that it measures. Downloads have a second one.
 
@@ -17,6 +18,7 @@ pub mod https;
 pub mod idle;
 pub mod methods;
 pub mod open;
+pub mod paced;
 pub(crate) mod payload;
 pub mod recipients;
 pub mod report;

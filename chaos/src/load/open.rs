@@ -45,8 +45,17 @@ impl Plan {
 
 /// Runs the devices 0 to `plan.connections` of `fleet` to the end of the plan.
 pub async fn run(fleet: &Fleet, plan: &Plan) -> anyhow::Result<Report> {
-    ensure!(plan.rate > 0 && plan.connections > 0, "an open loop needs a rate and connections");
     let (links, _) = idle::connect(fleet, 0..plan.connections).await?;
+    run_on(links, fleet, plan).await
+}
+
+/// The same with devices that are connected already.
+pub async fn run_on(
+    links: Vec<(usize, Link)>,
+    fleet: &Fleet,
+    plan: &Plan,
+) -> anyhow::Result<Report> {
+    ensure!(plan.rate > 0 && !links.is_empty(), "an open loop needs a rate and connections");
     let start = Instant::now() + Duration::from_millis(50);
     let measure_from = start + plan.warm_up;
     let end = measure_from + plan.duration;

@@ -90,16 +90,21 @@ impl Device {
 
     async fn send(&self, link: &mut Link, topic: &str, body: &[u8]) -> anyhow::Result<()> {
         let sent = Instant::now();
-        codec::put_publish(&mut link.out, topic, Some(1), body);
-        link.flush().await?;
-        let acknowledged = async {
-            while link.next().await? != (Packet::PubAck { id: 1 }) {}
-            anyhow::Ok(())
-        };
-        timeout(ANSWER_TIMEOUT, acknowledged).await??;
+        publish(link, topic, body).await?;
         self.seen.acked.fetch_add(1, Ordering::Relaxed);
         let took = sent.elapsed().as_micros() as u64;
         self.seen.worst_us.fetch_max(took, Ordering::Relaxed);
         Ok(())
     }
+}
+
+/// Sends one message and waits for its acknowledgement.
+pub(super) async fn publish(link: &mut Link, topic: &str, body: &[u8]) -> anyhow::Result<()> {
+    codec::put_publish(&mut link.out, topic, Some(1), body);
+    link.flush().await?;
+    let acknowledged = async {
+        while link.next().await? != (Packet::PubAck { id: 1 }) {}
+        anyhow::Ok(())
+    };
+    timeout(ANSWER_TIMEOUT, acknowledged).await?
 }

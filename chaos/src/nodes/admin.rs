@@ -60,6 +60,7 @@ impl Admin {
         layout: &Layout,
         bootstrap_token: &str,
         shard_count: u32,
+        groups: Option<u32>,
         patience: Duration,
     ) -> anyhow::Result<Self> {
         let (endpoints, nodes) = channels(layout)?;
@@ -78,6 +79,7 @@ impl Admin {
             shard_count,
             replication_factor: 0,
             owner_key: String::new(),
+            groups: groups.unwrap_or(0),
         };
         let answer = until_ok("the cluster is initialized", patience, async || {
             let request = bootstrap.request(request.clone());

@@ -72,8 +72,8 @@ impl Layout {
         Ok(file)
     }
 
-    /// Prepares a folder for a node at `setup` that joins later. Returns the folder, and the address of the node's metrics.
-    pub(super) fn write_spare(&self, setup: &NodeSetup) -> anyhow::Result<(PathBuf, SocketAddr)> {
+    /// Prepares a folder for a node at `setup` that joins later. Returns the folder, and the node's listeners.
+    pub(super) fn write_spare(&self, setup: &NodeSetup) -> anyhow::Result<(PathBuf, Ports)> {
         let home = tempfile::Builder::new().prefix("spare-").tempdir_in(&self.folder)?.keep();
         let own = Addresses::new(&ports::several(PORTS)?, setup, &home);
         let mut table = self.common(&own);
@@ -81,7 +81,7 @@ impl Layout {
         let addresses = addresses.map(|(key, address)| (key, Value::from(address.to_string())));
         extend(&mut table, "node", addresses);
         fs::write(home.join("node.toml"), table.to_string())?;
-        Ok((home, own.http))
+        Ok((home, own.ports()))
     }
 
     pub(super) fn count(&self) -> usize {
@@ -105,8 +105,7 @@ impl Layout {
     }
 
     pub(super) fn ports(&self, node: usize) -> Ports {
-        let Addresses { mqtt, mqtts, amqps, admin, http, peer, .. } = self.nodes[node];
-        Ports { mqtt, mqtts, amqps, admin, peer, http }
+        self.nodes[node].ports()
     }
 
     pub(super) fn mqtt_addresses(&self) -> Vec<SocketAddr> {
@@ -222,6 +221,11 @@ impl Addresses {
             peer: front.listener,
             shown: front.shown,
         }
+    }
+
+    fn ports(&self) -> Ports {
+        let Self { mqtt, mqtts, amqps, admin, http, peer, .. } = *self;
+        Ports { mqtt, mqtts, amqps, admin, peer, http }
     }
 }
 

@@ -44,6 +44,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub struct Shape {
     pub nodes: usize,
     pub shards: u32,
+    /// The number of Raft groups to begin with. `None`: the hub's default.
+    pub groups: Option<u32>,
 }
 
 /// Environment of nodes that seal messages after seconds, so that faults meet segments, too.
@@ -104,11 +106,20 @@ pub struct Nodes {
 impl Nodes {
     /// Starts the nodes, initializes the cluster and waits until each shard has a leader.
     pub async fn start(shape: &Shape) -> anyhow::Result<Self> {
-        Self::start_at(vec![NodeSetup::default(); shape.nodes], shape.shards).await
+        Self::start_in(vec![NodeSetup::default(); shape.nodes], shape.shards, shape.groups).await
     }
 
     /// The same, with one node at each of `setups`.
     pub async fn start_at(setups: Vec<NodeSetup>, shards: u32) -> anyhow::Result<Self> {
+        Self::start_in(setups, shards, None).await
+    }
+
+    /// The same, with the shards in this many Raft groups.
+    pub async fn start_in(
+        setups: Vec<NodeSetup>,
+        shards: u32,
+        groups: Option<u32>,
+    ) -> anyhow::Result<Self> {
         let program = program::find()?;
         let folder = TempDir::with_prefix("drover-chaos-")?;
         let layout = Layout::create(folder.path(), &setups)?;
@@ -118,7 +129,7 @@ impl Nodes {
         }
         let token =
             bootstrap_token(&layout, &mut processes).await.with_context(|| logs(&layout))?;
-        let admin = Admin::initialize(&layout, &token, shards, READY_TIMEOUT)
+        let admin = Admin::initialize(&layout, &token, shards, groups, READY_TIMEOUT)
             .await
             .with_context(|| logs(&layout))?;
         let nodes = Self { program, layout, setups, processes, admin, folder };

@@ -8,14 +8,14 @@ use anyhow::{Context as _, ensure};
 use drover_proto::admin::members_client::MembersClient;
 use drover_proto::admin::{
     CreateJoinTokenRequest, DrainNodeRequest, RebuildReplicaRequest, RemoveNodeRequest,
-    UndrainNodeRequest,
+    SplitGroupRequest, UndrainNodeRequest,
 };
 use tokio::process::Command;
 
 use super::admin::Admin;
 use super::files::Layout;
-use super::{NodeSetup, program};
-use crate::process::Process;
+use super::{NodeSetup, Ports, program};
+use crate::process::{Process, Usage};
 
 /// Longer than any attempt to join takes.
 const TOKEN_TTL_S: u32 = 300;
@@ -24,7 +24,7 @@ const TOKEN_TTL_S: u32 = 300;
 pub struct Spare {
     program: PathBuf,
     home: PathBuf,
-    http: SocketAddr,
+    ports: Ports,
     setup: NodeSetup,
     lives: u32,
     process: Option<Process>,
@@ -32,8 +32,8 @@ pub struct Spare {
 
 impl Spare {
     pub(super) fn new(layout: &Layout, setup: NodeSetup) -> anyhow::Result<Self> {
-        let (home, http) = layout.write_spare(&setup)?;
-        Ok(Self { program: program::find()?, home, http, setup, lives: 0, process: None })
+        let (home, ports) = layout.write_spare(&setup)?;
+        Ok(Self { program: program::find()?, home, ports, setup, lives: 0, process: None })
     }
 
     /// Starts a node with an empty folder, which joins with `token`. The previous node must have ended.
@@ -60,7 +60,16 @@ impl Spare {
 
     /// The address at which it serves its metrics.
     pub fn http(&self) -> SocketAddr {
-        self.http
+        self.ports.http
+    }
+
+    /// The address for devices without TLS.
+    pub fn mqtt(&self) -> SocketAddr {
+        self.ports.mqtt
+    }
+
+    pub fn usage(&self) -> anyhow::Result<Usage> {
+        self.process.as_ref().context("the node is down")?.usage()
     }
 
     /// Whether a node is running here. A node that has ended by itself is not.
@@ -128,6 +137,15 @@ impl Admin {
         self.anywhere(async |node| {
             let request = self.request(RemoveNodeRequest { number });
             MembersClient::new(node).remove_node(request).await.map(drop)
+        })
+        .await
+    }
+
+    /// Makes `shard` the first one of a new Raft group.
+    pub async fn split(&self, shard: u32) -> anyhow::Result<()> {
+        self.anywhere(async |node| {
+            let request = self.request(SplitGroupRequest { shard });
+            MembersClient::new(node).split_group(request).await.map(drop)
         })
         .await
     }

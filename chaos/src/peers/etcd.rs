@@ -3,10 +3,11 @@
 //! Two messages of etcd's gRPC API are declared here by hand. Fields that they lack are ignored.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use http::uri::PathAndQuery;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::task::JoinSet;
@@ -17,7 +18,7 @@ use tonic_prost::ProstCodec;
 
 use super::{Peer, START_TIMEOUT, until_ok};
 use crate::load::report::Tally;
-use crate::load::{Payload, Report, Sensor};
+use crate::load::{Report, Sensor, closed};
 use crate::ports;
 use crate::process::Process;
 
@@ -66,40 +67,38 @@ pub async fn start() -> anyhow::Result<Peer> {
     Ok(peer)
 }
 
-/// Runs `clients` that put sensor messages on their own keys, each as soon as its last put was answered.
-pub async fn puts(peer: &Peer, clients: usize, duration: Duration) -> anyhow::Result<Report> {
+/// Runs a client for each request that the plan keeps in flight. It puts bodies on its own keys, each as soon as the last one was
+/// answered.
+pub async fn puts(peer: &Peer, plan: &closed::Plan) -> anyhow::Result<Report> {
+    let clients = plan.connections * usize::from(plan.window);
     let connections = clients.min(CONNECTIONS_MAX);
     let channels = (0..connections)
         .map(|index| connect(peer.addresses[index % peer.addresses.len()]))
         .collect::<anyhow::Result<Vec<_>>>()?;
-    let measure_from = Instant::now() + Duration::from_secs(1);
-    let end = measure_from + duration;
+    let measure_from = Instant::now() + plan.warm_up;
+    let end = measure_from + plan.duration;
+    let total = Arc::new(Mutex::new(Tally::new()));
     let mut tasks = JoinSet::new();
     for client in 0..clients {
-        let mut grpc = channels[client % connections].clone();
+        let (mut grpc, total) = (channels[client % connections].clone(), Arc::clone(&total));
+        let mut sensor = Sensor::new(plan.payload, client);
         tasks.spawn(async move {
-            let mut tally = Tally::new();
-            let mut sensor = Sensor::new(Payload::default(), client);
-            let mut number = 0_u64;
-            loop {
-                let begin = Instant::now();
-                if begin >= end {
-                    return Ok::<_, anyhow::Error>(tally);
-                }
-                let key = format!("bench/{client}/{}", number % 1000);
+            let (mut number, mut now) = (0_u64, Instant::now());
+            while now < end {
+                let (key, begin) = (format!("bench/{client}/{}", number % 1000), now);
                 put(&mut grpc, key.into_bytes(), sensor.next_body().to_vec()).await?;
-                number += 1;
-                if begin >= measure_from {
-                    tally.record(begin.elapsed());
+                (number, now) = (number + 1, Instant::now());
+                if (measure_from..end).contains(&now) {
+                    total.lock().record(now - begin);
                 }
             }
+            anyhow::Ok(())
         });
     }
-    let mut total = Tally::new();
     while let Some(joined) = tasks.join_next().await {
-        total.merge(&joined.context("a client's task panicked")??);
+        joined.context("a client's task panicked")??;
     }
-    Ok(total.report(duration, Vec::new()))
+    Ok(total.lock().report(plan.duration, Vec::new()))
 }
 
 fn connect(address: SocketAddr) -> anyhow::Result<Grpc<Channel>> {

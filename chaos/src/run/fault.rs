@@ -19,6 +19,7 @@ use super::plan::{CLOCK_JUMP_S, Draw};
 use super::poison::Poison;
 use super::seen::Seen;
 use super::site::{POLL, Site};
+use super::split;
 use super::strangers::Siege;
 use crate::disk::{Behaviour, Kept, Sync};
 use crate::nodes::Nodes;
@@ -152,6 +153,7 @@ pub(super) async fn install(site: &Site, nodes: &mut Nodes, draw: &Draw) -> anyh
             let copying = Copying { operator: nodes.operator(node)?, shelf: site.shelf() };
             Ok(Seen::later(|over| copying.repeat(over)))
         }
+        Nemesis::Split => Ok(Seen::later(|_| split::run(nodes.admin().clone(), random))),
     }
 }
 
@@ -210,7 +212,11 @@ pub(super) async fn heal(
         Nemesis::Clock => site.set_clock(node, 0)?,
         Nemesis::Herd => site.network().cut_clients(node, false).await?,
         // The tasks of these faults end by themselves.
-        Nemesis::Member | Nemesis::Poison | Nemesis::Strangers | Nemesis::Backup => {}
+        Nemesis::Member
+        | Nemesis::Poison
+        | Nemesis::Strangers
+        | Nemesis::Backup
+        | Nemesis::Split => {}
     }
     Ok(seen)
 }

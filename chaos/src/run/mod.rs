@@ -23,6 +23,7 @@ mod poison;
 pub mod report;
 mod seen;
 mod site;
+mod split;
 mod strangers;
 mod timeline;
 
@@ -70,7 +71,8 @@ async fn run_all(
     let (mut site, left_out) = Site::prepare(plan, lab).await?;
     let mut plan = plan.clone();
     plan.nemeses.retain(|nemesis| !left_out.iter().any(|left| left.nemesis == *nemesis));
-    let mut nodes = Nodes::start_at(site.setups(), plan.workload.shards).await?;
+    let (shards, groups) = (plan.workload.shards, Some(plan.workload.groups));
+    let mut nodes = Nodes::start_in(site.setups(), shards, groups).await?;
     prepare(&plan, &mut site, &nodes).await?;
     let driven = kill::drive(&plan.workload, &mut nodes, async |nodes, begin| {
         let mut faults = Vec::new();

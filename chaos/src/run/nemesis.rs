@@ -51,6 +51,8 @@ pub enum Nemesis {
     Strangers,
     /// The cluster is backed up, again and again; after the run the last backup is restored (I-42).
     Backup,
+    /// A Raft group is split at a random shard.
+    Split,
 }
 
 /// Nemeses of one family cannot be combined, so a period has at most one of each family.
@@ -63,6 +65,7 @@ pub enum Family {
     Clients,
     /// Actions of an operator.
     Operator,
+    Groups,
     /// Comes last, because these faults may outlast the period.
     Members,
 }
@@ -78,13 +81,14 @@ pub(super) enum Need {
 }
 
 impl Family {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Process,
         Self::Network,
         Self::Disk,
         Self::Clock,
         Self::Clients,
         Self::Operator,
+        Self::Groups,
         Self::Members,
     ];
 }
@@ -109,6 +113,7 @@ impl Nemesis {
             Self::Clock => Family::Clock,
             Self::Poison | Self::Strangers => Family::Clients,
             Self::Backup => Family::Operator,
+            Self::Split => Family::Groups,
             Self::Member => Family::Members,
         }
     }
@@ -126,7 +131,8 @@ impl Nemesis {
             | Self::Herd
             | Self::Poison
             | Self::Strangers
-            | Self::Backup => Need::Nothing,
+            | Self::Backup
+            | Self::Split => Need::Nothing,
             Self::Power
             | Self::PowerAll
             | Self::HungDisk
@@ -164,7 +170,8 @@ impl Nemesis {
             | Self::Herd
             | Self::Poison
             | Self::Strangers
-            | Self::Backup => false,
+            | Self::Backup
+            | Self::Split => false,
         }
     }
 }

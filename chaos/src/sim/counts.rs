@@ -150,6 +150,9 @@ counters! {
         replicas_demoted,
         /// New replicas whose log begins with a snapshot.
         replicas_by_snapshot,
+        groups_split,
+        /// Replicas that lost shards to a split without founding the new group, because they got a snapshot instead of the entry.
+        splits_missed,
     }
 }
 
@@ -174,6 +177,8 @@ counters! {
         /// How often a node's wall clock was set, mostly to a wrong time.
         clocks_set,
         leader_changes,
+        /// Faults that were aimed at a split.
+        splits_disturbed,
     }
 }
 
@@ -238,6 +243,10 @@ counters! {
         outcasts,
         /// Stopped replicas, compared with their state when that was first seen (I-34).
         stopped_replicas,
+        /// Shards of a node's replicas, checked for a second replica that covers them.
+        spans,
+        /// Read barriers of handles that may be older than a split, compared with what was committed before them (P2).
+        barriers,
     }
 }
 

@@ -1,9 +1,11 @@
 //! Injects the faults of a run. Time is divided into periods of a few seconds, each with its own random faults or none.
 
+mod splits;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use drover_cluster::core::ids::GroupId;
+use drover_cluster::core::ids::{GroupId, ShardId};
 use drover_cluster::raft::log_record;
 use drover_cluster::storage::{Table, keys};
 use rand::Rng;
@@ -37,12 +39,19 @@ enum Act {
     Restore,
     /// Draws the next period.
     Period,
+    /// The operator wants a group split.
+    Split,
+    /// Switches a machine off for so long that it misses a split of this group.
+    Leave(u32, GroupId),
+    /// Starts a machine that was off during a split of this group.
+    Return(u32, GroupId),
 }
 
 pub(super) struct Faults {
     draw: StdRng,
     /// For kinds of faults that were added later, so that kept seeds still draw the same faults from `draw`.
     other_draw: StdRng,
+    split_draw: StdRng,
     plan: Plan,
     history: History,
     operator: Operator,
@@ -69,6 +78,7 @@ impl Faults {
         let mut faults = Self {
             draw,
             other_draw: stream(plan.seed, "other faults", 0),
+            split_draw: stream(plan.seed, "splits", 0),
             plan: plan.clone(),
             history,
             operator,
@@ -78,6 +88,9 @@ impl Faults {
             is_over: false,
         };
         faults.plan_at(now_ms, Act::Period);
+        for after_ms in &plan.splits_ms {
+            faults.plan_at(now_ms + after_ms, Act::Split);
+        }
         faults
     }
 
@@ -99,6 +112,9 @@ impl Faults {
             self.history.lock().counts.faults.syncs_failed += 1;
             self.crash(node, now_ms, sim, machines, observer);
         }
+        for birth in observer.take_births() {
+            self.disturb(birth, now_ms, sim, observer);
+        }
         while let Some(entry) = self.due.first_entry()
             && entry.key().0 <= now_ms
         {
@@ -114,10 +130,16 @@ impl Faults {
                     }
                 }
                 Act::Start(node) => self.start(node, sim),
-                Act::Rot(node) => self.rot(&machines[node as usize - 1]),
+                Act::Rot(node) => self.rot(&machines[node as usize - 1], observer),
                 Act::Restore => self.restore(sim),
                 Act::Period if self.is_over => {}
                 Act::Period => self.begin_period(now_ms, sim),
+                Act::Split => self.want_split(now_ms, observer),
+                Act::Return(node, parent) => self.bring_back(node, parent, sim, observer),
+                Act::Leave(node, parent) => {
+                    self.crash(node, now_ms, sim, machines, observer);
+                    self.keep_away(node, parent, now_ms);
+                }
             }
         }
         match self.operator.take_outside(now_ms) {
@@ -220,21 +242,25 @@ impl Faults {
 
     /// Damages some neighbouring records of one replica, as a bad block would. In the log it only damages entries: if the record
     /// with the replica's identity were lost, the node could only be replaced.
-    fn rot(&mut self, machine: &Machine) {
+    fn rot(&mut self, machine: &Machine, observer: &Observer) {
         let draw = &mut self.other_draw;
         let shard = draw.random_range(0..self.plan.shards);
-        let group = GroupId::from_number(shard + 1).expect("a plan has a few shards");
+        let shard = ShardId::new(shard, self.plan.shard_count()).expect("below the count");
+        let group = observer.group_of(shard);
         let table = Table::ALL[draw.random_range(0..Table::ALL.len())];
         let range = if table == Table::Log {
             log_record::entry_keys(group, 0..u64::MAX)
+        } else if table == Table::Group && self.down.contains(&machine.number) {
+            // Without its position, a replica that misses a split cannot tell which shards it has. The checks allow no overlap.
+            keys::stream(shard)..keys::shard(shard).end
         } else {
-            keys::all(group)
+            keys::shard(shard)
         };
         let (place, count) = (draw.random_range(0..usize::MAX), draw.random_range(1..=ROTTEN_MAX));
         let rotten = machine.disk.rot(table, &range, place, count);
         self.history.lock().counts.faults.records_rotted += rotten as u64;
         self.history.note(format_args!(
-            "fault: {rotten} records of {group} in {table:?} rot at node {}",
+            "fault: {rotten} records of shard {shard} in {table:?} rot at node {}",
             machine.number
         ));
     }

@@ -9,7 +9,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_cluster::core::ids::{GroupId, ReplicaId};
+use drover_cluster::core::ids::{GroupId, ReplicaId, ShardId};
 use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest, Sha256};
 
@@ -114,6 +114,8 @@ pub(super) struct Inner {
     pub(super) failed: BTreeMap<u32, String>,
     /// Stopped replicas that the operator knows of.
     pub(super) stopped: BTreeSet<(ReplicaId, GroupId)>,
+    /// The shards at which the operator wants a group to begin.
+    pub(super) wanted_splits: BTreeSet<ShardId>,
 }
 
 /// A running operation, and where to record its end.
@@ -145,6 +147,7 @@ impl History {
             finished: BTreeMap::new(),
             failed: BTreeMap::new(),
             stopped: BTreeSet::new(),
+            wanted_splits: BTreeSet::new(),
         };
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
@@ -285,6 +288,11 @@ impl Inner {
     pub(super) fn is_replaced(&self, device: &str, epoch: u64, begun: u64) -> bool {
         let mut opened = self.opened.get(device).into_iter().flatten();
         opened.any(|newer| newer.epoch > epoch && newer.at < begun)
+    }
+
+    /// The highest offset of a shard that was read anywhere. It is committed.
+    pub(super) fn last_read(&self, shard: u32) -> Option<u64> {
+        self.offsets.range((shard, 0)..=(shard, u64::MAX)).next_back().map(|((_, last), _)| *last)
     }
 
     /// Checks that all reads of an offset return the same message (I-2).

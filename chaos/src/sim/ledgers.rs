@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use drover_cluster::core::feedback::StoredFeedback;
-use drover_cluster::core::ids::{DeviceId, GroupId, Offset, ShardCount, ShardId};
+use drover_cluster::core::ids::{DeviceId, GroupId, Offset, ShardId};
 use drover_cluster::storage::{self, mailbox};
 
 use super::node::Machine;
@@ -18,7 +18,7 @@ pub(super) fn ledgers(
     machines: &[Machine],
     devices: &[DeviceId],
 ) -> Result<BTreeMap<String, Ledger>, storage::Error> {
-    let shards = ShardCount::new(plan.shards).expect("a plan has a few shards");
+    let shards = plan.shard_count();
     let mut ledgers = BTreeMap::new();
     for shard in shards.shards() {
         let mut longest: Vec<StoredFeedback> = Vec::new();

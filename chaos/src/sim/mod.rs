@@ -3,7 +3,7 @@
 //! [`plan`] draws a run from a seed. `node` is a machine that runs the unchanged product above its storage, and `workload` has
 //! its clients. `sockets` has devices that use MQTT, and `broker` the clients of the broker. `operator` changes the members, and
 //! `faults` injects faults. `observe` checks the disks during the run, and [`verdict`] compares what clients saw with what the
-//! disks contain at the end.
+//! disks contain at the end. [`restarts`] and [`growth`] are simulations of their own: of one node, and of many.
 //!
 //! A seed always gives the same run, event by event. Static variables of some libraries would carry over from one run to the
 //! next, so [`seeds`] starts a process for each seed.
@@ -13,6 +13,7 @@ mod broker;
 mod clock;
 mod counts;
 mod faults;
+pub mod growth;
 mod history;
 mod ledgers;
 mod mailboxes;
@@ -53,6 +54,9 @@ use verdict::{Evidence, Verdict};
 
 const TICK: Duration = Duration::from_millis(1);
 const LOOK_EVERY_MS: u64 = 500;
+/// Splits are noticed before the followers have applied them.
+const SPLITS_EVERY_MS: u64 = 10;
+const SPANS_EVERY_MS: u64 = 50;
 /// Time for creating the cluster.
 const START_MS_MAX: u64 = 60_000;
 /// Time for finishing the operator's actions after the faults.
@@ -213,8 +217,13 @@ impl Run {
             if let Some(faults) = &mut faults {
                 faults.step(now_ms, &mut self.sim, &self.machines, &mut self.observer);
             }
+            if now_ms.is_multiple_of(SPLITS_EVERY_MS) {
+                self.observer.find_splits(&self.machines);
+            }
             if now_ms.is_multiple_of(LOOK_EVERY_MS) {
                 self.observer.look(&self.machines);
+            } else if now_ms.is_multiple_of(SPANS_EVERY_MS) {
+                self.observer.check_spans(&self.machines);
             }
             if now_ms.is_multiple_of(10) && (is_done(self) || self.has_found_mutant()) {
                 return true;
@@ -236,15 +245,18 @@ impl Run {
         self.observer.is_settled(&self.operator.members())
     }
 
-    /// Whether all replicas of each group have applied the same entries. The observer checks that their states are then equal.
+    /// Whether all replicas of each group cover its shards and have applied the same entries. The observer checks that their
+    /// states are then equal.
     fn replicas_agree(&mut self) -> bool {
         let standings = self.observer.look(&self.machines);
-        self.observer.groups().all(|group| {
+        self.observer.spans().into_iter().all(|span| {
+            let group = span.group();
             let of_group = standings.get(&group);
             let hosts = self.observer.hosts(group);
             let replicas: Vec<_> = hosts.iter().map(|host| of_group?.get(host)).collect();
             let is_level = |replica: Option<&observe::Standing>| {
-                replica == replicas[0] && replica.is_some_and(|it| it.applied == it.last)
+                replica == replicas[0]
+                    && replica.is_some_and(|it| it.applied == it.last && it.span == Some(span))
             };
             !replicas.is_empty() && replicas.iter().copied().all(is_level)
         })

@@ -14,7 +14,7 @@ use drover_cluster::core::change::{Condition, DeviceSpec, Refusal};
 use drover_cluster::core::definitions::Kind;
 use drover_cluster::core::device::{Authentication, Key, Status};
 use drover_cluster::core::document::Object;
-use drover_cluster::core::ids::{DeviceId, GroupId, NodeId};
+use drover_cluster::core::ids::{DeviceId, GroupId, NodeId, ShardId};
 use drover_cluster::core::meta::Member;
 use drover_cluster::core::shard::retention::Retention;
 use drover_cluster::hub::initial::Initialization;
@@ -220,6 +220,7 @@ impl Machine {
         let initialization = Initialization {
             members: members.collect(),
             shard_count: self.plan.shards,
+            groups: self.plan.groups,
             replication_factor: REPLICATION_FACTOR,
             owner_key: None,
         };
@@ -287,8 +288,7 @@ pub(super) fn spec() -> DeviceSpec {
 
 /// Ids of all devices: first those that run on the nodes, with some in every shard, and then those that use MQTT.
 pub(super) fn devices(plan: &Plan) -> Vec<DeviceId> {
-    use drover_cluster::core::ids::{ShardCount, ShardId};
-    let shards = ShardCount::new(plan.shards).expect("a plan has a few shards");
+    let shards = plan.shard_count();
     let each = plan.devices.div_ceil(plan.shards as usize);
     let mut chosen = Vec::new();
     let mut of_shard: BTreeMap<u32, usize> = BTreeMap::new();

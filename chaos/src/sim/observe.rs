@@ -1,8 +1,10 @@
 //! Reads the disks of all nodes during a run: their logs, what they have applied, and their votes.
 //!
-//! This file reads, and [`claims`] checks. The simulation is paused during a look, so all nodes are seen at the same instant.
+//! This file reads, and [`claims`] and [`spans`] check. The simulation is paused during a look, so all nodes are seen at the same
+//! instant.
 
 mod claims;
+mod spans;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,11 +12,12 @@ use std::hash::Hasher;
 
 use bytes::Bytes;
 use drover_cluster::core::ids::{
-    CutCount, GroupId, NodeId, Offset, ReplicaId, ShardCount, ShardId,
+    CutCount, GroupId, NodeId, Offset, ReplicaId, ShardCount, ShardId, Span,
 };
 use drover_cluster::core::message::{Sources, StoredMessage};
 use drover_cluster::core::meta::Meta;
 use drover_cluster::raft::log_record::{self, Mark};
+use drover_cluster::raft::stored_span;
 use drover_cluster::raft::types::{EntryPayload, membership_from_record};
 use drover_cluster::storage::segments::SealState;
 use drover_cluster::storage::simulated::{SimulatedDisk, SimulatedStorage};
@@ -23,6 +26,8 @@ use drover_cluster::storage::{self, Order, ScanLimit, Storage, Table, keys, stat
 use drover_proto::record;
 
 use self::claims::{Claims, Tail};
+pub(super) use self::spans::Birth;
+use self::spans::Spans;
 use self::voters::Voters;
 use super::history::History;
 use super::network::Directory;
@@ -39,8 +44,9 @@ pub(super) struct Observer {
     plan: Plan,
     directory: Directory,
     claims: Claims,
+    spans: Spans,
     seen: BTreeMap<(ReplicaId, GroupId), Seen>,
-    sums: BTreeMap<(ReplicaId, GroupId), StreamSum>,
+    sums: BTreeMap<(ReplicaId, GroupId, ShardId), StreamSum>,
     /// Replicas that were added after their group was created.
     arrived: BTreeSet<(ReplicaId, GroupId)>,
     /// Stopped replicas, in the state in which they were first seen stopped.
@@ -52,10 +58,10 @@ pub(super) struct Observer {
 }
 
 /// How far a replica was already checked.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 struct Seen {
     applied: u64,
-    offset: u64,
+    offsets: BTreeMap<ShardId, u64>,
 }
 
 /// A group's replica on a machine.
@@ -72,6 +78,8 @@ pub(super) struct Standing {
     pub(super) applied: u64,
     pub(super) last: u64,
     pub(super) state: u64,
+    /// `None` until it has applied an entry.
+    pub(super) span: Option<Span>,
 }
 
 /// The replicas of each group, by node.
@@ -83,6 +91,7 @@ impl Observer {
         let (plan, seen, arrived) = (plan.clone(), BTreeMap::new(), BTreeSet::new());
         let (stopped, sums, imported) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Self {
+            spans: Spans::new(history.clone(), plan.shard_count()),
             history,
             plan,
             directory,
@@ -96,27 +105,43 @@ impl Observer {
         }
     }
 
-    pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
-        (0..=self.plan.shards).filter_map(GroupId::from_number)
+    /// All groups, according to the newest state of the cluster.
+    pub(super) fn spans(&self) -> Vec<Span> {
+        self.meta.iter().flat_map(Meta::spans).chain([Span::from(GroupId::Meta)]).collect()
     }
 
-    /// The machines with replicas of a group, according to the newest state of the cluster.
+    pub(super) fn group_of(&self, shard: ShardId) -> GroupId {
+        GroupId::Shard(self.meta.as_ref().map_or(shard, |meta| meta.group_of(shard)))
+    }
+
+    pub(super) fn leader(&self, group: GroupId) -> Option<u32> {
+        self.claims.leader(group)
+    }
+
+    /// The splits that were applied since the last call.
+    pub(super) fn take_births(&mut self) -> Vec<Birth> {
+        std::mem::take(&mut self.spans.births)
+    }
+
+    /// The machines with replicas of a group or shard, according to the newest state of the cluster.
     pub(super) fn hosts(&self, group: GroupId) -> BTreeSet<u32> {
         let Some(meta) = &self.meta else { return BTreeSet::new() };
         let nodes: Vec<NodeId> = match group {
             GroupId::Meta => meta.members.keys().copied().collect(),
-            GroupId::Shard(shard) => meta.placement.get(&shard).cloned().unwrap_or_default(),
+            GroupId::Shard(shard) => meta.placed(shard).to_vec(),
         };
         nodes.into_iter().filter_map(|node| self.directory.machine(node)).collect()
     }
 
-    /// Whether these machines are the members, no move is running, and every shard has all its replicas, which are its voters.
+    /// Whether these machines are the members, nothing moves or splits, and every group has all its replicas as its voters.
     pub(super) fn is_settled(&self, machines: &BTreeSet<u32>) -> bool {
         let Some(meta) = &self.meta else { return false };
         let membership = &meta.membership;
         let is_at_rest = membership.moves.is_empty()
             && membership.departures.is_empty()
             && !membership.is_paused
+            && !meta.is_splitting()
+            && self.spans.groups().iter().eq(meta.placement.keys())
             && self.hosts(GroupId::Meta) == *machines;
         is_at_rest
             && meta.placement.iter().all(|(shard, placed)| {
@@ -141,15 +166,32 @@ impl Observer {
         self.sums.clear();
     }
 
+    /// Notices splits. It reads only a few records, so it can be called often. Errors are left to the next look.
+    pub(super) fn find_splits(&mut self, machines: &[Machine]) {
+        for machine in machines {
+            self.spans.find_new(machine.number, &machine.disk.inspect()).ok();
+        }
+    }
+
+    /// Checks for replicas that overlap, which may end before the next look.
+    pub(super) fn check_spans(&mut self, machines: &[Machine]) {
+        for machine in machines {
+            self.spans.check(machine.number, &machine.disk.inspect()).ok();
+        }
+    }
+
     /// Reads all nodes. A failed disk shows only what is durable on it.
     pub(super) fn look(&mut self, machines: &[Machine]) -> Standings {
         let mut standings = Standings::new();
         let mut tails: BTreeMap<(GroupId, u32), Tail> = BTreeMap::new();
+        self.check_spans(machines);
         for machine in machines {
             let Some(node) = self.directory.node(machine.number) else { continue };
             let storage = machine.disk.inspect();
             self.look_at_meta(&storage);
-            for group in self.groups() {
+            self.spans.check_uncovered(machine.number, &storage).ok();
+            // Any shard may be the first of a group that the meta state does not show yet.
+            for group in (0..=self.plan.shards).filter_map(GroupId::from_number) {
                 match self.look_at(machine, node, &storage, group) {
                     Ok((standing, tail)) => {
                         tails.insert((group, machine.number), tail);
@@ -216,44 +258,52 @@ impl Observer {
         let stored = decoded::<record::Applied>(state::applied(storage, group)?)?;
         let stored = stored.unwrap_or_default();
         let applied = stored.last.as_ref().map_or(0, |last| last.index);
-        let before = self.seen.get(&(replica, group)).copied().unwrap_or_default();
-        self.claims.see_applied(machine, group, before.applied, applied);
-        let (last, tail) = self.look_at_log(place, storage, before.applied, applied, imported)?;
+        let before = self.seen.get(&(replica, group)).map_or(0, |seen| seen.applied);
+        self.claims.see_applied(machine, group, before, applied);
+        let (last, tail) = self.look_at_log(place, storage, before, applied, imported)?;
+        let position = format!("{:?}", (&stored.last, &stored.membership_at, &stored.membership));
         self.look_at_voters(place, stored)?;
         self.look_at_leadership(machine, storage, group)?;
-        let state = self.state_hash(replica, storage, group)?;
+        let span = stored_span(storage, group)?;
+        let mut state = 0_u64;
+        // A replica that has moved in after a split replays the log for fewer shards, so each shard is compared by itself.
+        for part in span.into_iter().flat_map(parts) {
+            let records = self.state_hash(place, storage, part)?;
+            let of_part = hash([position.as_bytes(), &records.to_be_bytes()[..]]);
+            self.claims.see_state(machine, part, applied, of_part);
+            self.look_at_stream(place, storage, part)?;
+            state = state.wrapping_add(of_part);
+        }
         self.history.lock().mix(&state.to_be_bytes());
-        self.claims.see_state(machine, group, applied, state);
-        let offset = self.look_at_stream(machine, storage, group, before.offset)?;
-        self.seen.insert((replica, group), Seen { applied, offset });
-        let standing = Standing { applied, last, state };
+        self.seen.entry((replica, group)).or_default().applied = applied;
+        let standing = Standing { applied, last, state, span };
         self.look_at_stopped(place, &standing);
         Ok((standing, tail))
     }
 
-    /// A hash of everything that a replica has applied. Replicas seal at their own pace, so their streams are compared as readers
-    /// see them. `samples` checks their rollups.
+    /// A hash of everything that a replica has applied to one shard, or to the meta state. Replicas seal at their own pace, so
+    /// their streams are compared as readers see them. `samples` checks their rollups.
     fn state_hash(
         &mut self,
-        replica: ReplicaId,
+        Place { replica, group, .. }: Place,
         storage: &SimulatedStorage,
-        group: GroupId,
+        part: GroupId,
     ) -> Result<u64, storage::Error> {
         let mut records = Vec::new();
         let is_of_stream = |table| {
             matches!(table, Table::Stream | Table::History | Table::Segment | Table::Rollup)
         };
         for table in Table::APPLIED.into_iter().filter(|table| !is_of_stream(*table)) {
-            records.extend(storage.scan(
-                table,
-                keys::all(group),
-                Order::Ascending,
-                ScanLimit::NONE,
-            )?);
+            let mut found =
+                storage.scan(table, keys::all(part), Order::Ascending, ScanLimit::NONE)?;
+            if table == Table::Group {
+                found.retain(|(key, _)| key[..] != keys::applied(part)[..]);
+            }
+            records.extend(found);
         }
         let mut messages = 0;
-        if let GroupId::Shard(shard) = group {
-            let sum = self.sums.entry((replica, group)).or_default();
+        if let GroupId::Shard(shard) = part {
+            let sum = self.sums.entry((replica, group, shard)).or_default();
             sum.update(storage, shard)?;
             messages = sum.messages;
         }
@@ -331,8 +381,10 @@ impl Observer {
         }
         let purged = storage.get(Table::Log, &log_record::mark_key(group, Mark::Purged))?;
         let purged = decoded::<record::LogId>(purged)?.map_or(0, |id| id.index);
-        self.note_arrival(place, purged);
         let last = previous.map_or(0, |(index, _)| index).max(purged);
+        if last > 0 {
+            self.note_arrival(place, purged > 0 && imported > 0);
+        }
         // Entries from the previous look may have been purged since.
         let mut end = last.max(from);
         let known = self.imported.entry((machine, group)).or_default();
@@ -347,9 +399,9 @@ impl Observer {
     }
 
     /// Counts replicas that were added later and got the start of their log as a snapshot.
-    fn note_arrival(&mut self, place: Place, purged: u64) {
+    fn note_arrival(&mut self, place: Place, is_by_snapshot: bool) {
         let is_founder = place.replica.incarnation() == 0 && place.machine <= self.plan.nodes;
-        if !is_founder && self.arrived.insert((place.replica, place.group)) && purged > 0 {
+        if !is_founder && self.arrived.insert((place.replica, place.group)) && is_by_snapshot {
             self.history.lock().counts.operator.replicas_by_snapshot += 1;
         }
     }
@@ -388,30 +440,36 @@ impl Observer {
         }
     }
 
-    /// Checks new messages of the stream and returns its end.
+    /// Checks new messages of a stream. After a split it reads all again, so an offset that has moved is found.
     fn look_at_stream(
-        &self,
-        node: u32,
+        &mut self,
+        Place { machine, replica, group }: Place,
         storage: &SimulatedStorage,
-        group: GroupId,
-        from: u64,
-    ) -> Result<u64, storage::Error> {
-        let GroupId::Shard(shard) = group else { return Ok(0) };
-        let page = stream::read(storage, shard, Offset::new(from), PAGE)?;
+        part: GroupId,
+    ) -> Result<(), storage::Error> {
+        let GroupId::Shard(shard) = part else { return Ok(()) };
+        let from = self.seen.entry((replica, group)).or_default().offsets.entry(shard).or_default();
+        let page = stream::read(storage, shard, Offset::new(*from), PAGE)?;
+        *from = page.next.get();
         let mut history = self.history.lock();
-        let reader = format!("node {node}");
+        let reader = format!("node {machine}");
         for stored in &page.messages {
             let hash = message_hash(stored);
             history.read_offset(shard.number(), stored.offset.get(), hash, &reader);
         }
-        Ok(page.next.get())
+        Ok(())
     }
 
-    /// The committed entries of a shard; `None` if some are missing, because a log was truncated before it was read.
-    pub(super) fn log(&self, shard: u32) -> Option<Vec<Bytes>> {
-        let group = GroupId::from_number(shard + 1)?;
-        self.claims.log(group)
+    /// The committed entries of a group; `None` if some are missing, because a log was truncated before it was read.
+    pub(super) fn log(&self, first: ShardId) -> Option<Vec<Bytes>> {
+        let begins = self.spans.split_index(first).map(|index| index + 1);
+        self.claims.log(GroupId::Shard(first), begins)
     }
+}
+
+/// The meta group, or each shard of a group under the name that it would have as a group.
+fn parts(span: Span) -> impl Iterator<Item = GroupId> {
+    std::iter::once(span.group()).chain(span.shards().skip(1).map(GroupId::Shard))
 }
 
 /// The identity of a node's replica, from the record beside its log.

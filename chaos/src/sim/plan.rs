@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use drover_cluster::core::ids::ShardCount;
 use drover_cluster::raft::groups::Timing;
 use drover_cluster::storage::simulated::Behaviour;
 use rand::rngs::StdRng;
@@ -11,6 +12,9 @@ use super::orders::{Order, SPARES, draw_orders, with_empty_disks};
 
 /// Simulated time with faults. Most bugs show within seconds, so more seeds find more than longer runs.
 const FAULTS_MS: u64 = 25_000;
+
+/// How often the operator splits a group, if there is one with several shards.
+const SPLITS: usize = 2;
 
 /// The share of runs that change the cluster's members.
 const MEMBERSHIP_CHANGES: f64 = 0.6;
@@ -47,6 +51,10 @@ pub struct Plan {
     /// Number of all machines. The others join later or never.
     pub machines: u32,
     pub shards: u32,
+    /// Number of Raft groups at the start. `None`: as many as the nodes need.
+    pub groups: Option<u32>,
+    /// When the operator splits a group, in milliseconds after the faults begin. Groups also split when nodes join.
+    pub splits_ms: Vec<u64>,
     pub devices: usize,
     /// Number of devices that use MQTT over sockets.
     pub socket_devices: usize,
@@ -120,8 +128,13 @@ impl Plan {
         let mut clock = stream(seed, "clocks", 0);
         let wrong_clock = clock.random_bool(WRONG_CLOCK).then(|| clock.random_range(1..=nodes));
         let rotting = (may_rot && rot.random_bool(ROT)).then(|| rot.random_range(1..=nodes));
+        let shards = draw.random_range(3..=5);
+        let mut groups = stream(seed, "groups", 0);
         Self {
             seed,
+            shards,
+            groups: [None, None, None, Some(1), Some(2), Some(shards)][groups.random_range(0..6)],
+            splits_ms: (0..SPLITS).map(|_| groups.random_range(0..FAULTS_MS * 3 / 4)).collect(),
             socket_devices,
             rotting,
             wrong_clock,
@@ -132,7 +145,6 @@ impl Plan {
             timing: TIMINGS[cadence.random_range(0..TIMINGS.len())],
             period_ms_max: [3_000, 6_000, 10_000][cadence.random_range(0..3)],
             quiet: [0.0, 0.25, 0.5][cadence.random_range(0..3)],
-            shards: draw.random_range(2..=4),
             devices: draw.random_range(4..=8),
             faults_ms: FAULTS_MS,
             disk: Behaviour {
@@ -146,6 +158,10 @@ impl Plan {
             faults,
             lock_ms: [2_000, LOCK_MS_NEVER][draw.random_range(0..2)],
         }
+    }
+
+    pub(super) fn shard_count(&self) -> ShardCount {
+        ShardCount::new(self.shards).expect("a plan has a few shards")
     }
 
     /// Whether campaigns and jobs run, on devices of their own.
@@ -193,6 +209,7 @@ mod tests {
             assert!(plans.iter().any(|plan| plan.faults.contains(&fault)), "{fault:?}");
         }
         assert!(plans.iter().any(|plan| plan.nodes == 5));
+        assert!(plans.iter().any(|plan| plan.groups == Some(plan.shards)));
         assert!(plans.iter().any(|plan| plan.timing == Timing::default()));
         assert!(plans.iter().any(|plan| plan.orders.is_empty()));
         let is_replaced = |order: &Order| matches!(order, Order::Join { replaces: Some(_), .. });

@@ -130,8 +130,13 @@ impl Machine {
         let is_new = self.state.borrow().sent.is_empty();
         if is_new {
             let members = [(node, member(1))].into();
-            let single =
-                Initialization { members, shard_count: 1, replication_factor: 1, owner_key: None };
+            let single = Initialization {
+                members,
+                shard_count: 1,
+                groups: None,
+                replication_factor: 1,
+                owner_key: None,
+            };
             cluster.initialize(single).await?;
         }
         while cluster.ready().is_err() {

@@ -8,7 +8,7 @@ use drover_cluster::storage::buckets::Chart;
 use drover_cluster::storage::readings::Subject;
 use drover_cluster::storage::{self, Order, Storage, rollups};
 use drover_core::document::Value;
-use drover_core::ids::{DeviceId, GroupId, LogTime, ShardCount, ShardId};
+use drover_core::ids::{DeviceId, GroupId, LogTime, ShardId};
 use drover_core::message::StoredMessage;
 use drover_core::query::Segment;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
@@ -25,7 +25,7 @@ pub(super) fn check(
     evidence: &mut Evidence<'_>,
     streams: &BTreeMap<u32, Vec<StoredMessage>>,
 ) -> Vec<Violation> {
-    let shards = ShardCount::new(evidence.plan.shards).expect("a plan has a few shards");
+    let shards = evidence.plan.shard_count();
     let mut violations = Vec::new();
     for device in evidence.devices.iter().filter(|device| speaks_mqtt(device.as_str())) {
         let shard = ShardId::of(device, shards);

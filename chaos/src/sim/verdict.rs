@@ -8,14 +8,14 @@ use drover_cluster::core::change::{Change, DeviceChange};
 use drover_cluster::core::cluster_time::APART_MS_MAX;
 use drover_cluster::core::document::{Object, Value};
 use drover_cluster::core::event::Event;
-use drover_cluster::core::ids::{DeviceId, SessionEpoch, ShardCount, ShardId};
+use drover_cluster::core::ids::{DeviceId, SessionEpoch, ShardId};
 use drover_cluster::core::message::{Source, StoredMessage};
 use drover_cluster::core::operations::{PatchReported, UpdateTwin};
 use drover_cluster::raft::log_record;
 use drover_cluster::raft::types::{EntryPayload, Proposal};
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::{notifications, record};
-use drover_core::change::Batch;
+use drover_core::change::GroupEntry;
 use serde::{Deserialize, Serialize};
 
 use super::clock::{EPOCH_MS, SET_EVERY};
@@ -175,8 +175,7 @@ pub(super) fn copy_of(stored: &StoredMessage) -> Option<StoredCopy> {
 }
 
 fn shard_of(plan: &Plan, device: &DeviceId) -> u32 {
-    let shards = ShardCount::new(plan.shards).expect("a plan has a few shards");
-    ShardId::of(device, shards).number()
+    ShardId::of(device, plan.shard_count()).number()
 }
 
 fn device_histories(plan: &Plan, history: &Inner, devices: &[DeviceId]) -> Vec<DeviceHistory> {
@@ -377,13 +376,12 @@ type Logged = BTreeSet<(String, Section, u64)>;
 
 fn logged(plan: &Plan, observer: &Observer) -> Option<Logged> {
     let mut logged = Logged::new();
-    for shard in 0..plan.shards {
-        for value in observer.log(shard)? {
+    for first in plan.shard_count().shards() {
+        for value in observer.log(first)? {
             let entry = log_record::decode_entry(0, value).ok()?;
             let EntryPayload::Normal(Proposal(bytes)) = entry.payload else { continue };
-            logged.extend(
-                record::decode::<Batch>(bytes).ok()?.changes.into_iter().filter_map(written),
-            );
+            let changes = record::decode::<GroupEntry>(bytes).ok()?.changes;
+            logged.extend(changes.into_iter().filter_map(written));
         }
     }
     Some(logged)

@@ -118,6 +118,8 @@ pub fn merge(target: &mut Object, patch: &Object) {
             merge_member(target, key, patch);
         } else if *value == Value::Null {
             target.remove(key);
+        } else if let Some(known) = target.get_mut(key) {
+            known.clone_from(value);
         } else {
             target.insert(key.clone(), value.clone());
         }

@@ -3,6 +3,7 @@
 //! Fields are private: a value exists only if it is valid.
 
 mod composed;
+mod span;
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -13,6 +14,8 @@ use std::sync::Arc;
 use minicbor::{Decode, Encode};
 
 use crate::encoding::encoded_as;
+
+pub use span::Span;
 
 /// Why a text is not an id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -169,12 +172,14 @@ encoded_as!(ShardCount, u32, |count| count.get(), Self::new);
 
 impl ShardCount {
     pub const MAX: u32 = 4096;
+    /// Enough for about 30 nodes, and as many partitions as Azure IoT Hub has at the most.
+    pub const DEFAULT: Self = Self(NonZeroU32::new(32).expect("not zero"));
 
     pub fn new(count: u32) -> Option<Self> {
         NonZeroU32::new(count).filter(|count| count.get() <= Self::MAX).map(Self)
     }
 
-    pub fn get(self) -> u32 {
+    pub const fn get(self) -> u32 {
         self.0.get()
     }
 
@@ -241,7 +246,8 @@ impl fmt::Display for StoreId {
     }
 }
 
-/// A Raft group: the meta group, which keeps what the whole cluster must agree on, or the group of one shard.
+/// A Raft group: the meta group, which keeps what the whole cluster must agree on, or a group of shards. That is named after
+/// the first of its shards; [`Span`] has all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum GroupId {
     Meta,

@@ -26,7 +26,7 @@ pub mod rules;
 pub mod secret;
 pub mod shard;
 
-pub use meta::{access, leaders, level, membership, moves, placement};
+pub use meta::{access, leaders, level, membership, moves, placement, splits};
 pub use shard::{
     alarm, change, delivery, device, event, feedback, job, mailbox, message, method, module,
     operations, presence, provisioning, run, shard_operations, shares, source_limits, stream,

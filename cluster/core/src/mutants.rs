@@ -57,6 +57,16 @@ named! {
         WillTwice = "will-twice",
         /// A subscriber gets all that its filter matches, whatever its grants are (S-6).
         DeliveryUnchecked = "delivery-unchecked",
+        /// Apply does not replace a twin that a device's actor holds (P2).
+        HeldTwinStays = "held-twin-stays",
+        /// A replica that has missed a split founds the new group without its records (P1).
+        ChildFoundedEmpty = "child-founded-empty",
+        /// The group that a split makes starts on a node whose replica of the parent still covers its keys (P1).
+        ChildBesideParent = "child-beside-parent",
+        /// A group applies changes of shards that a split has taken from it (P1).
+        ParentAppliesForChild = "parent-applies-for-child",
+        /// A leader reads a shard that a split has taken from its group (P2).
+        ReadOutsideSpan = "read-outside-span",
     }
 }
 

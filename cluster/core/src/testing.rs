@@ -208,7 +208,7 @@ pub(crate) fn cluster(nodes: u32) -> Meta {
         name: String::new(),
         shard_count,
         replication_factor,
-        placement: placement::plan(shard_count, replicas, &members, &BTreeMap::new()),
+        placement: placement::plan(shard_count.shards(), replicas, &members, &BTreeMap::new()),
         members,
         membership: Membership::default(),
         levels: Levels::default(),

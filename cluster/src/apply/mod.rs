@@ -5,6 +5,8 @@
 mod broker;
 mod chunk;
 pub mod definitions;
+pub(crate) mod group;
+pub(crate) mod held;
 mod mailbox;
 pub(crate) mod meta;
 mod mutant;

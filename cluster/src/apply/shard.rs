@@ -12,9 +12,10 @@ use drover_core::stream::Stream;
 use tokio::sync::watch;
 
 use super::chunk::{self, ChunkBuilder, Origin};
-use super::response::Response;
+use super::held::Feed;
+use super::response::Applied;
 use super::stream_tail::Publisher;
-use super::view::View;
+use super::view::ShardView;
 use super::working_set::WorkingSet;
 use super::{broker, mailbox, mutant, thinning};
 use crate::storage::broker::{Ledger, Name};
@@ -39,21 +40,25 @@ pub(crate) struct ShardState {
     reuse: Reuse,
     stream_end: watch::Sender<Offset>,
     tail: Publisher,
+    held: Feed,
 }
 
 impl ShardState {
     /// The state is empty until [`Self::load`].
-    pub(crate) fn new(storage: Arc<dyn Storage>, shard: ShardId) -> (Self, View) {
+    pub(crate) fn new(storage: Arc<dyn Storage>, shard: ShardId) -> (Self, ShardView) {
         let (stream_end, end) = watch::channel(Offset::default());
         let (tail, readers) = Publisher::new();
         let (records, stream) = (WorkingSet::new(Arc::clone(&storage), shard), Stream::default());
         let (ledger, writes, reuse) = (Ledger::new(&storage, shard), Vec::new(), Reuse::default());
+        let held = Feed::default();
+        let view = ShardView { stream_end: end, tail: readers, held: held.held() };
         let state =
-            Self { shard, storage, records, ledger, stream, writes, reuse, stream_end, tail };
-        (state, View { stream_end: end, tail: readers, ..View::default() })
+            Self { shard, storage, records, ledger, stream, writes, reuse, stream_end, tail, held };
+        (state, view)
     }
 
     pub(crate) fn load(&mut self) -> Result<(), Error> {
+        self.held.clear();
         self.records = WorkingSet::new(Arc::clone(&self.storage), self.shard);
         self.stream = state::stream(&*self.storage, self.shard)?;
         self.publish();
@@ -64,40 +69,33 @@ impl ShardState {
         self.writes.len() + self.ledger.unstored_writes()
     }
 
-    /// Stores the collected writes in one batch with the applied `position`, then publishes the state.
-    pub(crate) fn commit(&mut self, position: Write) -> Result<(), Error> {
-        let mut writes = std::mem::take(&mut self.writes);
-        self.records.write(&mut writes);
+    /// Adds the collected writes to a batch. Call [`Self::stored`] once that is written.
+    pub(crate) fn take_writes(&mut self, writes: &mut Vec<Write>) {
+        let first = writes.len();
+        writes.append(&mut self.writes);
+        self.records.write(writes);
         writes.extend(self.ledger.take_writes());
         let (key, value) = (keys::stream(self.shard), record::encode(&self.stream));
         writes.push(Write::Put { table: Table::Group, key, value });
-        if is_planted(Mutation::AppliedIndexOutsideBatch) {
-            self.storage.write(storage::Batch { writes: std::mem::take(&mut writes) })?;
-        }
-        writes.push(position);
-        self.storage.write(storage::Batch { writes })?;
+        self.held.storing(&writes[first..]);
+    }
+
+    /// Publishes the state.
+    pub(crate) fn stored(&mut self) {
         self.records.settle();
         self.reuse = Reuse::default();
         self.publish();
-        Ok(())
     }
 
     fn publish(&mut self) {
+        self.held.stored();
         self.tail.publish();
         let next = self.stream.next;
         self.stream_end.send_if_modified(|seen| std::mem::replace(seen, next) != next);
     }
 
-    /// Whether the batch reads the chunks of earlier entries. Then those must be committed before it is applied.
-    pub(crate) fn reads_chunks(batch: &Batch) -> bool {
-        batch.changes.iter().any(|change| match change {
-            Change::Stream(change) => change.facts().reads_chunks,
-            Change::Device(..) => false,
-        })
-    }
-
     /// `bytes`: the size of the log entry.
-    pub(crate) fn apply(&mut self, batch: Batch, bytes: usize) -> Result<Response, Error> {
+    pub(crate) fn apply(&mut self, batch: Batch, bytes: usize) -> Result<Applied, Error> {
         let before = self.stream.at;
         let mut at = self.stream.advance(batch.at);
         if is_planted(Mutation::LocalClock) {
@@ -120,7 +118,7 @@ impl ShardState {
         if let Some(chunk) = chunk.finish(self.shard, &mut self.writes) {
             self.tail.add(chunk, bytes);
         }
-        Ok(Response::Shard { outcomes, effects })
+        Ok(Applied { outcomes, effects })
     }
 
     /// Applies a shard operation together with its changes of devices.

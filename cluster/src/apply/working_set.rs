@@ -17,8 +17,8 @@ use drover_core::shard::{Lazy, Records, needs_commands};
 use crate::storage::{Error, Storage, Table, Write, keys, mailbox, registrations, rules, state};
 use crate::wire::record;
 
-/// Size limit of one group's cache, in bytes of encoded records. An active device needs about 200.
-const CACHE_BYTES_MAX: usize = 512 * 1024;
+/// Size limit of one shard's cache. An active device needs about a kilobyte.
+const CACHE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 const FETCHED: &str = "it was there or has just been put there";
 
@@ -29,17 +29,18 @@ const COMMAND_BYTES: usize = 320;
 pub(crate) struct WorkingSet {
     storage: Arc<dyn Storage>,
     shard: ShardId,
-    touched: BTreeMap<DeviceId, Loaded>,
+    touched: BTreeMap<DeviceId, Box<Loaded>>,
     cache: Cache,
 }
 
-/// The loaded records of one device.
+/// The loaded records of one device. They are boxed, because each entry moves them out of the cache and back.
 #[derive(Debug, Default)]
 struct Loaded {
     records: Records,
     is_will_stored: bool,
-    /// Stored size of the records.
-    bytes: usize,
+    /// Stored sizes of the records.
+    device_bytes: usize,
+    twin_bytes: usize,
 }
 
 impl WorkingSet {
@@ -65,6 +66,9 @@ impl WorkingSet {
         records.owner = Lazy::stored(owner);
         if facts.twin {
             records.twin.load(|| state::twin(storage, shard, id))?;
+            if loaded.twin_bytes == 0 {
+                loaded.twin_bytes = records.twin.as_ref().map_or(0, record::size);
+            }
         }
         if facts.alarms {
             records.alarms.load(|| rules::alarms(storage, shard, id).map(Some))?;
@@ -96,14 +100,14 @@ impl WorkingSet {
     /// The records of a device that have been loaded so far.
     fn loaded(&mut self, id: &DeviceId) -> Result<&mut Loaded, Error> {
         self.fetch(id)?;
-        Ok(self.touched.get_mut(id).expect(FETCHED))
+        Ok(self.touched.get_mut(id).expect(FETCHED).as_mut())
     }
 
     fn fetch(&mut self, id: &DeviceId) -> Result<(), Error> {
         if !self.touched.contains_key(id) {
             let loaded = match self.cache.take(id) {
                 Some(loaded) => loaded,
-                None => self.read_device(id)?,
+                None => Box::new(self.read_device(id)?),
             };
             self.touched.insert(id.clone(), loaded);
         }
@@ -113,17 +117,18 @@ impl WorkingSet {
     fn read_device(&self, id: &DeviceId) -> Result<Loaded, Error> {
         let device = Lazy::stored(state::device(&*self.storage, self.shard, id)?);
         let records = Records { device, ..Records::default() };
-        Ok(Loaded { is_will_stored: has_will(&records), records, ..Loaded::default() })
+        let device_bytes = records.device.as_ref().map_or(0, record::size);
+        Ok(Loaded { is_will_stored: has_will(&records), records, device_bytes, twin_bytes: 0 })
     }
 
     /// Adds the writes of all records that were changed.
     pub(crate) fn write(&mut self, writes: &mut Vec<Write>) {
         for (id, loaded) in &mut self.touched {
-            let key = keys::device(self.shard, id);
+            let key = || keys::device(self.shard, id);
             if loaded.records.device.take_changed() {
                 let value = loaded.records.device.as_ref().map(record::encode);
-                loaded.bytes = value.as_ref().map_or(0, bytes::Bytes::len);
-                writes.push(Write::set(Table::Device, key.clone(), value));
+                loaded.device_bytes = value.as_ref().map_or(0, bytes::Bytes::len);
+                writes.push(Write::set(Table::Device, key(), value));
             }
             let is_kept = has_will(&loaded.records);
             let was_stored = mem::replace(&mut loaded.is_will_stored, is_kept);
@@ -133,8 +138,8 @@ impl WorkingSet {
             }
             if loaded.records.twin.take_changed() {
                 let value = loaded.records.twin.as_ref().map(record::encode);
-                loaded.bytes += value.as_ref().map_or(0, bytes::Bytes::len);
-                writes.push(Write::set(Table::Twin, key, value));
+                loaded.twin_bytes = value.as_ref().map_or(0, bytes::Bytes::len);
+                writes.push(Write::set(Table::Twin, key(), value));
             }
             if loaded.records.remote.take_changed() {
                 writes.push(registrations::write_remote(
@@ -211,13 +216,13 @@ fn load_all(
 /// used since then are dropped.
 #[derive(Debug, Default)]
 struct Cache {
-    younger: HashMap<DeviceId, Loaded>,
-    older: HashMap<DeviceId, Loaded>,
+    younger: HashMap<DeviceId, Box<Loaded>>,
+    older: HashMap<DeviceId, Box<Loaded>>,
     younger_bytes: usize,
 }
 
 impl Cache {
-    fn take(&mut self, id: &DeviceId) -> Option<Loaded> {
+    fn take(&mut self, id: &DeviceId) -> Option<Box<Loaded>> {
         if let Some(loaded) = self.younger.remove(id) {
             self.younger_bytes -= weight(id, &loaded);
             return Some(loaded);
@@ -225,7 +230,7 @@ impl Cache {
         self.older.remove(id)
     }
 
-    fn put(&mut self, id: DeviceId, loaded: Loaded) {
+    fn put(&mut self, id: DeviceId, loaded: Box<Loaded>) {
         self.younger_bytes += weight(&id, &loaded);
         self.younger.insert(id, loaded);
         if self.younger_bytes > CACHE_BYTES_MAX / 2 {
@@ -238,7 +243,8 @@ impl Cache {
 /// Approximate memory of a cached device: its records and a fixed overhead.
 fn weight(id: &DeviceId, loaded: &Loaded) -> usize {
     let commands = loaded.records.commands.as_ref().map_or(0, |commands| commands.loaded.len());
-    loaded.bytes + commands * COMMAND_BYTES + id.as_str().len() + 128
+    let records = loaded.device_bytes + loaded.twin_bytes + commands * COMMAND_BYTES;
+    records + id.as_str().len() + size_of::<Loaded>()
 }
 
 #[cfg(test)]
@@ -253,7 +259,7 @@ mod tests {
     fn the_cache_is_bounded_and_keeps_what_was_used_last() {
         let mut cache = Cache::default();
         for n in 0..10_000 {
-            cache.put(id(n), Loaded { bytes: 200, ..Loaded::default() });
+            cache.put(id(n), Box::new(Loaded { twin_bytes: 700, ..Loaded::default() }));
         }
         assert!(cache.younger.len() + cache.older.len() < 3_000);
         assert!(cache.take(&id(9_999)).is_some());
@@ -263,7 +269,7 @@ mod tests {
     #[test]
     fn what_was_taken_is_gone_until_it_is_put_back() {
         let mut cache = Cache::default();
-        cache.put(id(1), Loaded::default());
+        cache.put(id(1), Box::default());
         assert!(cache.take(&id(1)).is_some());
         assert!(cache.take(&id(1)).is_none());
         assert_eq!(cache.younger_bytes, 0);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::definitions::{Delivery, Enrichment, Route};
+use drover_core::definitions::{Delivery, Enrichment};
 use drover_core::ids::{LogTime, Offset};
 use drover_core::message::{Sources, StoredMessage};
 use drover_core::query::budget::OverBudget;
@@ -13,8 +13,9 @@ use tracing::debug;
 
 use super::catch_up::CatchUp;
 use super::delivery::Courier;
-use super::twins::{Records, Twins};
-use super::{Batch, Routed, Sink, filter, metrics};
+use super::outlet::Outlet;
+use super::twins::Records;
+use super::{Batch, Routed, filter, metrics};
 use crate::clock::Clock as _;
 use crate::shard::leader::ShardLeader;
 use crate::storage::segments::file::PROPERTIES_MAX;
@@ -26,6 +27,8 @@ use crate::wire::publication;
 
 /// How often an idle consumer reads a stream that grows with items it does not want.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// This many items are read faster than the other tasks of the thread are handed over.
+const FEW_ITEMS: u64 = 16;
 /// How often a consumer notes its position: a failover repeats no more than this.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
 /// A route catches up after a refusal, and if its messages are so much older than they have to be.
@@ -37,9 +40,7 @@ pub(crate) struct Consumer {
     pub(super) name: String,
     /// The host name of this hub.
     pub(super) hub: Arc<str>,
-    pub(super) route: Route,
-    pub(super) sink: Box<dyn Sink>,
-    pub(super) twins: Twins,
+    pub(super) outlet: Arc<Outlet>,
 }
 
 /// What a consumer reads at once.
@@ -61,14 +62,13 @@ impl Consumer {
         leader: ShardLeader,
         name: String,
         hub: Arc<str>,
-        route: Route,
-        sink: Box<dyn Sink>,
+        outlet: Arc<Outlet>,
     ) -> Self {
-        Self { leader, name, hub, route, sink, twins: Twins::default() }
+        Self { leader, name, hub, outlet }
     }
 
     /// Runs until it is dropped, or cannot read the shard any more.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(&self) {
         // A new leader may not have applied the last noted position yet.
         if self.leader.catch_up().await.is_err() {
             return;
@@ -85,33 +85,39 @@ impl Consumer {
         let mut next = consumers::next(store, shard, &self.name)?;
         let (mut noted, mut noted_at) = (None, Instant::now());
         let mut end = self.leader.stream_end();
-        let Batch { wait, .. } = self.sink.batch();
+        let Batch { wait, .. } = self.outlet.batch;
         let mut has_waited = wait.is_zero();
         let mut catch_up = None;
         let mut courier = Courier::new(self)?;
         loop {
             courier.tend_dead_letters().await?;
-            let page = at_length(|| self.read(next, usize::MAX))?;
+            let permit = self.outlet.batches.acquire().await;
+            let is_few = *end.borrow() <= next.plus(FEW_ITEMS);
+            let read = || self.read(next, usize::MAX);
+            let page = if is_few { read() } else { at_length(read) }?;
             if !has_waited && !page.messages.is_empty() && !page.is_full {
+                drop((page, permit));
                 has_waited = true;
                 sleep(wait).await;
                 continue;
             }
             has_waited = wait.is_zero();
-            if page.messages.is_empty() && !page.is_full {
-                sleep(LOOK_EVERY).await;
-            }
             courier.set_aside(&page.undecided).await?;
             let was_refused = courier.deliver(&page.messages).await?;
             let is_behind = self.report(next, &page, was_refused || catch_up.is_some());
             catch_up.take_if(|_| was_refused || !is_behind);
+            let (sent, after, is_full) = (page.messages.len(), page.next, page.is_full);
+            drop((page, permit));
+            if sent == 0 && !is_full {
+                sleep(LOOK_EVERY).await;
+            }
             if is_behind {
                 let end = *end.borrow();
                 let pace = catch_up.get_or_insert_with(|| CatchUp::begin(end));
-                sleep_until(pace.next_at(page.messages.len(), end, self.route.catch_up)).await;
+                sleep_until(pace.next_at(sent, end, self.outlet.route.catch_up)).await;
             }
-            let is_at_end = page.next == next;
-            next = page.next;
+            let is_at_end = after == next;
+            next = after;
             if noted != Some(next) && noted_at.elapsed() >= NOTE_EVERY {
                 noted = self.note(next).await.then_some(next);
                 noted_at = Instant::now();
@@ -131,11 +137,11 @@ impl Consumer {
 
     /// Reads one batch, and no more than `most` events.
     pub(super) fn read(&self, next: Offset, most: usize) -> Result<Page, storage::Error> {
-        let (store, Batch { messages, bytes, .. }) = (self.leader.storage(), self.sink.batch());
+        let (store, Batch { messages, bytes, .. }) = (self.leader.storage(), self.outlet.batch);
         let limit = PageLimit {
             messages: messages.min(most),
             bytes,
-            sources: Sources::of(self.route.source),
+            sources: Sources::of(self.outlet.route.source),
         };
         let read = stream::read(store, self.leader.shard, next, limit)?;
         let mut page = Page {
@@ -147,7 +153,7 @@ impl Consumer {
         };
         let (mut properties, mut added_bytes) = (0, 0);
         for stored in read.messages {
-            let (after, condition) = (stored.offset.next(), self.route.condition.as_ref());
+            let (after, condition) = (stored.offset.next(), self.outlet.route.condition.as_ref());
             let needs_twin = condition.is_some_and(|condition| condition.needs_twin);
             let records = if needs_twin { self.records(&stored)? } else { None };
             let twin = records.as_ref().map(Records::row);
@@ -170,7 +176,7 @@ impl Consumer {
     }
 
     fn records(&self, stored: &StoredMessage) -> Result<Option<Records>, storage::Error> {
-        self.twins.read(self.leader.storage(), self.leader.shard, &stored.device)
+        self.outlet.twins.read(self.leader.storage(), self.leader.shard, &stored.device)
     }
 
     /// `records`: those of the message's device, if the condition has read them.
@@ -179,11 +185,11 @@ impl Consumer {
         mut stored: StoredMessage,
         mut records: Option<Records>,
     ) -> Result<Routed, storage::Error> {
-        let enrichments = &self.route.enrichments;
+        let enrichments = &self.outlet.route.enrichments;
         if records.is_none() && enrichments.iter().any(Enrichment::needs_twin) {
             records = self.records(&stored)?;
         }
-        if self.route.is_raw && stored.source.has_samples() {
+        if self.outlet.route.is_raw && stored.source.has_samples() {
             stored.message = publication::undecoded(stored.message);
         }
         Ok(Routed::enriched(stored, &self.hub, enrichments, records.as_ref().map(Records::row)))
@@ -202,7 +208,7 @@ impl Consumer {
     fn report(&self, from: Offset, page: &Page, was_behind: bool) -> bool {
         let delay_ms =
             page.oldest.map_or(0, |oldest| self.leader.shared.clock.now().since_ms(oldest));
-        let is_late = Duration::from_millis(delay_ms) > self.sink.batch().wait + LATE;
+        let is_late = Duration::from_millis(delay_ms) > self.outlet.batch.wait + LATE;
         let is_behind = page.is_full && (was_behind || is_late);
         let has_sent = !page.messages.is_empty();
         if has_sent {

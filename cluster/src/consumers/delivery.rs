@@ -127,7 +127,7 @@ impl<'f> Courier<'f> {
                 return Ok(false);
             }
             for event in page.messages.iter().filter(|it| Some(&it.stored.device) != skipped) {
-                match self.consumer.sink.take(slice::from_ref(event)).await {
+                match self.consumer.outlet.take(slice::from_ref(event)).await {
                     Ok(()) => {
                         self.accepted = Some(event.stored.offset);
                         return Ok(true);
@@ -177,7 +177,7 @@ impl<'f> Courier<'f> {
     async fn send(&mut self, batch: &[Routed]) -> Result<(), String> {
         let (mut backoff, mut failures) = (BACKOFF, 0);
         loop {
-            let problem = match self.consumer.sink.take(batch).await {
+            let problem = match self.consumer.outlet.take(batch).await {
                 Ok(()) => {
                     self.is_rejecting = false;
                     return Ok(());

@@ -12,6 +12,7 @@ mod delivery;
 mod encoding;
 pub(crate) mod filter;
 pub mod metrics;
+pub(crate) mod outlet;
 mod routed;
 pub(crate) mod rules;
 pub(crate) mod twins;

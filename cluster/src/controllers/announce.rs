@@ -1,8 +1,8 @@
 //! Announcements: each node tells the leaders of shards which sessions it has open, and learns which of them are stale.
 //!
-//! A node announces all its sessions of a shard when the leader changes, and once more soon afterwards, because sessions may have
-//! been opened or closed in between. It also does so when the leader asks for it, when the end of a session could not be
-//! recorded, and from time to time, in case deliveries between nodes were lost.
+//! A node announces all its sessions of a shard when the leader or its term changes, and once more soon afterwards, because
+//! sessions may have been opened or closed in between. It also does so when the leader asks for it, when the end of a session
+//! could not be recorded, and from time to time, in case deliveries between nodes were lost.
 //!
 //! The leader ends sessions that are missing from an announcement (`addresses`). For that, the announcement must be newer than
 //! the session. This is proved by the moment that the leader gave with its answer to the previous announcement: so the first
@@ -20,14 +20,14 @@ use drover_core::ids::{NodeId, ShardId, Version};
 use drover_core::twin::Twin;
 use futures::stream;
 use futures::stream::StreamExt;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 use tracing::warn;
 
 use crate::error::unreadable;
 use crate::sessions::addresses::Announced;
 use crate::shard::inbox::{Judged, ShardMsg};
-use crate::shard::router::Target;
+use crate::shard::router::{Target, address};
 use crate::shard::shared::Shared;
 use crate::storage::state;
 use crate::wire::delivery::{AnnouncedSession, AnnouncementPart, Moment, PartAnswer};
@@ -41,12 +41,18 @@ const AGAIN_AFTER: Duration = Duration::from_millis(500);
 const TOGETHER_MAX: usize = 64;
 /// Devices in one part of an announcement: a message of about 50 KB.
 const DEVICES_MAX: usize = 1000;
+/// Sessions that wait for a leader's answer. It reads a record for each, and has just begun to lead all shards of a group.
+const IN_FLIGHT_MAX: usize = 2 * DEVICES_MAX;
+/// The regular announcements of this many shards drift apart, so that they do not delay the leader together.
+const SPREAD: u32 = 32;
 /// How long a leader may take to answer one part.
 const DEADLINE: Duration = Duration::from_secs(1);
 
 /// The last announcement of a shard's sessions, and when the next one is due.
 struct Plan {
     target: Target,
+    /// The term, if this node has a replica. After a split the same node usually leads, but has lost its addresses.
+    term: Option<u64>,
     announced: Instant,
     due: Instant,
     /// How many announcements in a row the target has answered since the last reason for one.
@@ -61,6 +67,7 @@ struct Plan {
 struct Due {
     shard: ShardId,
     target: Target,
+    term: Option<u64>,
     answered: u32,
     asked: u64,
     after: Option<Moment>,
@@ -68,13 +75,13 @@ struct Due {
 
 /// Announces this node's sessions until it is dropped.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let mut plans = BTreeMap::new();
+    let (mut plans, in_flight) = (BTreeMap::new(), Semaphore::new(IN_FLIGHT_MAX));
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let Some(meta) = shared.meta() else { continue };
         let due = meta.shard_count.shards().filter_map(|shard| due(&shared, shard, &plans));
         let announced = stream::iter(due.collect::<Vec<_>>()).map(async |due| {
-            let moment = announce(&shared, due.shard, due.target, due.after).await;
+            let moment = announce(&shared, &due, &in_flight).await;
             (due, moment)
         });
         // A leader that does not answer delays the announcements to few others.
@@ -96,42 +103,42 @@ fn due(shared: &Shared, shard: ShardId, plans: &BTreeMap<ShardId, Plan>) -> Opti
         Target::Here => shared.liveness.wanted(shared.config.node),
         Target::Unknown => return None,
     };
-    let Some(plan) = plans.get(&shard).filter(|plan| plan.target == target) else {
-        return Some(Due { shard, target, answered: 0, asked, after: None });
+    let term = shared.router.replicas().get(&shard).map(|it| it.leadership.borrow().term);
+    let Some(plan) = plans.get(&shard).filter(|plan| (plan.target, plan.term) == (target, term))
+    else {
+        return Some(Due { shard, target, term, answered: 0, asked, after: None });
     };
     let Plan { moment: after, answered, .. } = *plan;
     let is_overdue = plan.announced + AGAIN_AFTER <= now && shared.sessions.take_overdue(shard);
     if is_overdue || plan.asked != asked {
-        return Some(Due { shard, target, answered: 0, asked, after });
+        return Some(Due { shard, target, term, answered: 0, asked, after });
     }
-    (plan.due <= now).then_some(Due { shard, target, answered, asked, after })
+    (plan.due <= now).then_some(Due { shard, target, term, answered, asked, after })
 }
 
 impl Due {
     /// Plans the next announcement. `moment`: the leader's answer to this one, if it came.
     fn plan_next(self, moment: Option<Moment>, interval: Duration) -> Plan {
-        let Self { target, asked, .. } = self;
+        let Self { shard, target, term, asked, .. } = self;
         let answered = moment.map_or(0, |_| self.answered.saturating_add(1));
-        let wait = if answered < 2 { AGAIN_AFTER } else { interval };
+        let early = interval / 4 * (shard.number() % SPREAD) / SPREAD;
+        let wait = if answered < 2 { AGAIN_AFTER } else { interval.saturating_sub(early) };
         let announced = Instant::now();
-        Plan { target, announced, due: announced + wait, answered, asked, moment }
+        Plan { target, term, announced, due: announced + wait, answered, asked, moment }
     }
 }
 
 /// Announces all open sessions of a shard. Answers a moment at which the leader knows all of them, if it has answered.
-async fn announce(
-    shared: &Shared,
-    shard: ShardId,
-    target: Target,
-    after: Option<Moment>,
-) -> Option<Moment> {
+async fn announce(shared: &Shared, due: &Due, in_flight: &Semaphore) -> Option<Moment> {
+    let Due { shard, target, after, .. } = *due;
     let mut confirmed = None;
     for part in shared.sessions.of_shard(shard, DEVICES_MAX) {
+        let _permits = in_flight.acquire_many(part.sessions.len() as u32).await;
         let part = AnnouncementPart { after, ..part };
         let answer = match target {
             Target::Here => judge(shared, shard, shared.config.node, part).await,
             Target::Node(node) => {
-                let (group, part) = (shared.groups.group_of(shard), record::encode(&part));
+                let (group, part) = (address(shard), record::encode(&part));
                 let answer = shared.peers.announce(node, group, part, DEADLINE).await;
                 answer.ok().and_then(|answer| record::decode(answer).ok())
             }

@@ -7,16 +7,19 @@ use drover_core::delivery::Delivery;
 use drover_core::ids::{CallId, DeviceId, GroupId, NodeId, SessionEpoch, ShardId};
 use drover_core::message::Live;
 use drover_core::method::CallReport;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::debug;
 
 use crate::controllers::announce;
 use crate::metrics;
-use crate::peers::{Incoming, IncomingQueue};
+use crate::peers::{Incoming, IncomingQueue, Reply};
 use crate::reads;
 use crate::reads::Listed as _;
 use crate::reads::broker::AwaitParcel;
+use crate::reads::leases::HoldLease;
+use crate::reads::mailboxes::ReadFeedback;
+use crate::reads::streams::ReadStream;
 use crate::shard::methods;
 use crate::shard::reply::Caller;
 use crate::shard::serve::change_of_peer;
@@ -27,11 +30,14 @@ use crate::wire::record::{self, Record};
 use crate::wire::request::{Failure, Reported, Request, decode_request};
 use crate::wire::selection::Deal;
 
+/// A reader of the whole hub keeps one of these waiting in each shard.
+const LONG_POLLS: [u32; 3] = [ReadStream::NUMBER, ReadFeedback::NUMBER, HoldLease::NUMBER];
+
 /// Handles messages of peers until their connections are closed.
 pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
-    // MQTT clients decide how many deals and parcels wait. Each kind has its own limit, so that other reads go on (P6).
-    let [tasks, deals, parcels] =
-        [(); 3].map(|()| Arc::new(Semaphore::new(shared.config.limits.waiting_reads_max)));
+    // Clients decide how many deals, parcels and long polls wait. Each kind has its own limit, so that other reads go on (P6).
+    let [tasks, deals, parcels, polls] =
+        [(); 4].map(|()| Arc::new(Semaphore::new(shared.config.limits.waiting_reads_max)));
     while let Some(incoming) = incoming.recv().await {
         shared.liveness.note_contact(incoming.from());
         match incoming {
@@ -42,8 +48,11 @@ pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
                 Ok(request @ Request::Read { number: AwaitParcel::NUMBER, .. }) => {
                     take(&shared, &parcels, from, group, request, reply);
                 }
+                Ok(request @ Request::Read { number, .. }) if LONG_POLLS.contains(&number) => {
+                    take(&shared, &polls, from, group, request, reply);
+                }
                 Ok(request) => take(&shared, &tasks, from, group, request, reply),
-                Err(failure) => drop(reply.send(failed(failure))),
+                Err(failure) => reply.send(failed(failure)),
             },
             Incoming::Deliver { deliver, .. } => {
                 // A delivery that cannot be decoded leaves a gap, which the next delivery or announcement shows.
@@ -98,7 +107,7 @@ fn take(
     from: NodeId,
     group: GroupId,
     request: Request,
-    reply: oneshot::Sender<Bytes>,
+    reply: Reply,
 ) {
     match (group, request) {
         (GroupId::Shard(shard), Request::Change(change)) => {
@@ -114,11 +123,11 @@ fn take(
             let Ok(permit) = Arc::clone(tasks).try_acquire_owned() else {
                 metrics::refused("busy");
                 let what = format!("the read queue of node {}", shared.config.node);
-                return drop(reply.send(failed(Failure::Busy { what })));
+                return reply.send(failed(Failure::Busy { what }));
             };
             let shared = Arc::clone(shared);
             tokio::spawn(async move {
-                drop(reply.send(serve(&shared, group, request).await));
+                reply.send(serve(&shared, group, request).await);
                 drop(permit);
             });
         }

@@ -76,7 +76,7 @@ fn has_given_all(shared: &Shared) -> bool {
     let leads = shared.groups.watch().borrow().iter().any(|(id, group)| {
         matches!(id, GroupId::Shard(_)) && group.leadership().borrow().leader == Some(node)
     });
-    !goes && !leads && moves::next(&meta).is_empty()
+    !goes && !leads && !meta.is_splitting() && moves::next(&meta).is_empty()
 }
 
 #[cfg(test)]

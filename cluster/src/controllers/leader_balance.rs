@@ -2,15 +2,16 @@
 //!
 //! The leader of the meta group regularly asks all members for the write load of their shards, the duration of their syncs and
 //! the delay of their timers. From that it orders the replicas of each shard anew (`core::leaders` plans it). The leader of a
-//! shard then hands over to the first one (`raft::balance`). No replica moves because of this.
+//! shard then hands over to the first one (`raft::balance`). No replica moves because of this. A group that stays busy is split.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use drover_core::ids::{GroupId, NodeId};
+use drover_core::ids::{GroupId, NodeId, ShardId};
 use drover_core::leaders::Loads;
+use drover_core::membership::MembershipChange;
 use drover_core::meta::MetaChange;
-use drover_core::moves;
+use drover_core::{moves, splits};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
@@ -28,14 +29,19 @@ const DELAY_MS_MIN: u64 = 40;
 const STALL_TIMES: u64 = 8;
 /// How long a node that has stalled leads nothing: leaders that come and go would be worse than a slow one.
 const STALL_REMEMBERED: Duration = Duration::from_mins(1);
+/// A group is split if it is busy in so many looks in a row. Groups never merge, so a burst must not split one.
+const BUSY_LOOKS: u32 = 6;
 
 /// Runs until the node stops.
 pub(crate) async fn run(cluster: Cluster) {
-    let mut stalled = BTreeMap::new();
+    let (mut stalled, mut busy) = (BTreeMap::new(), BTreeMap::new());
     loop {
         sleep(cluster.shared.config.limits.balance_interval).await;
-        let Some(group) = cluster.shared.groups.led(GroupId::Meta) else { continue };
-        if let Err(error) = look(&cluster, &group, &mut stalled).await {
+        let Some(group) = cluster.shared.groups.led(GroupId::Meta) else {
+            busy.clear();
+            continue;
+        };
+        if let Err(error) = look(&cluster, &group, &mut stalled, &mut busy).await {
             debug!(%error, "cannot balance the leaders now");
         }
     }
@@ -45,6 +51,7 @@ async fn look(
     cluster: &Cluster,
     group: &Group,
     stalled: &mut BTreeMap<NodeId, Instant>,
+    busy: &mut BTreeMap<ShardId, u32>,
 ) -> Result<(), Error> {
     let status = cluster.status().await?;
     let now = Instant::now();
@@ -62,12 +69,23 @@ async fn look(
     let loads = loads(&status, stalled.keys().copied().collect());
     let Some(meta) = cluster.meta() else { return Ok(()) };
     let placement = moves::preferences(&meta, Some(&loads));
-    if !placement.is_empty() {
+    let limit = cluster.shared.config.limits.split_bytes_per_second;
+    if let Some(at) = splits::next(&meta, &lasting(busy, &loads, limit)) {
+        busy.remove(&meta.group_of(at));
+        cluster.change_meta(MetaChange::Membership(MembershipChange::PlanSplit { at })).await?;
+    } else if !placement.is_empty() {
         info!(shards = placement.len(), "moving leaders to balance the load");
         let expected_version = meta.version;
         cluster.change_meta(MetaChange::Place { expected_version, placement }).await?;
     }
     leave_meta(group, |node| loads.slow.contains(&node)).await
+}
+
+/// Counts in how many looks in a row each group has written more than `limit`. Answers those that have done so for long enough.
+fn lasting(busy: &mut BTreeMap<ShardId, u32>, loads: &Loads, limit: u64) -> BTreeSet<ShardId> {
+    let over = loads.shards.iter().filter(|(_, load)| **load > limit);
+    *busy = over.map(|(first, _)| (*first, busy.get(first).map_or(1, |looks| looks + 1))).collect();
+    busy.iter().filter(|(_, looks)| **looks >= BUSY_LOOKS).map(|(first, _)| *first).collect()
 }
 
 /// Nodes that wait much longer than the others, and at least so many milliseconds.
@@ -81,12 +99,23 @@ fn stalling(mut waits: Vec<(u64, NodeId)>, ms_min: u64) -> Vec<(u64, NodeId)> {
 
 fn loads(status: &ClusterStatus, slow: BTreeSet<NodeId>) -> Loads {
     let load = |shard: &ShardStatus| Some((shard.shard?, shard.load));
-    Loads { shards: status.shards.iter().filter_map(load).collect(), slow }
+    Loads { shards: status.groups().filter_map(load).collect(), slow }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_lasting_load_makes_a_group_busy() {
+        let mut busy = BTreeMap::new();
+        let mut look = |load| {
+            let loads = Loads { shards: [(ShardId::FIRST, load)].into(), ..Loads::default() };
+            lasting(&mut busy, &loads, 100).len()
+        };
+        let found = [900, 900, 900, 100, 101, 101, 101, 101, 101, 101].map(&mut look);
+        assert_eq!(found, [0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
+    }
 
     #[test]
     fn a_disk_stalls_that_is_slow_where_others_are_not() {

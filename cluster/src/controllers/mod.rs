@@ -11,5 +11,7 @@ pub(crate) mod leader_balance;
 pub(crate) mod replica_moves;
 pub(crate) mod scrub;
 pub(crate) mod seal;
+pub(crate) mod splits;
+mod step_down;
 pub(crate) mod upgrade;
 pub(crate) mod zones;

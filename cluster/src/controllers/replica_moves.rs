@@ -13,7 +13,7 @@ use std::time::Duration;
 use drover_core::ids::{GroupId, NodeId, ReplicaId, ShardId};
 use drover_core::membership::{MembershipChange, Move};
 use drover_core::meta::{Meta, MetaChange};
-use drover_core::moves;
+use drover_core::{moves, splits};
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
@@ -97,6 +97,9 @@ async fn plan(cluster: &Cluster, meta: &Meta, group: &Group) -> Result<Step, Err
         let expected_version = meta.version;
         let place = MetaChange::Place { expected_version, placement: preferred };
         return propose(cluster, place).await;
+    }
+    if let Some(at) = splits::next(meta, &BTreeSet::new()) {
+        return propose(cluster, MetaChange::Membership(MembershipChange::PlanSplit { at })).await;
     }
     let missing = moves::next(meta);
     if !missing.is_empty() {
@@ -275,7 +278,7 @@ pub(crate) async fn leave_meta(
 }
 
 /// Hands the leadership to the first of these voters that has caught up and answers. Does nothing if none has caught up.
-async fn hand_over(group: &Group, heirs: Vec<ReplicaId>) -> Result<(), Error> {
+pub(crate) async fn hand_over(group: &Group, heirs: Vec<ReplicaId>) -> Result<(), Error> {
     let mut result = Ok(());
     for heir in heirs {
         if group.replicas().has_caught_up(heir) {

@@ -3,16 +3,19 @@
 //! The data is in three places: in segments until sealing has rewritten them, in the Raft log, and in the store's files until
 //! they are compacted. A node notes for each shard which erasure it has scrubbed, so that a restart loses no work.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::ids::ShardId;
+use drover_core::ids::{GroupId, ShardId};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::clock::Clock as _;
 use crate::raft::group::Group;
+use crate::raft::log_record::entry_keys;
 use crate::shard::shared::Shared;
 use crate::storage::erasure::{self, Scrubbed};
 use crate::storage::{Error, at_length, keys, state};
@@ -26,17 +29,29 @@ const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs until it is dropped.
 pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut splits = BTreeMap::new();
     loop {
         sleep(shared.config.limits.retention_interval).await;
-        if let Err(error) = round(&shared).await {
+        if let Err(error) = round(&shared, &mut splits).await {
             warn!(%error, "a round of scrubbing has failed");
         }
     }
 }
 
-async fn round(shared: &Shared) -> Result<(), Error> {
-    let (storage, replicas) = (&*shared.storage, shared.router.replicas());
-    let mut noted = erasure::scrubbed(storage)?;
+/// `splits`: the last split of each group whose earlier log has been removed since the node started.
+async fn round(shared: &Shared, splits: &mut BTreeMap<GroupId, u64>) -> Result<(), Error> {
+    let storage = &*shared.storage;
+    let groups = Arc::clone(&shared.groups.watch().borrow());
+    for group in groups.values().filter(|group| group.id() != GroupId::Meta) {
+        // Entries before a split have data of shards whose later erasures this group does not see.
+        if let Ok(Some(split)) = group.last_split(storage)
+            && splits.get(&group.id()) != Some(&split)
+            && scrub_log(shared, group, split).await?
+        {
+            splits.insert(group.id(), split);
+        }
+    }
+    let (replicas, mut noted) = (shared.router.replicas(), erasure::scrubbed(storage)?);
     for (shard, replica) in &*replicas {
         let last = noted.remove(shard);
         if last.is_none() {
@@ -50,7 +65,7 @@ async fn round(shared: &Shared) -> Result<(), Error> {
     // A replica that has moved away misses later erasures, so its deleted records must not stay either.
     for shard in noted.into_keys() {
         if erasure::is_removed(storage, shard)? {
-            compact(shared, shard).await?;
+            compact(shared, keys::shard(shard)).await?;
             erasure::note(storage, shard, None)?;
         }
     }
@@ -71,19 +86,27 @@ async fn scrub_replica(
     if !is_due || at_length(|| erasure::awaits_rewrite(storage, shard))? {
         return Ok(());
     }
-    let applied = group.progress().applied_index;
-    sleep(CATCH_UP).await;
-    if !matches!(timeout(PURGE_TIMEOUT, group.purge_log(applied)).await, Ok(Ok(()))) {
+    if !scrub_log(shared, group, group.progress().applied_index).await? {
         return Ok(());
     }
-    compact(shared, shard).await?;
+    compact(shared, keys::shard(shard)).await?;
     info!(%shard, "erased data has been removed from this node's disk");
     erasure::note(storage, shard, Some(Scrubbed { erased, at }))
 }
 
-async fn compact(shared: &Shared, shard: ShardId) -> Result<(), Error> {
+/// Removes the group's log up to an index from the disk. `false`: the next round must try again.
+async fn scrub_log(shared: &Shared, group: &Group, index: u64) -> Result<bool, Error> {
+    sleep(CATCH_UP).await;
+    if !matches!(timeout(PURGE_TIMEOUT, group.purge_log(index)).await, Ok(Ok(()))) {
+        return Ok(false);
+    }
+    compact(shared, entry_keys(group.id(), 0..index + 1)).await?;
+    Ok(true)
+}
+
+async fn compact(shared: &Shared, range: Range<Vec<u8>>) -> Result<(), Error> {
     let (done, scrubbed) = oneshot::channel();
     // If the node stops, the next start repeats the work.
-    shared.storage.scrub(keys::shard(shard), Box::new(|result| drop(done.send(result))));
+    shared.storage.scrub(range, Box::new(|result| drop(done.send(result))));
     scrubbed.await.unwrap_or_else(|_| Err(Error::Io { what: "a compaction did not end".into() }))
 }

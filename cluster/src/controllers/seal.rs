@@ -14,7 +14,7 @@ use tracing::{debug, warn};
 
 use crate::error::unreadable;
 use crate::metrics;
-use crate::raft::group::Group;
+use crate::raft::shard_group::ShardGroup;
 use crate::shard::shared::Shared;
 use crate::storage::segments::SealState;
 use crate::storage::segments::rewrite::{self, Next};
@@ -67,7 +67,7 @@ struct Done {
 async fn look(
     shared: &Shared,
     shard: ShardId,
-    group: &Group,
+    group: &ShardGroup,
     done: &mut Done,
 ) -> Result<bool, Error> {
     let (storage, load) = (&*shared.storage, Load::from_now(shared));
@@ -117,7 +117,7 @@ async fn look(
 async fn rewrite_all(
     shared: &Shared,
     shard: ShardId,
-    group: &Group,
+    group: &ShardGroup,
     find: impl Fn(&dyn Storage, Offset) -> Result<Next, Error> + Copy + Send + 'static,
 ) -> Result<bool, Error> {
     let mut from = Some(Offset::default());
@@ -198,7 +198,7 @@ async fn in_background<T: Send + 'static>(
 }
 
 /// Whether the segment is in its place. If not, the next round sees what is left.
-async fn put(group: &Group, shard: ShardId, segment: Encoded) -> bool {
+async fn put(group: &ShardGroup, shard: ShardId, segment: Encoded) -> bool {
     for step in segment.steps {
         // Retention or a snapshot was faster, or the replica has stopped.
         if !matches!(group.seal(step).await, Ok(true)) {

@@ -33,14 +33,15 @@ use crate::wire::record;
 /// Pause before another node is tried as the leader of a group.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a restored shard may take to elect its first leader and to bring its records to a majority.
+/// How long a restored group may take to elect its first leader and to bring its records to a majority.
 const LEADER_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Records of a shard, in the order in which they were copied. An error says why they end too early.
+/// Records of a group, in the order in which they were copied. An error says why they end too early.
 pub type Records = BoxStream<'static, Result<Chunk, String>>;
 
 impl Cluster {
-    /// Copies the records of a group. Includes everything that was acknowledged before the call.
+    /// Copies the records of a group. Includes everything that was acknowledged before the call. The copy says which shards the
+    /// group held, so a backup needs no lock against splits.
     pub async fn copy_group(&self, group: GroupId) -> Result<Copy, Error> {
         if self.meta().is_none() {
             return Err(Error::NotInitialized);
@@ -66,7 +67,15 @@ impl Cluster {
             }
             sleep(PAUSE).await;
         }
-        Err(Error::NoLeader { group })
+        match (group, self.meta()) {
+            (GroupId::Shard(shard), Some(meta)) if is_inside_group(&meta, shard) => {
+                let problem = format!(
+                    "no group begins at shard {shard}: make backups with the build that the cluster runs"
+                );
+                Err(Error::Invalid { field: "shard".to_owned(), problem })
+            }
+            _ => Err(Error::NoLeader { group }),
+        }
     }
 
     /// Makes a cluster that waits for the records of its shards. Refused if there is a cluster already, unless it waits for the
@@ -108,8 +117,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Brings the records of a shard to its first replica. Success: they are durable there, and the other replicas copy them. A
-    /// shard that has its records already keeps them.
+    /// Brings the records of the group that begins at `shard` to its first replica. Success: they are durable there, and the other
+    /// replicas copy them. A group that has its records already keeps them.
     pub async fn restore_shard(&self, shard: ShardId, records: Records) -> Result<(), Error> {
         let meta = self.restoring()?;
         let records = records.map_err(|what| storage::Error::Corrupt { what }).boxed();
@@ -160,6 +169,11 @@ pub fn artifacts_in(chunk: &Chunk) -> Vec<Artifact> {
         Some(definition.firmware()?.artifacts().cloned().collect::<Vec<_>>())
     };
     definitions.filter_map(artifacts).flatten().collect()
+}
+
+fn is_inside_group(meta: &Meta, shard: ShardId) -> bool {
+    let first = meta.group_of(shard);
+    first != shard && meta.splitting(first) != Some(shard)
 }
 
 /// An interrupted restore must go on with the same nodes and replicas: others would be ignored silently.

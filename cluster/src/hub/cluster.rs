@@ -28,8 +28,9 @@ use crate::hub::status::ClusterStatus;
 use crate::hub::{initial, status};
 use crate::metrics;
 use crate::opaque::Opaque;
+use crate::raft::groups::Groups;
 use crate::reads::{self, Listed, Page};
-use crate::shard::router::Entry;
+use crate::shard::router::{Entry, address};
 use crate::shard::serve;
 use crate::shard::shared::Shared;
 use crate::shard::supervisor::NodeMsg;
@@ -90,6 +91,11 @@ impl Cluster {
     /// The same, for callers that wait for changes.
     pub fn watch_meta(&self) -> watch::Receiver<Option<Arc<Meta>>> {
         self.shared.groups.meta()
+    }
+
+    /// The replicas on this node, for the simulation's checks.
+    pub fn raft_groups(&self) -> &Groups {
+        &self.shared.groups
     }
 
     pub async fn initialize(&self, initialization: Initialization) -> Result<Arc<Meta>, Error> {
@@ -169,9 +175,9 @@ impl Cluster {
         let node = self.shared.config.node;
         let placed = meta.placement.iter().filter(|(_, nodes)| nodes.contains(&node));
         let replicas = self.shared.router.replicas();
-        for (shard, _) in placed {
+        for shard in placed.flat_map(|(group, _)| meta.span(*group).shards()) {
             let replica =
-                replicas.get(shard).ok_or_else(|| format!("shard {shard} is not started yet"))?;
+                replicas.get(&shard).ok_or_else(|| format!("shard {shard} is not started yet"))?;
             if replica.leadership.borrow().leader.is_none() {
                 return Err(format!("shard {shard} has no leader"));
             }
@@ -265,18 +271,22 @@ impl Cluster {
         shard: ShardId,
         change: Change,
     ) -> BoxFuture<'_, Result<Done, Error>> {
+        let entry = self.encode(shard, &change);
         Box::pin(async move {
-            let (group, deadline) = (self.shared.groups.group_of(shard), self.deadline());
-            self.shared.check_level(change.level()).map_err(|failure| error_of(group, failure))?;
-            let encoded = record::encode(&change);
-            self.check_size(encoded.len(), entries_allowed(&change))?;
-            let entry = Entry::new(encoded.clone(), &change);
-            drop(change);
-            let _permit = self.enter(encoded.len())?;
+            let entry = entry?;
+            let _permit = self.enter(entry.encoded.len())?;
             let here = || serve::change_here(&self.shared, shard, entry.clone());
-            let request = Request::Change(encoded);
-            self.shared.router.ask(shard, &request, deadline, here).await
+            let request = Request::Change(entry.encoded.clone());
+            self.shared.router.ask_leader(address(shard), &request, self.deadline(), here).await
         })
+    }
+
+    fn encode(&self, shard: ShardId, change: &Change) -> Result<Entry, Error> {
+        let level = self.shared.check_level(change.level());
+        level.map_err(|failure| error_of(address(shard), failure))?;
+        let encoded = record::encode(change);
+        self.check_size(encoded.len(), entries_allowed(change))?;
+        Ok(Entry::new(encoded, change))
     }
 
     /// Refuses a change that does not fit into a log entry. Copying a larger entry would delay heartbeats.

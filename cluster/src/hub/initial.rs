@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use drover_core::access::Permission;
 use drover_core::definitions::{ABSENT, Change, Kind, OWNER, Policy};
 use drover_core::device::Key;
-use drover_core::ids::{NodeId, ShardCount};
+use drover_core::ids::{NodeId, ShardCount, ShardId};
 use drover_core::level::{LevelRefusal, Levels};
 use drover_core::membership::Membership;
 use drover_core::meta::{Member, Meta, MetaRefusal};
 use drover_core::placement::Placement;
-use drover_core::{level, placement};
+use drover_core::{level, placement, splits};
 use rand::RngCore;
 
 use crate::error::Error;
@@ -34,10 +34,16 @@ pub(crate) fn meta(
     initialization: Initialization,
     random: &mut impl RngCore,
 ) -> Result<(Meta, Vec<Change>), Error> {
-    let Initialization { members, shard_count, replication_factor, owner_key } = initialization;
+    let Initialization { members, shard_count, groups, replication_factor, owner_key } =
+        initialization;
     let shard_count = ShardCount::new(shard_count)
         .ok_or_else(|| invalid("shard_count", "use 1 to 4096 shards"))?;
-    let (members, placement) = placed(members, shard_count, replication_factor)?;
+    if groups.is_some_and(|groups| !(1..=shard_count.get()).contains(&groups)) {
+        return Err(invalid("groups", "use at least one group, and no more groups than shards"));
+    }
+    let groups = groups.unwrap_or_else(|| splits::needed(members.len(), replication_factor.into()));
+    let (members, placement) =
+        placed(members, splits::even(shard_count, groups), replication_factor)?;
     let policies = POLICIES.iter().map(|(name, permissions)| {
         let permissions: BTreeSet<_> = permissions.iter().copied().collect();
         let given = owner_key.clone().filter(|_| *name == OWNER);
@@ -66,16 +72,16 @@ pub(crate) fn meta(
 }
 
 /// The first state of a restored cluster: the backup's state, with members and placement of the new cluster. The number of shards
-/// stays, because it decides the shard of each device.
+/// stays, because it decides the shard of each device. The groups are those that were copied: the backup's state may be older.
 pub(crate) fn restored(
     restoration: Restoration,
     backed_up: Meta,
     random: &mut impl RngCore,
 ) -> Result<Meta, Error> {
-    let Restoration { backup, members, replication_factor, .. } = restoration;
+    let Restoration { backup, members, groups, replication_factor, .. } = restoration;
     let replication_factor = replication_factor.unwrap_or(backed_up.replication_factor);
-    let shard_count = backed_up.shard_count;
-    let (members, placement) = placed(members, shard_count, replication_factor)?;
+    let groups = copied_groups(&groups, backed_up.shard_count)?;
+    let (members, placement) = placed(members, groups, replication_factor)?;
     let (supports, active) = (level::supported(), backed_up.levels.active);
     if supports < active {
         return Err(MetaRefusal::from(LevelRefusal::Outdated { supports, active }).into());
@@ -94,9 +100,19 @@ pub(crate) fn restored(
     })
 }
 
+fn copied_groups(firsts: &[u32], count: ShardCount) -> Result<Vec<ShardId>, Error> {
+    if firsts.is_empty() {
+        return Ok(count.shards().collect());
+    }
+    let is_ordered = firsts.first() == Some(&0) && firsts.is_sorted_by(|one, next| one < next);
+    let groups: Option<Vec<_>> = firsts.iter().map(|first| ShardId::new(*first, count)).collect();
+    let groups = groups.filter(|_| is_ordered);
+    groups.ok_or_else(|| invalid("groups", "name the first shard of each group, ascending from 0"))
+}
+
 fn placed(
     members: Vec<(NodeId, Member)>,
-    shard_count: ShardCount,
+    groups: Vec<ShardId>,
     replication_factor: u8,
 ) -> Result<(BTreeMap<NodeId, Member>, Placement), Error> {
     if ![1, 3, 5].contains(&replication_factor) {
@@ -107,7 +123,7 @@ fn placed(
         return Err(invalid("members", "name at least one node"));
     }
     let factor = usize::from(replication_factor);
-    let placement = placement::plan(shard_count, factor, &members, &BTreeMap::new());
+    let placement = placement::plan(groups, factor, &members, &BTreeMap::new());
     Ok((members, placement))
 }
 
@@ -138,6 +154,8 @@ pub struct Restoration {
     /// The backup's id: an interrupted restore can be continued only with the same backup.
     pub backup: String,
     pub members: Vec<(NodeId, Member)>,
+    /// The first shard of each group that was copied, ascending. Empty: each shard is a group.
+    pub groups: Vec<u32>,
     /// `None`: as in the backup. With too few nodes, the missing replicas are added when more nodes join.
     pub replication_factor: Option<u8>,
     /// The records of the meta group.
@@ -149,6 +167,8 @@ pub struct Restoration {
 pub struct Initialization {
     pub members: Vec<(NodeId, Member)>,
     pub shard_count: u32,
+    /// The number of Raft groups to begin with. `None`: as many as the members need.
+    pub groups: Option<u32>,
     pub replication_factor: u8,
     /// Primary key of the policy that may do everything; drawn if it is absent.
     pub owner_key: Option<Key>,
@@ -176,6 +196,7 @@ mod tests {
         let initialization = Initialization {
             members,
             shard_count: 4,
+            groups: None,
             replication_factor: 3,
             owner_key: owner_key.clone(),
         };
@@ -196,6 +217,6 @@ mod tests {
         let keys = policies.values().flat_map(|policy| [&policy.primary, &policy.secondary]);
         let different: BTreeSet<_> = keys.map(|key| key.as_bytes().to_vec()).collect();
         assert_eq!(different.len(), 12);
-        assert_eq!(meta.placement.len(), 4);
+        assert_eq!(meta.placement.len(), 1);
     }
 }

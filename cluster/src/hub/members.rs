@@ -108,9 +108,10 @@ impl Cluster {
     }
 
     /// Rebuilds a replica from the others that was stopped because its data cannot be trusted. Refused while another replica of
-    /// the shard moves, and with fewer than three replicas: its data may be needed.
+    /// the shard's group moves, and with fewer than three replicas: its data may be needed.
     pub async fn rebuild(&self, node: NodeId, shard: ShardId) -> Result<(), Error> {
         let meta = self.meta().ok_or(Error::NotInitialized)?;
+        let shard = meta.group_of(shard);
         let replica = meta.replica(shard, node);
         self.change_members(MembershipChange::Rebuild { shard, replica }).await
     }
@@ -170,7 +171,7 @@ fn check_removal(status: &ClusterStatus, node: NodeId) -> Result<(), Error> {
     if alive.contains(&node) && status.meta.holds_replicas(node) {
         return Err(refused(MembershipRefusal::IsAlive { node }));
     }
-    for shard in &status.shards {
+    for shard in status.groups() {
         let voters: BTreeSet<NodeId> = shard.replicas.iter().map(|(node, ..)| *node).collect();
         if !voters.contains(&node) {
             continue;

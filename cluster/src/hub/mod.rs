@@ -30,6 +30,7 @@ pub mod registrations;
 pub mod registry;
 pub mod requests;
 pub mod session;
+mod splits;
 pub mod status;
 pub mod streams;
 pub mod subscriptions;

@@ -18,8 +18,8 @@ use drover_core::ids::{CallId, CommandSequence, DeviceId, Offset, SessionEpoch, 
 use drover_core::mailbox::Settlement;
 use drover_core::method::CallReport;
 use drover_core::operations::{
-    Answer as _, Connect, Connected, Disconnect, Join, JoinChild, Leave, Operation, PatchReported,
-    SettleCommand, Subscribe, Telemetry, Unsubscribe,
+    Answer as _, Appended, Connect, Connected, Disconnect, Join, JoinChild, Leave, Operation,
+    PatchReported, SettleCommand, Subscribe, Telemetry, Unsubscribe,
 };
 use drover_core::twin::{Twin, check_reported};
 use futures::StreamExt;
@@ -369,17 +369,19 @@ impl Cluster {
         if self.shared.groups.has_layouts() {
             messages = Box::pin(self.with_layout(shard, device, messages)).await?;
         }
-        let telemetry = Telemetry { sender, messages };
-        Ok(self.with_permit(shard, || self.ask(device, telemetry)).await?.first)
+        let change = || Change::Device(device.clone(), Telemetry { sender, messages }.into());
+        let done = self.with_permit(shard, || self.change(shard, change())).await?;
+        Ok(Appended::from_done(done).ok_or_else(|| unexpected(shard))?.first)
     }
 
     /// Waits for a permit, as [`FlowControl::take`](crate::sessions::flow_control::FlowControl::take) does.
-    pub(crate) async fn with_permit<T, F: Future<Output = Result<T, Error>>>(
+    pub(crate) fn with_permit<T, F: Future<Output = Result<T, Error>>>(
         &self,
         shard: ShardId,
         request: impl FnOnce() -> F,
-    ) -> Result<T, Error> {
-        let patience = self.shared.config.limits.deadline;
-        self.shared.flow_control.take(shard, patience, request).await
+    ) -> impl Future<Output = Result<T, Error>> {
+        let (group, patience) =
+            (self.shared.groups.group_of(shard), self.shared.config.limits.deadline);
+        self.shared.flow_control.take(group, patience, request)
     }
 }

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::shard::shared::Shared;
 use crate::shard::summary::summary;
 use crate::wire::record::{self, Record};
-use crate::wire::request::{NodeSummary, Occupancy, Request, decode_response};
+use crate::wire::request::{GroupSummary, NodeSummary, Occupancy, Request, decode_response};
 
 /// How long a node may take to answer. A slower one is shown as unreachable.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -27,9 +27,11 @@ pub(crate) async fn cluster(shared: &Shared) -> Result<ClusterStatus, Error> {
     while let Some((node, summary)) = answers.next().await {
         summaries.insert(node, summary);
     }
-    let groups =
-        std::iter::once(GroupId::Meta).chain(meta.shard_count.shards().map(GroupId::Shard));
-    let shards = groups.map(|group| shard_status(group, &summaries)).collect();
+    let shards = std::iter::once(None).chain(meta.shard_count.shards().map(Some));
+    let row = |shard: Option<ShardId>| {
+        shard_status(shard, shard.map(|shard| meta.group_of(shard)), &summaries)
+    };
+    let shards = shards.map(row).collect();
     let status = |(node, summary): (_, Option<NodeSummary>)| NodeStatus {
         node,
         reachable: summary.is_some(),
@@ -61,19 +63,34 @@ pub(super) async fn ask_peer<T: Record>(
     decode_response(response).ok()
 }
 
-/// The status of a group as its leader reports it. Without a leader, the replica with the newest term counts.
-fn shard_status(group: GroupId, summaries: &BTreeMap<NodeId, Option<NodeSummary>>) -> ShardStatus {
+/// The status of a shard, or of the meta group, as its leader reports it. Without a leader, the replica with the newest term counts.
+///
+/// `group` is the shard's group in the meta state. Replicas may be ahead of it, or behind. Groups only split, so the group that
+/// begins last is the newest.
+fn shard_status(
+    shard: Option<ShardId>,
+    group: Option<ShardId>,
+    summaries: &BTreeMap<NodeId, Option<NodeSummary>>,
+) -> ShardStatus {
+    let holds = |view: &&GroupSummary| match shard {
+        Some(shard) => view.shard(shard).is_some(),
+        None => view.group == GroupId::Meta,
+    };
+    let first = |view: &GroupSummary| match view.group {
+        GroupId::Meta => None,
+        GroupId::Shard(first) => Some(first),
+    };
     let views = summaries.iter().filter_map(|(node, summary)| {
-        let groups = &summary.as_ref()?.groups;
-        Some((*node, groups.iter().find(|view| view.group == group)?))
+        let views = summary.as_ref()?.groups.iter().filter(holds);
+        Some((*node, views.max_by_key(|view| view.group)?))
     });
     let views: Vec<_> = views.collect();
-    let best = views.iter().max_by_key(|(_, view)| (view.leads, view.term));
-    let shard = match group {
-        GroupId::Meta => None,
-        GroupId::Shard(shard) => Some(shard),
+    let group = views.iter().map(|(_, view)| first(view)).fold(group, Ord::max);
+    let newest = views.iter().filter(|(_, view)| first(view) == group);
+    let Some((_, best)) = newest.max_by_key(|(_, view)| (view.leads, view.term)) else {
+        return ShardStatus { shard, group, ..ShardStatus::default() };
     };
-    let Some((_, best)) = best else { return ShardStatus { shard, ..ShardStatus::default() } };
+    let own = shard.and_then(|shard| best.shard(shard)).unwrap_or_default();
     let replica = |(node, matched): &(NodeId, Option<u64>)| {
         let problem = match summaries.get(node) {
             Some(Some(_)) if views.iter().any(|(of, _)| of == node) => "",
@@ -84,16 +101,17 @@ fn shard_status(group: GroupId, summaries: &BTreeMap<NodeId, Option<NodeSummary>
     };
     ShardStatus {
         shard,
+        group,
         leader: best.leader,
         term: best.term,
         committed_index: best.committed_index,
         replicas: best.replicas.iter().map(replica).collect(),
         learners: best.learners.clone(),
-        first_offset: best.first_offset,
-        next_offset: best.next_offset,
-        device_count: best.device_count,
-        load: if best.leads { best.load } else { 0 },
-        occupancy: best.occupancy,
+        first_offset: own.first_offset,
+        next_offset: own.next_offset,
+        device_count: own.device_count,
+        load: if best.leads && shard == group { best.load } else { 0 },
+        occupancy: own.occupancy,
     }
 }
 
@@ -103,10 +121,16 @@ pub struct ClusterStatus {
     pub meta: Meta,
     pub answered_by: NodeId,
     pub nodes: Vec<NodeStatus>,
+    /// The meta group, then each shard.
     pub shards: Vec<ShardStatus>,
 }
 
 impl ClusterStatus {
+    /// One row for each Raft group: that of the meta group, and that of each group's first shard.
+    pub fn groups(&self) -> impl Iterator<Item = &ShardStatus> {
+        self.shards.iter().filter(|row| row.shard == row.group)
+    }
+
     /// How many artifacts of a node have too few copies without it. The other nodes fetch them by themselves.
     pub fn artifacts_left(&self, node: NodeId) -> usize {
         let stays =
@@ -135,10 +159,13 @@ impl NodeStatus {
     }
 }
 
+/// A shard, with the leader, term, log and replicas of its group.
 #[derive(Debug, Clone, Default)]
 pub struct ShardStatus {
     /// `None` for the meta group.
     pub shard: Option<ShardId>,
+    /// The first shard of its group.
+    pub group: Option<ShardId>,
     pub leader: Option<NodeId>,
     pub term: u64,
     pub committed_index: u64,
@@ -150,6 +177,60 @@ pub struct ShardStatus {
     pub next_offset: Offset,
     pub device_count: u64,
     /// Write load of its leader, in bytes per second over the last seconds. Each entry counts a kilobyte more than its size.
+    /// The first shard has the load of the whole group, and the others have 0.
     pub load: u64,
     pub occupancy: Option<Occupancy>,
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_core::ids::ShardCount;
+
+    use super::*;
+    use crate::wire::request::ShardSummary;
+
+    fn shard(number: u32) -> ShardId {
+        ShardId::new(number, ShardCount::DEFAULT).expect("a shard of 32")
+    }
+
+    /// A replica of these shards. Each has as many devices as its number.
+    fn view(shards: std::ops::Range<u32>, leader: u32, leads: bool) -> GroupSummary {
+        let further = (shards.start + 1..shards.end)
+            .map(|number| ShardSummary { device_count: number.into(), ..ShardSummary::default() });
+        GroupSummary {
+            group: GroupId::Shard(shard(shards.start)),
+            leader: Some(NodeId::new(leader, 0)),
+            leads,
+            term: 1,
+            committed_index: 0,
+            replicas: [1, 2, 3].map(|node| (NodeId::new(node, 0), None)).into(),
+            learners: Vec::new(),
+            first_offset: Offset::default(),
+            next_offset: Offset::default(),
+            device_count: shards.start.into(),
+            load: 7,
+            occupancy: None,
+            further_shards: Some(further.collect()),
+        }
+    }
+
+    #[test]
+    fn a_split_shows_although_the_meta_state_and_a_replica_do_not_know_it_yet() {
+        let nodes = [
+            (1, vec![view(0..2, 1, true), view(2..4, 2, false)]),
+            (2, vec![view(0..2, 1, false), view(2..4, 2, true)]),
+            (3, vec![view(0..4, 1, false)]),
+        ];
+        let summaries = BTreeMap::from(nodes.map(|(node, groups)| {
+            (NodeId::new(node, 0), Some(NodeSummary { groups, ..NodeSummary::default() }))
+        }));
+        for (number, group, leader, load) in
+            [(0, 0, 1, 7), (1, 0, 1, 0), (2, 2, 2, 7), (3, 2, 2, 0)]
+        {
+            let row = shard_status(Some(shard(number)), Some(shard(0)), &summaries);
+            assert_eq!((row.group, row.leader), (Some(shard(group)), Some(NodeId::new(leader, 0))));
+            assert_eq!((row.load, row.device_count), (load, u64::from(number)));
+            assert!(row.replicas.iter().all(|(.., problem)| problem.is_empty()), "{row:?}");
+        }
+    }
 }

@@ -14,7 +14,7 @@ use drover_core::operations::Configure;
 use drover_core::query::fleet::Row;
 use drover_core::shard_operations::{ConfigureTwins, SavePosition};
 use futures::future::BoxFuture;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::supervisor::{ACTIVE_INTERVAL, LeaderTask, Plan};
 use super::worker::{Pace, Worker, twins_per_step};
@@ -32,7 +32,7 @@ const SWEEPING: &str = "configuration/sweep";
 /// Twins that are compared with the configurations in one go.
 const TWINS_AT_ONCE: usize = 256;
 const BYTES_AT_ONCE: usize = 1024 * 1024;
-/// How often to look for new changes of twins.
+/// How often to look for new changes of twins while the stream grows.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// How often the position is saved. A new leader reads this much of the stream again.
 const NOTE_EVERY: Duration = Duration::from_secs(10);
@@ -156,7 +156,9 @@ impl Runner {
             }
             if next >= end {
                 sleep(LOOK_EVERY).await;
-                end = *worker.leader.stream_end().borrow();
+                let mut growth = worker.leader.stream_end();
+                drop(timeout(NOTE_EVERY, growth.wait_for(|end| *end > next)).await);
+                end = *growth.borrow();
                 continue;
             }
             let mut changed = BTreeSet::new();

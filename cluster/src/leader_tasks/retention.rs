@@ -126,7 +126,9 @@ async fn plan(
     chunks: usize,
 ) -> Result<Option<Cut>, storage::Error> {
     let storage = &*shared.storage;
-    let policy @ Retention { age_ms_max, bytes_max } = shared.retention();
+    let Retention { age_ms_max, bytes_max } = shared.retention();
+    let pooled_bytes_max = bytes_max.and_then(|share| pooled(shared, shard, share));
+    let policy = Retention { age_ms_max, bytes_max: pooled_bytes_max.or(bytes_max) };
     let Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day } =
         at_length(|| meter.measure(storage, shard, shared.clock.now()))?;
     let item_bytes = stream.bytes;
@@ -137,6 +139,7 @@ async fn plan(
         age_ms_max,
         unsealed_bytes,
         item_bytes,
+        pooled_bytes_max,
     };
     shared.occupancy.lock().insert(shard, occupancy);
     let mut heavy = BTreeSet::new();
@@ -157,4 +160,45 @@ async fn plan(
     let Some(from) = shares::oldest_chunk(storage, shard, &heavy)? else { return Ok(None) };
     let theirs = shares::chunks(storage, shard, &stream, from, CHUNKS_AT_ONCE)?;
     Ok(policy.plan_thinning(&stream, stored_bytes, heavy, &theirs))
+}
+
+/// The limit of a shard that may use the room which the others of its group leave free. They always have the same disks.
+/// `None`: its size is fixed.
+fn pooled(shared: &Shared, shard: ShardId, share: u64) -> Option<u64> {
+    if shared.config.retention.bytes_max.is_some() {
+        return None;
+    }
+    let others = shared.groups.shard(shard)?.span().shards().filter(|other| *other != shard);
+    let measured = shared.occupancy.lock();
+    // A shard that this node has not measured yet counts as empty, so that a new leader deletes nothing by mistake.
+    let size = |other| measured.get(&other).map_or(0, |it| it.stored_bytes);
+    Some(fair_limit(share, others.map(size).collect()))
+}
+
+/// Shards that are smaller than the limit keep all they have. The rest of the room goes to the others, in equal parts.
+fn fair_limit(share: u64, mut others: Vec<u64>) -> u64 {
+    others.sort_unstable();
+    let mut large = others.len() as u64 + 1;
+    let mut room = share.saturating_mul(large);
+    for size in others {
+        if size >= room / large {
+            break;
+        }
+        (room, large) = (room - size, large - 1);
+    }
+    room / large
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shard_may_use_what_others_leave_free_and_never_loses_its_own_share() {
+        assert_eq!(fair_limit(100, vec![]), 100);
+        assert_eq!(fair_limit(100, vec![0, 10, 20]), 370);
+        assert_eq!(fair_limit(100, vec![370, 10, 20]), 185, "two are large");
+        assert_eq!(fair_limit(100, vec![150, 10, 20]), 220, "the second stays below the limit");
+        assert_eq!(fair_limit(100, vec![400, 100, 100]), 100);
+    }
 }

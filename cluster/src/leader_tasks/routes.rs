@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drover_core::definitions::{Definition, Kind, Receiver, Route};
+use drover_core::definitions::{Kind, Receiver, Route};
 use drover_core::ids::Etag;
 use drover_core::shard_operations::SavePosition;
 use futures::future::BoxFuture;
@@ -11,8 +11,8 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::supervisor::{ACTIVE_INTERVAL, IDLE_INTERVAL, LeaderTask, Plan};
-use crate::clock::Clock as _;
 use crate::consumers::consumer::Consumer;
+use crate::consumers::outlet::Outlet;
 use crate::consumers::{MakeSink, metrics};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
@@ -23,15 +23,15 @@ use crate::storage::dead_letters::replay_cursor;
 impl Cluster {
     /// Lets this node run the consumers of routes, for the shards that it leads. `hub` is the host name of this hub.
     pub fn follow_routes(&self, hub: &str, make: MakeSink) {
-        self.supervise(RunRoutes { hub: hub.into(), make, enabled: BTreeMap::new() });
+        self.supervise(RunRoutes { hub: hub.into(), make, outlets: BTreeMap::new() });
     }
 }
 
 struct RunRoutes {
     hub: Arc<str>,
     make: MakeSink,
-    /// By the names of their cursors.
-    enabled: BTreeMap<String, Arc<Definition>>,
+    /// Empty while this node leads no shard.
+    outlets: BTreeMap<Key, Arc<Outlet>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,49 +47,38 @@ impl LeaderTask for RunRoutes {
     type Key = Key;
 
     fn plan(&mut self, cluster: &Cluster) -> Plan<Key> {
-        let shared = cluster.shared.arc();
-        let mut routes = shared.groups.definitions().all_of(Kind::Route);
+        let (shared, now) = (cluster.shared.arc(), cluster.now());
+        let routes = shared.groups.definitions().all_of(Kind::Route);
+        let sends = |route: &&Route| route.is_enabled && route.receiver != Receiver::BuiltIn;
+        let enabled = routes.iter().filter_map(|it| Some((it, it.route().filter(sends)?)));
+        let led: Vec<_> = ShardLeader::all(&shared).iter().map(|leader| leader.shard).collect();
+        let (mut former, mut consumers) = (std::mem::take(&mut self.outlets), BTreeSet::new());
+        for (definition, route) in enabled.clone().filter(|_| !led.is_empty()) {
+            let name = cursor(definition);
+            consumers.extend(led.iter().map(|shard| (*shard, name.clone())));
+            let key = Key::Deliver { cursor: name.clone(), version: definition.etag };
+            let new = || Outlet::new(route.clone(), Arc::clone(&self.make)).map(Arc::new);
+            match former.remove(&key).map_or_else(new, Ok) {
+                Ok(outlet) => drop(self.outlets.insert(key, outlet)),
+                Err(problem) => {
+                    for shard in &led {
+                        shared.consumer_states.set_problem(*shard, &name, problem.clone(), now);
+                    }
+                }
+            }
+        }
+        metrics::consumer_health(&shared.consumer_states.keep(&consumers, now));
         let clean_up = Key::CleanUp(routes.iter().map(|route| route.etag).collect());
-        let sends = |route: &Route| route.is_enabled && route.receiver != Receiver::BuiltIn;
-        routes.retain(|definition| definition.route().is_some_and(sends));
-        self.enabled = routes.into_iter().map(|route| (cursor(&route), route)).collect();
-
-        let leaders = ShardLeader::all(&shared).into_iter();
-        let cursors = self.enabled.keys();
-        let wanted = leaders
-            .flat_map(|leader| cursors.clone().map(move |name| (leader.shard, name.clone())));
-        metrics::consumer_health(
-            &shared.consumer_states.keep(&wanted.collect(), shared.clock.now()),
-        );
-
-        let deliver = self
-            .enabled
-            .iter()
-            .map(|(cursor, route)| Key::Deliver { cursor: cursor.clone(), version: route.etag });
-        Plan::new(deliver.chain([clean_up]), !self.enabled.is_empty())
+        Plan::new(self.outlets.keys().cloned().chain([clean_up]), enabled.count() > 0)
     }
 
     fn run(&self, _: Cluster, leader: ShardLeader, key: Key) -> BoxFuture<'static, ()> {
-        let Key::Deliver { cursor, .. } = key else { return Box::pin(clean_up(leader)) };
-        let (hub, make) = (Arc::clone(&self.hub), Arc::clone(&self.make));
-        let definition = Arc::clone(&self.enabled[&cursor]);
+        let Key::Deliver { cursor, .. } = &key else { return Box::pin(clean_up(leader)) };
+        let (hub, outlet) = (Arc::clone(&self.hub), Arc::clone(&self.outlets[&key]));
+        let consumer = Consumer::new(leader, cursor.clone(), hub, outlet);
         Box::pin(async move {
-            let ShardLeader { shared, shard, .. } = &leader;
-            while let Some(route) = definition.route() {
-                match make(route) {
-                    Ok(sink) => {
-                        let (name, hub) = (cursor.clone(), Arc::clone(&hub));
-                        Consumer::new(leader.clone(), name, hub, route.clone(), sink).run().await;
-                    }
-                    Err(problem) => {
-                        shared.consumer_states.set_problem(
-                            *shard,
-                            &cursor,
-                            problem,
-                            shared.clock.now(),
-                        );
-                    }
-                }
+            loop {
+                consumer.run().await;
                 sleep(ACTIVE_INTERVAL).await;
             }
         })

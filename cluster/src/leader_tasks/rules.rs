@@ -20,7 +20,7 @@ impl LeaderTask for RunRules {
     type Key = (Vec<Etag>, bool);
 
     fn plan(&mut self, cluster: &Cluster) -> Plan<Self::Key> {
-        self.rules = Rules::of(&cluster.shared.groups.definitions());
+        self.rules.update(&cluster.shared.groups.definitions());
         Plan::new([self.rules.versions()], self.rules.any())
     }
 

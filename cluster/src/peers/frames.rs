@@ -2,7 +2,8 @@
 //!
 //! There are two lanes. Raft's messages go first: a heartbeat that waited behind the requests of ten thousand devices would be
 //! late, and the leader would lose its leadership just because of load. Each lane keeps its order and is limited in envelopes and
-//! in bytes. While the connection is busy, envelopes gather here, so that frames grow with the load.
+//! in bytes. While the connection is busy, envelopes gather here, so that frames grow with the load. Requests that a
+//! thread of the devices forwards also gather while that thread is busy (`deferred`).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,10 +13,11 @@ use std::task::{Context, Poll};
 use drover_proto::cluster::envelope::Body;
 use drover_proto::cluster::{Envelope, Frame, Hello};
 use futures::Stream;
+use futures::task::AtomicWaker;
 use prost::Message;
 use tokio::sync::mpsc;
 
-use crate::metrics;
+use crate::{deferred, metrics};
 
 /// Limit of envelopes in one lane.
 const QUEUE_ENVELOPES: usize = 8192;
@@ -27,6 +29,10 @@ const FRAME_ENVELOPES: usize = 512;
 const FRAME_BYTES: usize = 1024 * 1024;
 /// The largest frame that is accepted: a full frame plus one envelope of the largest entries.
 pub(crate) const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Gathering wakes another thread. So it pauses after this many frames in a row with one envelope, and is tried again after the
+/// second number.
+const LONE_FRAMES_MIN: u8 = 4;
+const LONE_FRAMES_MAX: u8 = 64;
 
 struct Sized {
     bytes: usize,
@@ -38,6 +44,8 @@ struct Sized {
 pub(crate) struct Outbox {
     raft: Lane,
     other: Lane,
+    /// Wakes the sender of frames at once. A heartbeat must not wait for a thread that has deferred its wake.
+    urgent: Arc<AtomicWaker>,
 }
 
 #[derive(Debug, Clone)]
@@ -55,10 +63,12 @@ struct LaneEnd {
 /// The receiving side of an [`Outbox`], as a stream of frames.
 pub(crate) struct Frames {
     hello: Option<Hello>,
-    /// Other tasks have had their turn since the first envelope of the next frame arrived.
+    /// Other tasks have had their turn since the first envelope of the next frame arrived, or get none.
     gathered: bool,
+    lone_in_a_row: u8,
     /// In order of priority.
     lanes: [LaneEnd; 2],
+    urgent: Arc<AtomicWaker>,
 }
 
 /// Why an envelope was refused.
@@ -70,7 +80,11 @@ pub(crate) enum NotTaken {
 
 pub(crate) fn outbox(hello: Option<Hello>) -> (Outbox, Frames) {
     let ((raft, raft_end), (other, other_end)) = (lane(), lane());
-    (Outbox { raft, other }, Frames { hello, gathered: false, lanes: [raft_end, other_end] })
+    let urgent = Arc::default();
+    (
+        Outbox { raft, other, urgent: Arc::clone(&urgent) },
+        Frames { hello, gathered: false, lone_in_a_row: 0, lanes: [raft_end, other_end], urgent },
+    )
 }
 
 fn lane() -> (Lane, LaneEnd) {
@@ -97,7 +111,12 @@ fn is_raft(envelope: &Envelope) -> bool {
 impl Outbox {
     /// Queues an envelope if there is room.
     pub(crate) fn try_send(&self, envelope: Envelope) -> Result<(), NotTaken> {
-        self.lane(&envelope).try_send(envelope)
+        let is_request = matches!(envelope.body, Some(Body::Request(_)));
+        self.lane(&envelope).try_send(envelope)?;
+        if !is_request {
+            self.urgent.wake();
+        }
+        Ok(())
     }
 
     /// Waits for room in the queue. Only the number of envelopes counts here, because answers are small.
@@ -149,9 +168,11 @@ impl Stream for Frames {
         let mut envelopes = Vec::new();
         let mut bytes = 0;
         let mut open = 0;
+        self.urgent.register(cx.waker());
+        let waker = deferred::waker(cx.waker());
         for lane in &mut self.lanes {
             while envelopes.len() < FRAME_ENVELOPES && bytes < FRAME_BYTES {
-                match lane.queue.poll_recv(cx) {
+                match lane.queue.poll_recv(&mut Context::from_waker(&waker)) {
                     Poll::Ready(Some(next)) => {
                         lane.bytes.fetch_sub(next.bytes, Ordering::Relaxed);
                         bytes += next.bytes;
@@ -168,7 +189,9 @@ impl Stream for Frames {
         if envelopes.is_empty() {
             return if open == 0 { Poll::Ready(None) } else { Poll::Pending };
         }
-        self.gathered = false;
+        self.lone_in_a_row =
+            if envelopes.len() == 1 { (self.lone_in_a_row + 1) % LONE_FRAMES_MAX } else { 0 };
+        self.gathered = self.lone_in_a_row >= LONE_FRAMES_MIN;
         metrics::peer_frame_sent(envelopes.len());
         Poll::Ready(Some(Frame { hello: None, envelopes }))
     }

@@ -354,7 +354,9 @@ impl Future for Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        self.calls.forget(self.id);
+        if !self.answer.is_terminated() {
+            self.calls.forget(self.id);
+        }
     }
 }
 

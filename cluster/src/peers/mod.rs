@@ -12,6 +12,7 @@ pub mod network;
 #[cfg(test)]
 pub(crate) mod plain;
 pub(crate) mod replicas;
+mod reply;
 mod serve;
 pub(crate) mod snapshot_rate_limit;
 pub mod tls;
@@ -47,6 +48,7 @@ pub use link::{FORMAT as PEER_FORMAT, Introduction};
 use network::{PeerClock, PeerNetwork};
 use parking_lot::{Mutex, MutexGuard};
 use replicas::Replicas;
+pub use reply::Reply;
 use snapshot_rate_limit::SnapshotRateLimit;
 
 /// Limit of messages from peers that wait for the layers above. Further ones are refused as busy.
@@ -90,7 +92,7 @@ pub struct PeersConfig {
 #[derive(Debug)]
 pub enum Incoming {
     /// An encoded `cluster.v1.Request` for the leader of the group; answer with an encoded response.
-    Request { from: NodeId, group: GroupId, request: Bytes, reply: oneshot::Sender<Bytes> },
+    Request { from: NodeId, group: GroupId, request: Bytes, reply: Reply },
     /// For a session on this node. No answer.
     Deliver { from: NodeId, deliver: Bytes },
     /// The open sessions of a node, for the leader of the group.
@@ -261,7 +263,20 @@ impl Peers {
         request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
-        let answer = self.call(to, group, Body::Request(request), deadline).await?;
+        let answer = tokio::time::timeout(deadline, self.forward(to, group, request, deadline));
+        answer.await.unwrap_or(Err(CallError::Timeout { node: to }))
+    }
+
+    /// The same without a timer, for a caller that keeps the deadline itself.
+    pub(crate) async fn forward(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        request: Bytes,
+        deadline: Duration,
+    ) -> Result<Bytes, CallError> {
+        let call = self.link(to)?.call(group, Addressee::NODE, deadline, Body::Request(request))?;
+        let answer = call.await?;
         if let Body::Response(response) = answer {
             return Ok(response);
         }

@@ -6,6 +6,7 @@
 use std::sync::{Arc, Once};
 use std::task::Poll;
 
+use bytes::Bytes;
 use drover_core::ids::{GroupId, NodeId, StoreId};
 use drover_core::level::{self, FeatureLevel};
 use drover_core::message::Sources;
@@ -27,13 +28,19 @@ use super::interest::Interest;
 use super::link::{FORMAT, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, WINDOW_BYTES};
 use super::network::ProvenPeer;
 use super::replicas::{self, Parts};
+use super::reply::{Answer, Reply};
 use crate::metrics;
 use crate::peers::{Incoming, PeerContext};
 
-/// Limit of requests of one peer that are being processed. Beyond it, the peer's next frame is not read.
+/// Limit of requests of one peer that are being processed. Beyond it, forwarded requests are refused as busy. For other kinds, the
+/// peer's next frame is not read.
 const RUNNING_MAX: usize = 65_536;
+/// Answers that are passed on before the next frame is read.
+const ANSWERS_TOGETHER: usize = 512;
 /// Limit of streams on one connection: one exchange, and a snapshot for each of some groups.
 const STREAMS_MAX: u32 = 64;
+/// Each DATA frame of HTTP/2 costs the sender a system call. The default is 16 KiB.
+const DATA_FRAME_BYTES: u32 = 128 * 1024;
 
 /// Accepts connections of peers until the node stops.
 pub(crate) async fn listen(shared: Arc<PeerContext>) {
@@ -46,6 +53,7 @@ pub(crate) async fn listen(shared: Arc<PeerContext>) {
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .max_concurrent_streams(STREAMS_MAX)
+        .max_frame_size(DATA_FRAME_BYTES)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
         .add_service(service)
@@ -76,8 +84,9 @@ impl Peer for Service {
         let from = self.greet(proven, first)?;
         let (outbox, answers) = outbox(Some(self.shared.hello(from)));
         let interest = Interest::of(from, &self.shared.interests);
-        let exchange = Exchange { shared: Arc::clone(&self.shared), from, store, outbox, interest };
-        tokio::spawn(exchange.run(frames));
+        let (shared, (replies, replied)) = (Arc::clone(&self.shared), mpsc::channel(RUNNING_MAX));
+        let exchange = Exchange { shared, from, store, outbox, replies, interest };
+        tokio::spawn(exchange.run(frames, replied));
         Ok(Response::new(answers.map(Ok).boxed()))
     }
 
@@ -204,6 +213,8 @@ struct Exchange {
     from: NodeId,
     store: StoreId,
     outbox: Outbox,
+    /// Takes the answers to forwarded requests.
+    replies: mpsc::Sender<Answer>,
     /// The live events that the peer wants.
     interest: Interest,
 }
@@ -212,17 +223,20 @@ struct Exchange {
 type Running = BoxFuture<'static, Body>;
 
 impl Exchange {
-    async fn run(self, mut frames: Streaming<Frame>) {
-        let stopping = self.shared.stopping.clone();
-        let mut running = FuturesUnordered::new();
+    async fn run(self, mut frames: Streaming<Frame>, mut replied: mpsc::Receiver<Answer>) {
+        let mut stopping = std::pin::pin!(self.shared.stopping.clone().cancelled_owned());
+        let (mut running, mut answers) = (FuturesUnordered::new(), Vec::new());
         loop {
             tokio::select! {
                 biased;
-                () = stopping.cancelled() => return,
+                () = &mut stopping => return,
                 Some(answer) = running.next(), if !running.is_empty() => {
                     if self.outbox.send(answer).await.is_err() {
                         break;
                     }
+                }
+                _ = replied.recv_many(&mut answers, ANSWERS_TOGETHER) => {
+                    self.pass_on(&mut answers).await;
                 }
                 frame = frames.message(), if running.len() < RUNNING_MAX => match frame {
                     // A node that was removed, or whose store has changed, is told so when it connects again.
@@ -235,6 +249,14 @@ impl Exchange {
             }
         }
         self.shared.lost(self.from);
+    }
+
+    async fn pass_on(&self, answers: &mut Vec<Answer>) {
+        for (id, response) in answers.drain(..) {
+            let body = Some(response.map_or_else(unanswered, Body::Response));
+            // If the outbox is closed, the end of the stream shows it.
+            self.outbox.send(Envelope { id, body, ..Envelope::default() }).await.ok();
+        }
     }
 
     async fn begin_all(
@@ -258,7 +280,7 @@ impl Exchange {
     fn begin(&self, envelope: Envelope) -> Option<BoxFuture<'static, Envelope>> {
         let Envelope { id, group: number, incarnation, body, .. } = envelope;
         let answer = match GroupId::from_number(number) {
-            Some(group) => self.carry_out(group, incarnation, body?)?,
+            Some(group) => self.carry_out(id, group, incarnation, body?)?,
             None => failure(Kind::Invalid, "there is no such group"),
         };
         if id == 0 {
@@ -271,23 +293,18 @@ impl Exchange {
         Some(Box::pin(named))
     }
 
-    /// Passes a request to its receiver. `None`: it has no answer.
-    fn carry_out(&self, group: GroupId, incarnation: u32, body: Body) -> Option<Running> {
+    /// Passes a request to its receiver. `None`: it has no answer, or the receiver sends that itself.
+    fn carry_out(&self, id: u64, group: GroupId, incarnation: u32, body: Body) -> Option<Running> {
         let from = self.from;
         match body {
             Body::AppendEntries(_) | Body::Vote(_) | Body::PreVote(_) | Body::TransferLeader(_) => {
                 Some(self.to_raft(group, incarnation, body))
             }
-            Body::Request(request) => {
-                let (reply, answer) = oneshot::channel();
-                let incoming = Incoming::Request { from, group, request, reply };
-                Some(self.to_layers_above(incoming, answer, Body::Response))
-            }
-            Body::Announce(announce) => {
-                let (reply, answer) = oneshot::channel();
-                let incoming = Incoming::Announce { from, group, announce, reply };
-                Some(self.to_layers_above(incoming, answer, Body::AnnounceResponse))
-            }
+            Body::Request(request) => self.to_layers_above(|| {
+                let reply = Reply::new(&self.replies, id)?;
+                Some(Incoming::Request { from, group, request, reply })
+            }),
+            Body::Announce(announce) => Some(self.announce(group, announce)),
             Body::Deliver(deliver) => self.tell_layers_above(Incoming::Deliver { from, deliver }),
             Body::Events(events) => self.tell_layers_above(Incoming::Events { from, events }),
             Body::EventsWanted(wanted) => {
@@ -305,21 +322,26 @@ impl Exchange {
         }
     }
 
-    fn to_layers_above<T: Send + 'static>(
-        &self,
-        incoming: Incoming,
-        answer: oneshot::Receiver<T>,
-        body: fn(T) -> Body,
-    ) -> Running {
-        match self.shared.incoming.try_send(incoming) {
-            Ok(()) => Box::pin(async move {
-                answer.await.map_or_else(|_| failed(Kind::Stopped, "there was no answer"), body)
-            }),
-            Err(mpsc::error::TrySendError::Full(_)) => {
-                failure(Kind::Busy, "too many requests are waiting already")
+    fn announce(&self, group: GroupId, announce: Bytes) -> Running {
+        let (reply, answer) = oneshot::channel();
+        let incoming = Incoming::Announce { from: self.from, group, announce, reply };
+        self.to_layers_above(|| Some(incoming)).unwrap_or_else(|| {
+            Box::pin(async { answer.await.map_or_else(|_| unanswered(), Body::AnnounceResponse) })
+        })
+    }
+
+    /// Returns the refusal if there is no room. The message is made only after that, because a dropped [`Reply`] answers, too.
+    fn to_layers_above(&self, incoming: impl FnOnce() -> Option<Incoming>) -> Option<Running> {
+        let busy = || Some(failure(Kind::Busy, "too many requests are waiting already"));
+        match self.shared.incoming.try_reserve() {
+            Ok(slot) => {
+                let Some(incoming) = incoming() else { return busy() };
+                slot.send(incoming);
+                None
             }
-            Err(mpsc::error::TrySendError::Closed(_)) => {
-                failure(Kind::Absent, "the node is stopping")
+            Err(mpsc::error::TrySendError::Full(())) => busy(),
+            Err(mpsc::error::TrySendError::Closed(())) => {
+                Some(failure(Kind::Absent, "the node is stopping"))
             }
         }
     }
@@ -341,6 +363,10 @@ impl Exchange {
 
 fn failed(kind: Kind, text: &str) -> Body {
     Body::Failure(Failure { kind: kind.into(), text: text.to_owned() })
+}
+
+fn unanswered() -> Body {
+    failed(Kind::Stopped, "there was no answer")
 }
 
 fn failure(kind: Kind, text: &str) -> Running {

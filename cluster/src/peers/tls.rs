@@ -18,6 +18,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 use tokio_rustls::server::TlsStream;
@@ -34,8 +35,12 @@ pub const CONNECTIONS: Limits = Limits { half_open: 64, proven: 192, proven_per_
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a refused connection is logged: a peer with a wrong certificate tries again all the time.
 const REFUSALS_INTERVAL: Duration = Duration::from_secs(5);
+/// rustls asks for 4 KiB at a time. With a buffer below it, a large entry needs few system calls.
+const READ_BYTES: usize = 64 * 1024;
 /// The protocol inside TLS.
 const ALPN: &[u8] = b"h2";
+
+type Accepted = TlsStream<BufReader<TcpStream>>;
 
 /// This node's certificate and key, and the authorities that it trusts.
 #[derive(Debug)]
@@ -222,7 +227,8 @@ impl PeerNetwork for TlsNetwork {
         let address = address.to_owned();
         Box::pin(async move {
             let name = ServerName::try_from(certificate_name(node)).map_err(io::Error::other)?;
-            let stream = connector.connect(name, connect_tcp(&address).await?).await?;
+            let stream = BufReader::with_capacity(READ_BYTES, connect_tcp(&address).await?);
+            let stream = connector.connect(name, stream).await?;
             Ok(PeerIo::new(stream, ProvenPeer(Some(node))))
         })
     }
@@ -266,7 +272,7 @@ fn current(ends: &RwLock<Ends>) -> Ends {
 }
 
 /// Gives a node with a valid certificate a proven permit, which no stranger can take.
-fn known(stream: TlsStream<TcpStream>, node: NodeId, permit: ConnectionPermit) -> Option<PeerIo> {
+fn known(stream: Accepted, node: NodeId, permit: ConnectionPermit) -> Option<PeerIo> {
     if let Err(refusal) = permit.prove() {
         tracing::warn!(%node, %refusal, "refused a connection of a peer");
         return None;
@@ -274,11 +280,8 @@ fn known(stream: TlsStream<TcpStream>, node: NodeId, permit: ConnectionPermit) -
     Some(PeerIo::new(Guarded::new(stream, Arc::new(permit)), ProvenPeer(Some(node))))
 }
 
-async fn handshake(
-    acceptor: TlsAcceptor,
-    stream: TcpStream,
-) -> io::Result<(TlsStream<TcpStream>, NodeId)> {
-    let stream = acceptor.accept(stream).await?;
+async fn handshake(acceptor: TlsAcceptor, stream: TcpStream) -> io::Result<(Accepted, NodeId)> {
+    let stream = acceptor.accept(BufReader::with_capacity(READ_BYTES, stream)).await?;
     let (_, session) = stream.get_ref();
     let certificate = session
         .peer_certificates()

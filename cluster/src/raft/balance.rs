@@ -4,6 +4,7 @@
 //! first one is back and has caught up, it gets the leadership again, a few groups at a time, because each hand-over pauses
 //! writes for an election.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use drover_core::ids::{GroupId, NodeId};
@@ -25,11 +26,16 @@ pub(crate) async fn run(groups: Groups) {
         Some(seed) => SmallRng::seed_from_u64(seed),
         None => SmallRng::from_os_rng(),
     };
+    let mut known = BTreeSet::new();
     loop {
         // Random intervals, so that nodes do not hand over all at once.
         sleep(PERIOD.mul_f64(random.random_range(0.75..1.25))).await;
         let running = groups.watch().borrow().clone();
-        let misplaced = running.values().filter_map(|group| {
+        // A group that was just handed over stays for a period, because its former leader may be about to stop.
+        let term = |group: &Group| (group.id(), group.leadership().borrow().term);
+        let before = std::mem::replace(&mut known, running.values().map(term).collect());
+        let settled = running.values().filter(|group| before.contains(&term(group)));
+        let misplaced = settled.filter_map(|group| {
             preferred(&groups, group).map(|preferred| (group.clone(), preferred))
         });
         for (group, to) in misplaced.take(TRANSFERS_MAX).collect::<Vec<_>>() {

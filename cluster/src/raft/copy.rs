@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::ids::{GroupId, NodeId, ReplicaId, ShardId, StoreId};
+use drover_core::ids::{GroupId, NodeId, ReplicaId, ShardId, Span, StoreId};
 use drover_core::meta::Meta;
 use drover_proto::cluster::snapshot_part::Part;
 use drover_proto::cluster::{GroupRead, SnapshotHeader, SnapshotInstalled};
@@ -37,6 +37,7 @@ pub type Chunks<E> = BoxStream<'static, Result<Chunk, E>>;
 
 /// A group as of one moment.
 pub struct Copy {
+    pub span: Span,
     /// The last entry that is in it.
     pub term: u64,
     pub index: u64,
@@ -57,10 +58,12 @@ impl Groups {
         };
         let header = replicas::header(&mut parts).await.map_err(interrupted)?;
         let last = header.last_log_id.unwrap_or_default();
-        Ok(Copy { term: last.term, index: last.index, chunks: chunks(group, parts) })
+        let (position, parts) = receive::position(group, parts).await.map_err(interrupted)?;
+        let span = position.span.unwrap_or(group.into());
+        Ok(Copy { span, term: last.term, index: last.index, chunks: chunks(span, parts) })
     }
 
-    /// Brings the records of a shard to its first replica, which must be empty. On return they are durable there, and the group
+    /// Brings the records of the group that begins at `shard` to its first replica, which must be empty. On return they are durable there, and the group
     /// begins. A shard that has its records already keeps them.
     pub async fn found(
         &self,
@@ -79,7 +82,7 @@ impl Groups {
         self.until_it_runs(group, target, store).await?;
 
         let mut first = chunks.next().await.ok_or_else(|| failed("there are no records"))??;
-        let founding = take_over(group, &mut first, membership)?;
+        let founding = take_over(meta.span(shard), &mut first, membership)?;
         let chunks = stream::once(std::future::ready(Ok(first))).chain(chunks).boxed();
         let failure = Failure::default();
         let header = founding_header(group, &founding);
@@ -143,12 +146,12 @@ impl Groups {
 }
 
 /// The chunks after the header, with the checksum verified at the end.
-fn chunks(group: GroupId, parts: Parts) -> Chunks<Error> {
+fn chunks(span: Span, parts: Parts) -> Chunks<Error> {
     let state = (parts, Checksum::default());
     let chunks = stream::try_unfold(state, move |(mut parts, mut checksum)| async move {
         match replicas::next(&mut parts).await.map_err(interrupted)? {
             Part::Chunk(part) => {
-                let chunk = receive::chunk(group, part).map_err(interrupted)?;
+                let chunk = receive::chunk(span, part).map_err(interrupted)?;
                 checksum.add(&chunk);
                 Ok(Some((chunk, (parts, checksum))))
             }
@@ -164,16 +167,21 @@ fn chunks(group: GroupId, parts: Parts) -> Chunks<Error> {
 
 /// Replaces the voters in the first chunk by those of the new cluster.
 fn take_over(
-    group: GroupId,
+    span: Span,
     first: &mut Chunk,
     membership: Membership,
 ) -> Result<SnapshotMeta, storage::Error> {
-    let corrupt = |what: &str| storage::Error::Corrupt { what: format!("{group}: {what}") };
-    let last = Position::find(group, &first.records)?.last.filter(|_| first.table == Table::Group);
+    let corrupt = |what: &str| storage::Error::Corrupt { what: format!("{span}: {what}") };
+    let group = span.group();
+    let found = Position::find(group, &first.records)?;
+    let last = found.last.filter(|_| first.table == Table::Group);
     let last: LogId =
         last.ok_or_else(|| corrupt("the records do not begin with how far they are"))?;
+    if found.span != Some(span) {
+        return Err(corrupt("the records are of a group with other shards"));
+    }
     let membership = StoredMembership::new(Some(last), membership);
-    let position = Position { last: Some(last), membership: membership.clone() };
+    let position = Position { membership: membership.clone(), split: None, ..found };
     let key = keys::applied(group);
     for (_, value) in first.records.iter_mut().filter(|(found, _)| *found == key) {
         *value = position.encode();
@@ -229,7 +237,7 @@ mod tests {
         befall(&mut parts);
         let mut parts = stream::iter(parts).map(Ok).boxed();
         replicas::header(&mut parts).await.map_err(interrupted)?;
-        chunks(group(), parts).try_collect().await
+        chunks(group().into(), parts).try_collect().await
     }
 
     #[tokio::test]
@@ -255,15 +263,17 @@ mod tests {
         };
         let (last, new) = (log_id(3, 9), voters([4, 5, 6]));
         let membership = StoredMembership::new(Some(log_id(1, 2)), voters([1, 2, 3]));
-        let old = Position { last: Some(last), membership };
+        let old = Position { last: Some(last), membership, ..Position::default() };
         let records = vec![(keys::applied(group()).into(), old.encode())];
         let mut first = Chunk { table: Table::Group, records };
 
-        let founding = take_over(group(), &mut first, new.clone()).expect("it says how far it is");
+        let founding =
+            take_over(group().into(), &mut first, new.clone()).expect("it says how far it is");
         let written = Position::find(group(), &first.records).expect("a position");
         assert_eq!((written.last, founding.last_log_id), (Some(last), Some(last)));
         assert_eq!(written.membership.membership(), &new);
         assert_eq!(founding.last_membership, written.membership);
-        take_over(group(), &mut device(), new).expect_err("it does not begin with how far it is");
+        take_over(group().into(), &mut device(), new)
+            .expect_err("it does not begin with how far it is");
     }
 }

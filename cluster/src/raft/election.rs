@@ -85,8 +85,10 @@ fn turn(groups: &Groups, group: &Group, lost: NodeId) -> Option<u32> {
         GroupId::Meta => voters.clone(),
         GroupId::Shard(shard) => {
             let meta = groups.meta();
-            let placement =
-                meta.borrow().as_ref().and_then(|meta| meta.placement.get(&shard).cloned());
+            let placement = meta
+                .borrow()
+                .as_ref()
+                .and_then(|meta| meta.placement.get(&meta.group_of(shard)).cloned());
             placement.unwrap_or_else(|| voters.clone())
         }
     };

@@ -55,11 +55,15 @@ impl Replica for Endpoint {
             replica.note_unreadable(&error);
             Status::internal(error.to_string())
         };
-        let export = self.storage.export(group, CHUNK_BYTES).map_err(internal)?;
-        let last = Position::find(group, &export.group).map_err(internal)?.last;
+        let span = replica.span();
+        let export = self.storage.export(span, CHUNK_BYTES).map_err(internal)?;
+        let position = Position::find(group, &export.group).map_err(internal)?;
+        if position.span != Some(span) {
+            return Err(Status::unavailable("the group has just been split"));
+        }
         let header = SnapshotHeader {
             group: group.number(),
-            last_log_id: last.as_ref().map(log_id_to_record),
+            last_log_id: position.last.as_ref().map(log_id_to_record),
             ..SnapshotHeader::default()
         };
         let chunks = Outgoing { chunks: export.chunks }.into_stream();

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_core::ids::{GroupId, NodeId, Offset, ReplicaId, StoreId};
+use drover_core::ids::{GroupId, NodeId, ReplicaId, ShardId, Span, StoreId};
 use drover_core::mutants::{Mutation, is_planted};
 use openraft::async_runtime::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -18,13 +18,13 @@ use parking_lot::Mutex;
 use tokio::sync::{RwLock, oneshot, watch};
 
 use super::load::Meter;
+use super::position::Position;
 use super::state_machine::StateMachine;
 use super::types::{LogId, PeerNode, Proposal, TypeConfig};
 use super::{Error, Leadership, Response};
-use crate::apply::stream_tail::StreamTail;
-use crate::apply::view::View;
+use crate::apply::view::{ShardView, View};
 use crate::metrics;
-use crate::storage::segments::seal::Step;
+use crate::storage::Storage;
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -50,6 +50,8 @@ struct Inner {
     raft: Raft,
     view: View,
     leadership: watch::Receiver<Leadership>,
+    /// The same for each shard, as long as the group holds it.
+    shards: BTreeMap<ShardId, watch::Receiver<Leadership>>,
     barrier: Mutex<Barrier>,
     meter: Meter,
     /// Read-locked by each entry in flight, write-locked by a hand-over: that waits until there is none, and refuses new ones.
@@ -125,12 +127,17 @@ impl Group {
         view: View,
     ) -> (Self, impl Future<Output = String> + Send + 'static) {
         let (sender, leadership) = watch::channel(Leadership::default());
+        let of_shards = view.shards.keys().map(|shard| (*shard, watch::Sender::default()));
+        let mut senders = Senders { group: sender, shards: of_shards.collect() };
+        let shards = senders.shards.iter().map(|(shard, to)| (*shard, to.subscribe())).collect();
+        let span = view.span.clone();
         let inner = Arc::new(Inner {
             id,
             replica,
             raft: raft.clone(),
             view,
             leadership,
+            shards,
             barrier: Mutex::new(Barrier::default()),
             meter: Meter::default(),
             under_way: RwLock::default(),
@@ -139,8 +146,8 @@ impl Group {
         let group = Self { inner };
         let followed = group.clone();
         let stopped = async move {
-            follow(&raft, replica, &sender).await;
-            sender.send_replace(Leadership::default());
+            follow(&raft, replica, span, &mut senders).await;
+            senders.publish(Leadership::default());
             let ended = || match &raft.metrics().borrow_watched().running_state {
                 Ok(()) => "it was stopped".to_owned(),
                 Err(fatal) => fatal.to_string(),
@@ -154,12 +161,17 @@ impl Group {
         self.inner.id
     }
 
+    /// The shards that the group holds, as far as this replica has applied its splits.
+    pub fn span(&self) -> Span {
+        *self.inner.view.span.borrow()
+    }
+
     /// Which replica of the group this one is.
     pub fn replica(&self) -> ReplicaId {
         self.inner.replica
     }
 
-    /// Proposes one entry (an encoded `Batch` or `MetaEntry`) and waits until it is applied here.
+    /// Proposes one entry (an encoded `GroupEntry` or `MetaEntry`) and waits until it is applied here.
     pub async fn propose(&self, entry: Bytes) -> Result<Response, Error> {
         let Ok(_under_way) = self.inner.under_way.try_read() else {
             return Err(Error::NotLeader { leader: None });
@@ -207,23 +219,21 @@ impl Group {
         self.inner.meter.bytes_per_second()
     }
 
-    pub fn stream_end(&self) -> watch::Receiver<Offset> {
-        self.inner.view.stream_end.clone()
+    pub(super) fn view(&self) -> &View {
+        &self.inner.view
     }
 
-    /// Runs a read at a follower. `None`: a snapshot is replacing the records, and the read would take their absence for corruption.
-    pub(crate) fn unless_installing<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
-        let _intact = self.inner.view.records.try_read()?;
-        Some(read())
-    }
-
-    /// The chunks that are appended from now on.
-    pub(crate) fn stream_tail(&self) -> StreamTail {
-        self.inner.view.tail.subscribe()
+    /// The state and the leadership of a shard that the group holds, or has held.
+    pub(super) fn part(
+        &self,
+        shard: ShardId,
+    ) -> Option<(Arc<ShardView>, watch::Receiver<Leadership>)> {
+        let Inner { view, shards, .. } = &*self.inner;
+        Some((Arc::clone(view.shards.get(&shard)?), shards.get(&shard)?.clone()))
     }
 
     pub(super) fn has_tail_readers(&self) -> bool {
-        self.inner.view.tail.exist()
+        self.inner.view.shards.values().any(|shard| shard.tail.exist())
     }
 
     pub fn progress(&self) -> Progress {
@@ -364,17 +374,12 @@ impl Group {
         Some(now.heartbeat.as_ref()?.get(&replica)?.as_ref()?.elapsed())
     }
 
-    /// Writes a batch of a segment, on this replica alone. `false`: the stream has changed since it was made.
-    pub async fn seal(&self, step: Step) -> Result<bool, Error> {
-        let sealed = self.inner.raft.with_state_machine(move |machine| {
-            let sealed = machine.seal(step);
-            Box::pin(async move { sealed })
-        });
-        let sealed = sealed.await.map_err(|fatal| self.stopped(&fatal))?;
-        sealed.map_err(|error| {
-            self.condemn(error.to_string());
-            Error::Unknown
-        })
+    /// The index of the entry that has last split the group.
+    pub(crate) fn last_split(
+        &self,
+        storage: &dyn Storage,
+    ) -> Result<Option<u64>, crate::storage::Error> {
+        Ok(Position::load(storage, self.id())?.split.map(|id| id.index))
     }
 
     /// Deletes this replica's log up to an applied index, whatever the configuration keeps. Returns when that is done.
@@ -461,7 +466,7 @@ impl Group {
         }
     }
 
-    fn stopped(&self, fatal: &impl ToString) -> Error {
+    pub(super) fn stopped(&self, fatal: &impl ToString) -> Error {
         let problem = self.inner.problem.get().cloned();
         Error::Stopped { problem: problem.unwrap_or_else(|| fatal.to_string()) }
     }
@@ -472,9 +477,38 @@ fn nodes(replicas: impl Iterator<Item = ReplicaId>) -> Vec<NodeId> {
     replicas.map(ReplicaId::node).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// Publishes who leads, until the replica stops. It wakes only when leader, term or membership change, and, while a new leader
+/// Publishes who leads a group and each of its shards.
+struct Senders {
+    group: watch::Sender<Leadership>,
+    shards: BTreeMap<ShardId, watch::Sender<Leadership>>,
+}
+
+impl Senders {
+    fn publish(&self, now: Leadership) {
+        for sender in self.shards.values().chain([&self.group]) {
+            sender.send_if_modified(|before| std::mem::replace(before, now) != now);
+        }
+    }
+
+    /// Closes the channels of the shards that have left.
+    fn narrow(&mut self, span: Span) {
+        self.shards.retain(|shard, sender| {
+            if !span.contains(*shard) {
+                sender.send_replace(Leadership::default());
+            }
+            span.contains(*shard)
+        });
+    }
+}
+
+/// Publishes who leads, until the replica stops. It wakes only when leader, term, membership or span change, and, while a new leader
 /// catches up with its own term, when entries are applied: heartbeats and writes cost nothing here.
-async fn follow(raft: &Raft, replica: ReplicaId, sender: &watch::Sender<Leadership>) {
+async fn follow(
+    raft: &Raft,
+    replica: ReplicaId,
+    mut span: watch::Receiver<Span>,
+    senders: &mut Senders,
+) {
     let mut server = raft.server_metrics();
     let mut applied = raft.watch_apply_progress();
     loop {
@@ -487,17 +521,17 @@ async fn follow(raft: &Raft, replica: ReplicaId, sender: &watch::Sender<Leadersh
             let serving = leads && own && leader == Some(replica);
             (leads, Leadership { leader: leader.map(ReplicaId::node), term, serving })
         };
-        sender.send_if_modified(|before| {
-            let is_new = *before != now;
-            if before.leader != now.leader {
-                metrics::leader_changed();
-            }
-            *before = now;
-            is_new
-        });
+        if senders.group.borrow().leader != now.leader {
+            metrics::leader_changed();
+        }
+        // After the leadership was read: a leader of a later term has applied the split, so no shard that has left sees it serve.
+        let held = *span.borrow_and_update();
+        senders.narrow(held);
+        senders.publish(now);
         tokio::select! {
             biased;
             changed = server.changed() => if changed.is_err() { return },
+            Ok(()) = span.changed() => {}
             changed = applied.changed(), if leads && !now.serving => if changed.is_err() { return },
         }
     }

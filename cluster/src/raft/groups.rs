@@ -8,9 +8,10 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use drover_core::ids::{GroupId, NodeId, ReplicaId, ShardCount, ShardId, StoreId};
+use drover_core::ids::{GroupId, NodeId, ReplicaId, ShardId, Span, StoreId};
 use drover_core::level::{self, LevelRefusal};
 use drover_core::meta::{Member, Meta};
+use drover_core::splits::GROUPS_MAX;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
@@ -23,10 +24,11 @@ use super::group::{Group, Raft};
 use super::lease::{self, Users};
 use super::log_store::LogStore;
 use super::runtime::Runtime;
+use super::shard_group::ShardGroup;
 use super::state_machine::StateMachine;
 use super::transport::Transport;
 use super::types::PeerNode;
-use super::{Error, Leadership, incarnation};
+use super::{Error, Leadership, incarnation, stored_span};
 use crate::apply::definitions::Definitions;
 use crate::metrics;
 use crate::peers::Peers;
@@ -60,13 +62,10 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// With more shards, the heartbeats of idle groups would take a tenth of a core or more on each node.
-    const SHARDS_UNSTRETCHED_MAX: u32 = 128;
-
-    /// The timers of the shards in a cluster of this size. With many shards they are slower, so that idle groups stay cheap and a
+    /// The timers in a cluster with so many groups of shards. With many they are slower, so that idle groups stay cheap and a
     /// dead leader is replaced later (`docs/decisions/0006`).
-    fn of_shards(self, count: ShardCount) -> Self {
-        if count.get() <= Self::SHARDS_UNSTRETCHED_MAX {
+    fn of_groups(self, count: usize) -> Self {
+        if count <= GROUPS_MAX {
             return self;
         }
         let stretched = |ms: u64| ms.saturating_mul(5) / 2;
@@ -227,8 +226,19 @@ impl Groups {
     }
 
     /// The group that replicates a shard. Code above Raft must ask here: it may not assume that each shard has a group of its own.
+    /// The answer changes with a split, of which a replica here or the meta state may know first.
     pub fn group_of(&self, shard: ShardId) -> GroupId {
-        GroupId::Shard(shard)
+        let known =
+            self.inner.meta.get().and_then(|meta| Some(meta.borrow().as_ref()?.group_of(shard)));
+        let known = GroupId::Shard(known.unwrap_or(shard));
+        let running = self.inner.running.borrow();
+        running.range(known..=GroupId::Shard(shard)).next_back().map_or(known, |(id, _)| *id)
+    }
+
+    /// The replica of a shard on this node.
+    pub fn shard(&self, shard: ShardId) -> Option<ShardGroup> {
+        let running = self.inner.running.borrow();
+        running.range(..=GroupId::Shard(shard)).next_back()?.1.shard(shard)
     }
 
     pub fn get(&self, group: GroupId) -> Option<Group> {
@@ -240,7 +250,7 @@ impl Groups {
         self.get(group).filter(|group| group.leadership().borrow().serving)
     }
 
-    /// The groups that run here; changes as shards are placed or stopped.
+    /// The groups that run here; changes when one starts, stops or is split.
     pub fn watch(&self) -> watch::Receiver<Arc<BTreeMap<GroupId, Group>>> {
         self.inner.running.subscribe()
     }
@@ -308,9 +318,9 @@ impl Groups {
     pub(crate) fn timing(&self, group: GroupId) -> Timing {
         let timing = self.inner.config.timing;
         let meta = self.meta();
-        let shards = meta.borrow().as_ref().map(|meta| meta.shard_count);
-        match (group, shards) {
-            (GroupId::Shard(_), Some(count)) => timing.of_shards(count),
+        let groups = meta.borrow().as_ref().map(|meta| meta.placement.len());
+        match (group, groups) {
+            (GroupId::Shard(_), Some(count)) => timing.of_groups(count),
             (GroupId::Shard(_), None) | (GroupId::Meta, _) => timing,
         }
     }
@@ -339,8 +349,9 @@ impl Groups {
         });
     }
 
-    /// Ends the replica of an earlier incarnation and removes its records.
-    pub(super) async fn leave_former(&self, id: GroupId, replica: ReplicaId) -> Result<(), Error> {
+    /// Ends the replica of an earlier incarnation and removes its records. `span`: as the meta state has it.
+    pub(super) async fn leave_former(&self, span: Span, replica: ReplicaId) -> Result<(), Error> {
+        let id = span.group();
         // Most replicas are the first on their node, without a predecessor.
         if replica.incarnation() == 0 || self.inner.left.lock().contains(&(id, replica)) {
             return Ok(());
@@ -349,11 +360,29 @@ impl Groups {
         if incarnation::stored(storage, id)? < replica.incarnation() {
             tracing::info!(group = %id, %replica, "removing the former replica of this node");
             self.end(id).await?;
-            incarnation::begin(storage, id, replica.incarnation()).await?;
+            let held = self.before_others(self.stored(span)?.unwrap_or(span));
+            incarnation::begin(storage, held, replica.incarnation()).await?;
             self.inner.problems.lock().remove(&id);
         }
         self.inner.left.lock().insert((id, replica));
         Ok(())
+    }
+
+    /// The shards whose records the group has here. If damage hides that, the meta state's `span` counts.
+    pub(super) fn stored(&self, span: Span) -> Result<Option<Span>, Error> {
+        match stored_span(&*self.inner.storage, span.group()) {
+            Err(storage::Error::Corrupt { .. }) => Ok(Some(span)),
+            stored => Ok(stored?),
+        }
+    }
+
+    /// Cuts a span before the first other group that is on this node. There is one only if damage has hidden the span for a while.
+    fn before_others(&self, span: Span) -> Span {
+        let is_here = |id| {
+            self.is_known(id) || stored_span(&*self.inner.storage, id).is_ok_and(|it| it.is_some())
+        };
+        let other = span.shards().skip(1).find(|shard| is_here(GroupId::Shard(*shard)));
+        other.and_then(|at| span.split(at)).map_or(span, |(before, _)| before)
     }
 
     /// Stops a group here, and returns when none of its tasks reads or writes any more.
@@ -374,17 +403,18 @@ impl Groups {
     }
 
     pub(super) fn is_known(&self, group: GroupId) -> bool {
-        self.get(group).is_some() || self.problems().contains_key(&group)
+        self.get(group).is_some() || self.inner.problems.lock().contains_key(&group)
     }
 
     /// Starts one group from what is stored. Corrupt data stops only this group, any other error the node.
-    pub(super) async fn start_group(&self, id: GroupId, incarnation: u16) -> Result<(), Error> {
+    pub(super) async fn start_group(&self, span: Span, incarnation: u16) -> Result<(), Error> {
+        let id = span.group();
         let Inner { config, storage, peers, meta, definitions, .. } = &*self.inner;
         let replica = ReplicaId::new(config.node, incarnation);
         let (used, users) = lease::lend(Arc::clone(storage), Arc::clone(&self.inner.fsync_latency));
         self.inner.users.lock().insert(id, users);
         // The applied records may be intact even if the log is not: then the meta state still names the other groups.
-        let opened = StateMachine::open(Arc::clone(&used), id).and_then(|(state, view)| {
+        let opened = StateMachine::open(Arc::clone(&used), span).and_then(|(state, view)| {
             if id == GroupId::Meta {
                 meta.get_or_init(|| view.meta.clone());
                 definitions.get_or_init(|| view.definitions.clone());
@@ -405,8 +435,9 @@ impl Groups {
             }
             Err(error) => return Err(error.into()),
         };
-        let unsupported = Arc::clone(&view.unsupported);
+        let (unsupported, mut span) = (Arc::clone(&view.unsupported), view.span.clone());
         let transport = Transport::new(replica, id, peers.clone());
+        let followers = Arc::clone(&transport.followers);
         let raft_config = Arc::new(raft_config(id, self.timing(id), config.log_entries_kept)?);
         let starting = Raft::new(replica, raft_config, transport, log, state);
         let started = match config.seed {
@@ -423,6 +454,7 @@ impl Groups {
                 return Ok(());
             }
         };
+        followers.watch(raft.server_metrics());
         let (group, stopped) = Group::new(id, replica, raft, view);
         let rate_limit = peers.snapshot_rate_limit();
         peers.replicas().register(id, Endpoint { group: group.clone(), storage: used, rate_limit });
@@ -432,7 +464,14 @@ impl Groups {
         // Only now: a replica that fails before it is listed would count as ended on purpose, and its failure would be lost.
         let groups = self.clone();
         tokio::spawn(async move {
-            let problem = stopped.await;
+            let mut stopped = std::pin::pin!(stopped);
+            let problem = loop {
+                tokio::select! {
+                    biased;
+                    problem = &mut stopped => break problem,
+                    Ok(()) = span.changed() => groups.inner.running.send_modify(|_| {}),
+                }
+            };
             groups.note_unsupported(unsupported.get());
             groups.on_stopped(id, replica, problem);
         });
@@ -555,9 +594,8 @@ mod tests {
     }
 
     #[test]
-    fn many_shards_have_slower_timers_that_are_valid_too() {
-        let of =
-            |count| Timing::default().of_shards(ShardCount::new(count).expect("a legal count"));
+    fn many_groups_have_slower_timers_that_are_valid_too() {
+        let of = |count| Timing::default().of_groups(count);
         assert_eq!(of(128), Timing::default());
         assert_eq!(of(129).heartbeat_ms, 500);
         assert!(raft_config(GroupId::Meta, of(4096), 1000).is_ok());

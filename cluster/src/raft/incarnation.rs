@@ -4,7 +4,7 @@
 //! there. They are never removed just because something is absent. The new incarnation is written in the same batch that removes
 //! the records, so after a crash the node has the old replica completely or not at all.
 
-use drover_core::ids::GroupId;
+use drover_core::ids::{GroupId, Span};
 
 use super::log_record::{Mark, mark_key};
 use crate::storage::{Batch, Error, Fence, Storage, Table, Write, keys, synced};
@@ -23,13 +23,14 @@ pub(crate) fn stored(storage: &dyn Storage, group: GroupId) -> Result<u16, Error
 /// write the group meanwhile.
 pub(crate) async fn begin(
     storage: &dyn Storage,
-    group: GroupId,
+    span: Span,
     incarnation: u16,
 ) -> Result<(), Error> {
+    let group = span.group();
     // The fence goes before the log that it guards: otherwise, after a crash between the two, the old replica would look as if it
     // had lost data.
     storage.write_fence_now(group, Fence::default())?;
-    let remove = |table| Write::DeleteRange { table, range: keys::all(group) };
+    let remove = |table| Write::DeleteRange { table, range: keys::all(span) };
     let mut writes: Vec<Write> = Table::ALL.into_iter().map(remove).collect();
     let (key, value) = (mark_key(group, Mark::Incarnation), incarnation.to_be_bytes());
     writes.push(Write::Put { table: Table::Log, key, value: value.to_vec().into() });
@@ -58,7 +59,7 @@ mod tests {
             }
         }
         assert_eq!(stored(&storage, group(4)), Ok(0));
-        begin(&storage, group(4), 2).await.expect("a sound disk");
+        begin(&storage, group(4).into(), 2).await.expect("a sound disk");
         assert_eq!(stored(&storage, group(4)), Ok(2));
         for number in 3..=5 {
             for table in Table::ALL {

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_core::ids::GroupId;
+use drover_core::ids::{GroupId, Span};
 use tokio::sync::mpsc;
 
 use super::fsync_latency::FsyncLatency;
@@ -94,12 +94,12 @@ impl Storage for Lease {
         self.storage.write_fence_now(group, fence)
     }
 
-    fn export(&self, group: GroupId, chunk_bytes: usize) -> Result<Export, Error> {
-        self.storage.export(group, chunk_bytes)
+    fn export(&self, span: Span, chunk_bytes: usize) -> Result<Export, Error> {
+        self.storage.export(span, chunk_bytes)
     }
 
-    fn import(&self, group: GroupId) -> Result<Box<dyn Import>, Error> {
-        self.storage.import(group)
+    fn import(&self, span: Span) -> Result<Box<dyn Import>, Error> {
+        self.storage.import(span)
     }
 
     fn usage(&self) -> Result<Usage, Error> {

@@ -293,7 +293,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-/// Iterates over entries, reading ahead by one piece.
+/// Iterates over the entries to apply, reading ahead by one piece.
 struct Pieces {
     inner: Arc<Inner>,
     rest: Range<u64>,
@@ -306,7 +306,10 @@ impl Iterator for Pieces {
     fn next(&mut self) -> Option<Self::Item> {
         if self.ready.len() == 0 && !self.rest.is_empty() {
             match self.inner.read(self.rest.clone(), PIECE) {
-                Ok(piece) => self.ready = piece.into_iter(),
+                Ok(piece) => {
+                    self.inner.lock().tail.note_applied(self.rest.start + piece.len() as u64);
+                    self.ready = piece.into_iter();
+                }
                 Err(error) => {
                     self.rest = 0..0;
                     return Some(Err(io::Error::other(error)));

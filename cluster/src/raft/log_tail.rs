@@ -9,8 +9,10 @@ use bytes::Bytes;
 
 use crate::storage::ScanLimit;
 
-/// With 256 shards on a node, all of which were busy once, this is 64 MiB at most.
+/// With 256 groups on a node, all of which were busy once, this is 64 MiB at most.
 const BYTES_MAX: usize = 256 * 1024;
+/// The limit while the oldest entry is not applied yet. Under load a follower is some large entries behind.
+const UNAPPLIED_BYTES_MAX: usize = 4 * 1024 * 1024;
 const ENTRIES_MAX: usize = 512;
 
 /// Consecutive entries, up to the last one of the log.
@@ -20,6 +22,8 @@ pub(crate) struct Tail {
     first: u64,
     values: VecDeque<Bytes>,
     bytes: usize,
+    /// Apply has read the entries before this index.
+    applied: u64,
 }
 
 impl Tail {
@@ -35,9 +39,24 @@ impl Tail {
         }
         self.bytes += value.len();
         self.values.push_back(value);
-        while self.values.len() > ENTRIES_MAX || (self.bytes > BYTES_MAX && self.values.len() > 1) {
+        self.trim();
+    }
+
+    /// Notes that apply has read the entries before `index`.
+    pub(crate) fn note_applied(&mut self, index: u64) {
+        self.applied = index;
+        self.trim();
+    }
+
+    fn trim(&mut self) {
+        while self.values.len() > 1 && self.is_too_large() {
             self.drop_first();
         }
+    }
+
+    fn is_too_large(&self) -> bool {
+        let bytes_max = if self.first < self.applied { BYTES_MAX } else { UNAPPLIED_BYTES_MAX };
+        self.values.len() > ENTRIES_MAX || self.bytes > bytes_max
     }
 
     /// Forgets the entries from `index` on.
@@ -99,8 +118,13 @@ mod tests {
     #[test]
     fn a_tail_keeps_the_newest_entries_within_its_limits() {
         assert_eq!(tail(5..5_000, 1).indexes(), 5_000 - ENTRIES_MAX as u64..5_000);
-        assert_eq!(tail(5..100, BYTES_MAX / 4).indexes(), 96..100);
-        assert_eq!(tail(5..100, BYTES_MAX * 2).indexes(), 99..100);
+        assert_eq!(tail(5..10, UNAPPLIED_BYTES_MAX * 2).indexes(), 9..10);
+        let mut tail = tail(5..100, BYTES_MAX / 4);
+        assert_eq!(tail.indexes(), 36..100);
+        tail.note_applied(50);
+        assert_eq!(tail.indexes(), 50..100);
+        tail.note_applied(100);
+        assert_eq!(tail.indexes(), 96..100);
     }
 
     #[test]

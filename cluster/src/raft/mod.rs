@@ -1,4 +1,4 @@
-//! Raft groups on openraft: the meta group and one group per shard. `apply` applies their entries, and
+//! Raft groups on openraft: the meta group and the groups of shards. `apply` applies their entries, and
 //! `peers` carries their messages.
 
 mod balance;
@@ -19,12 +19,15 @@ pub mod log_record;
 pub mod log_store;
 mod log_tail;
 pub mod messages;
+mod pace;
 mod position;
 mod receive;
 pub mod recover;
 pub(crate) mod replication_lag;
 pub mod runtime;
+pub mod shard_group;
 pub mod snapshot;
+mod split;
 mod startup;
 pub mod state_machine;
 #[cfg(test)]
@@ -37,6 +40,7 @@ use drover_core::ids::NodeId;
 use drover_core::meta::MetaRefusal;
 
 pub use crate::apply::response::Response;
+pub use position::stored_span;
 
 /// Who leads a group, as this node knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -3,26 +3,36 @@
 //! Raft gets a snapshot only when it is complete and verified, so a sender that dies halfway costs nothing but time. The sending
 //! side is in `transport`.
 
-use drover_core::ids::GroupId;
+use std::time::Duration;
+
+use drover_core::ids::{GroupId, Span};
 use drover_proto::cluster::snapshot_part::Part;
-use drover_proto::cluster::{SnapshotChunk, SnapshotEnd, SnapshotHeader, SnapshotInstalled};
+use drover_proto::cluster::{
+    SnapshotChunk, SnapshotEnd, SnapshotHeader, SnapshotInstalled, SnapshotPart,
+};
+use futures::stream::{self, StreamExt};
+use openraft::raft::AppendEntriesRequest;
 use tonic::Status;
 
 use super::group::Group;
 use super::messages as wire;
+use super::position::Position;
 use super::snapshot::{Checksum, Incoming, SnapshotData};
 use super::types::{
-    Snapshot, SnapshotMeta, StoredMembership, membership_from_record, vote_to_record,
+    LogId, Snapshot, SnapshotMeta, StoredMembership, Vote, membership_from_record, vote_to_record,
 };
 use crate::peers::replicas::{Parts, Receiving, next};
-use crate::storage::{Chunk, Storage, Table};
+use crate::storage::{Chunk, Storage, Table, keys};
+
+/// How long a replica may take to apply its log up to a split.
+const SPLIT_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Receives the parts after the header, and installs the snapshot.
 pub(super) async fn install(
     replica: &Group,
     storage: &dyn Storage,
     header: SnapshotHeader,
-    mut parts: Parts,
+    parts: Parts,
     receiving: Receiving,
 ) -> Result<SnapshotInstalled, Status> {
     let group = replica.id();
@@ -34,11 +44,14 @@ pub(super) async fn install(
         last_log_id: wire::optional_log_id(header.last_log_id).map_err(invalid)?,
         last_membership: StoredMembership::new(membership_at, membership),
     };
-    let mut incoming = Incoming::begin(storage, group).map_err(failed)?;
+    let (position, mut parts) = position(group, parts).await?;
+    let span = position.span.unwrap_or(group.into());
+    check_covered(replica, span)?;
+    let mut incoming = Incoming::begin(storage, span).map_err(failed)?;
     let end = loop {
         match next(&mut parts).await? {
             Part::Chunk(part) => {
-                let chunk = chunk(group, part)?;
+                let chunk = chunk(span, part)?;
                 receiving.add(chunk.bytes());
                 incoming.add(chunk).map_err(failed)?;
             }
@@ -47,6 +60,10 @@ pub(super) async fn install(
         }
     };
     verify(incoming.checksum(), end)?;
+    if let Some(split) = position.split.filter(|_| span != replica.span()) {
+        apply_split(replica, vote, split).await?;
+    }
+    check_covered(replica, span)?;
 
     tracing::info!(%group, records = end.records, "received a snapshot");
     let snapshot = Snapshot { meta, snapshot: SnapshotData::Incoming(incoming) };
@@ -54,15 +71,53 @@ pub(super) async fn install(
     Ok(SnapshotInstalled { vote: Some(vote_to_record(&installed.vote)) })
 }
 
+/// Reads the position from the first chunk, and returns it with the same parts.
+pub(super) async fn position(
+    group: GroupId,
+    mut parts: Parts,
+) -> Result<(Position, Parts), Status> {
+    let first = next(&mut parts).await?;
+    let records: Vec<_> = match &first {
+        Part::Chunk(part) if Table::applied(part.table) == Some(Table::Group) => {
+            part.keys.iter().cloned().zip(part.values.iter().cloned()).take(1).collect()
+        }
+        Part::Chunk(_) | Part::End(_) | Part::Header(_) => Vec::new(),
+    };
+    let position = Position::find(group, &records).map_err(invalid)?;
+    Ok((position, stream::iter([Ok(SnapshotPart { part: Some(first) })]).chain(parts).boxed()))
+}
+
+/// Refuses a snapshot from before a split that this replica knows: it would overwrite the new group. A later one will fit.
+fn check_covered(replica: &Group, span: Span) -> Result<(), Status> {
+    let own = replica.span();
+    if span.width() <= own.width() {
+        return Ok(());
+    }
+    Err(Status::unavailable(format!("the snapshot is of {span}, and the replica of {own}")))
+}
+
+/// Applies the log up to a split, if it has that entry. The replica may be one of the majority that has committed it. If it let the
+/// snapshot remove the shards of the new group, only a minority would have their records.
+async fn apply_split(replica: &Group, vote: Vote, split: LogId) -> Result<(), Status> {
+    // The sender of the snapshot leads and has committed this entry, so it could have sent this heartbeat itself.
+    let (prev_log_id, leader_commit) = (Some(split), Some(split));
+    let heartbeat = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit };
+    if replica.raft().append_entries(heartbeat).await.map_err(failed)?.is_success() {
+        let wait = replica.raft().wait(Some(SPLIT_TIMEOUT));
+        wait.applied_index_at_least(Some(split.index), "a split").await.map_err(failed)?;
+    }
+    Ok(())
+}
+
 /// Checks that all records belong to the group: others would overwrite those of another group.
-pub(crate) fn chunk(group: GroupId, part: SnapshotChunk) -> Result<Chunk, Status> {
+pub(crate) fn chunk(span: Span, part: SnapshotChunk) -> Result<Chunk, Status> {
     let table = Table::applied(part.table)
         .ok_or_else(|| Status::invalid_argument("a table that is not part of snapshots"))?;
     if part.keys.len() != part.values.len() {
         return Err(Status::invalid_argument("keys without values"));
     }
-    let prefix = group.number().to_be_bytes();
-    if !part.keys.iter().all(|key| key.starts_with(&prefix)) {
+    let own = keys::all(span);
+    if !part.keys.iter().all(|key| own.start[..] <= key[..] && key[..] < own.end[..]) {
         return Err(Status::invalid_argument("a record of another group"));
     }
     Ok(Chunk { table, records: part.keys.into_iter().zip(part.values).collect() })
@@ -100,7 +155,9 @@ mod tests {
     #[test]
     fn a_record_of_another_group_or_of_the_log_is_refused() {
         let count = ShardCount::new(16).expect("a legal count");
-        let group = GroupId::Shard(ShardId::new(4, count).expect("a shard of 16"));
+        let group =
+            Span::new(ShardId::new(3, count).expect("a shard of 16"), 2).expect("two shards");
+        assert!(chunk(group, part(2, b"\0\0\0\x03device")).is_err());
         assert!(chunk(group, part(2, b"\0\0\0\x05device")).is_ok());
         assert!(chunk(group, part(2, b"\0\0\0\x06device")).is_err());
         assert!(chunk(group, part(0, b"\0\0\0\x05entry")).is_err());

@@ -4,21 +4,27 @@
 //! voter, as if a leader of a new term had appended it and crashed. The meta group gets a second entry, which removes the other
 //! members from the cluster. All are written in one batch.
 //!
-//! When the node starts, the groups elect themselves and commit their logs. Acknowledged entries that are on this node stay.
+//! The node's replicas may be ahead of its meta state about a split, or behind it, and a log may end with one. So the rest of each
+//! log is applied first, and a third entry gives the meta state the groups that the node then has.
+//!
+//! When the node starts, the groups elect themselves. Acknowledged entries that are on this node stay.
 //! Entries that only the lost replicas had are lost, and cannot be named.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drover_core::ids::{GroupId, LogTime, NodeId, ReplicaId};
+use drover_core::ids::{GroupId, LogTime, NodeId, ReplicaId, ShardId, Span};
 use drover_core::membership::MembershipChange;
 use drover_core::meta::{Meta, MetaChange, MetaEntry};
-use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
+use drover_core::splits;
+use futures::TryStreamExt as _;
+use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
 use prost::Message as _;
 
 use super::log_record::{Mark, encode_entry, entry_key, mark_key};
 use super::log_store::LogStore;
-use super::position::Position;
+use super::position::{Position, stored_span};
+use super::state_machine::StateMachine;
 use super::types::{
     Entry, EntryPayload, LeaderId, Membership, PeerNode, Proposal, Vote, log_id, vote_to_record,
 };
@@ -32,14 +38,14 @@ pub struct Survey {
     pub node: NodeId,
     /// The meta state as this node has applied it.
     pub meta: Meta,
-    /// The meta group, then each shard, even if this node has no replica of it.
+    /// The meta group, then the groups of all shards, even if this node has no replica of it.
     pub groups: Vec<Survivor>,
 }
 
 /// The data that a node has of one group.
 #[derive(Debug, Clone)]
 pub struct Survivor {
-    pub group: GroupId,
+    pub span: Span,
     pub found: Result<Replica, Missing>,
 }
 
@@ -53,7 +59,7 @@ pub struct Replica {
     pub last_term: u64,
     pub last_index: u64,
     pub applied_index: u64,
-    /// For a shard, the time of the newest applied change.
+    /// For a group of shards, the time of the newest applied change.
     pub applied_at: Option<LogTime>,
     /// The term of its vote; the new term must be higher.
     vote_term: u64,
@@ -72,23 +78,22 @@ pub enum Missing {
 }
 
 impl Survey {
-    /// Whether this node is the only voter of every group that it has: then there is nothing to recover.
+    /// Whether this node is the only member, and the only voter of every group that it has: then there is nothing to recover.
     pub fn is_alone(&self) -> bool {
         let mut found = self.groups.iter().filter_map(|group| group.found.as_ref().ok());
-        found.all(|replica| replica.voters == BTreeSet::from([replica.id]))
+        self.meta.members.len() == 1
+            && found.all(|replica| replica.voters == BTreeSet::from([replica.id]))
     }
 }
 
 /// Examines all groups of the node. Fails if it belongs to no cluster, or if the meta state cannot be read.
 pub async fn survey(storage: &Arc<dyn Storage>, node: NodeId) -> Result<Survey, Error> {
-    let meta = state::meta(&**storage)?.ok_or_else(|| Error::Stopped {
-        problem: "this node has never been in a cluster".to_owned(),
-    })?;
-    let shards = meta.shard_count.shards().map(GroupId::Shard);
+    let meta = applied_meta(&**storage)?;
     let mut groups = Vec::new();
-    for group in std::iter::once(GroupId::Meta).chain(shards) {
-        let found = match replica(storage, node, group).await {
-            Ok(Some(replica)) if is_void(&meta, replica.id, group) => Err(Missing::Void),
+    let mut next = Some(Span::from(GroupId::Meta));
+    while let Some(span) = next {
+        let found = match replica(storage, node, span).await {
+            Ok(Some(replica)) if is_void(&meta, replica.id, span.group()) => Err(Missing::Void),
             Ok(Some(replica)) => Ok(replica),
             Ok(None) => Err(Missing::Nothing),
             Err(error @ (storage::Error::Corrupt { .. } | storage::Error::Amnesia { .. })) => {
@@ -96,36 +101,110 @@ pub async fn survey(storage: &Arc<dyn Storage>, node: NodeId) -> Result<Survey, 
             }
             Err(error) => return Err(error.into()),
         };
-        groups.push(Survivor { group, found });
+        groups.push(Survivor { span, found });
+        let first = span.after().filter(|first| first.number() < meta.shard_count.get());
+        next = first.map(|first| local_span(&**storage, &meta, first));
     }
     Ok(Survey { node, meta, groups })
 }
 
-/// Makes this node the only member of the cluster. `at` is stamped on the change of the meta state. Durable on return.
+/// Makes this node the only member of the cluster. `at` is stamped on the change of the meta state. Durable on return. If it is
+/// interrupted, it can be repeated with a new survey.
 pub async fn recover(
     storage: &Arc<dyn Storage>,
     survey: &Survey,
     at: LogTime,
 ) -> Result<(), Error> {
+    let mut replicas = Vec::new();
+    let mut groups = BTreeMap::new();
+    for Survivor { span, found } in &survey.groups {
+        if found.is_ok() {
+            replicas.extend(catch_up(storage, survey.node, *span).await?);
+        } else if let Some(first) = span.shards().next() {
+            // A new incarnation removes what is left of the replica, such as a vote: only an empty one can found a group.
+            groups.insert(
+                first,
+                survey.meta.replica(first, survey.node).incarnation().saturating_add(1),
+            );
+        }
+    }
+    for (span, replica) in &replicas {
+        groups.extend(span.shards().next().map(|first| (first, replica.id.incarnation())));
+    }
+    let mut changes = vec![MembershipChange::Recover { survivor: survey.node }];
+    // Below this level each shard is a group for ever.
+    if applied_meta(&**storage)?.allows(splits::LEVEL).is_ok() {
+        changes.push(MembershipChange::Regroup { groups });
+    }
+
     let peer = PeerNode::of(&survey.meta, survey.node).unwrap_or_default();
     let mut writes = Vec::new();
-    for Survivor { group, found } in &survey.groups {
-        let Ok(replica) = found else { continue };
+    for (span, replica) in &replicas {
         let alone = Membership::new(
             vec![BTreeSet::from([replica.id])],
             BTreeMap::from([(replica.id, peer.clone())]),
         );
         let alone = alone.map_err(|error| Error::NotChanged { problem: error.to_string() })?;
         let mut payloads = vec![EntryPayload::Membership(alone)];
-        if *group == GroupId::Meta {
-            let change = MembershipChange::Recover { survivor: survey.node };
-            let entry = MetaEntry { at, change: MetaChange::Membership(change) };
-            payloads.push(EntryPayload::Normal(Proposal(record::encode(&entry))));
+        if span.group() == GroupId::Meta {
+            payloads.extend(changes.drain(..).map(|change| {
+                let entry = MetaEntry { at, change: MetaChange::Membership(change) };
+                EntryPayload::Normal(Proposal(record::encode(&entry)))
+            }));
         }
-        append(*group, replica, payloads, &mut writes);
+        append(span.group(), replica, payloads, &mut writes);
     }
     storage.write(Batch { writes })?;
+    // At its start the node must not act on the former groups.
+    apply_rest(storage, GroupId::Meta.into()).await?;
     Ok(storage::synced(&**storage).await?)
+}
+
+fn applied_meta(storage: &dyn Storage) -> Result<Meta, Error> {
+    let problem = "this node has never been in a cluster".to_owned();
+    state::meta(storage)?.ok_or(Error::Stopped { problem })
+}
+
+/// The shards of the group that begins at `first` on this node. Without records, it reaches to the next group that the meta state
+/// or the store knows.
+fn local_span(storage: &dyn Storage, meta: &Meta, first: ShardId) -> Span {
+    let stored = |shard| stored_span(storage, GroupId::Shard(shard));
+    if let Ok(Some(span)) = stored(first) {
+        return span;
+    }
+    let span = meta.span(first);
+    let next = span.shards().skip(1).find(|shard| !matches!(stored(*shard), Ok(None)));
+    next.and_then(|next| span.split(next)).map_or(span, |(lower, _)| lower)
+}
+
+/// Applies the rest of a group's log. Returns the group, and those that this has split from it.
+async fn catch_up(
+    storage: &Arc<dyn Storage>,
+    node: NodeId,
+    whole: Span,
+) -> Result<Vec<(Span, Replica)>, storage::Error> {
+    apply_rest(storage, whole).await?;
+    let mut replicas = Vec::new();
+    let mut next = Some(whole.group());
+    while let Some(group) = next {
+        let lost = || storage::Error::Corrupt { what: format!("{group} has no records") };
+        let span = stored_span(&**storage, group)?.ok_or_else(lost)?;
+        replicas.push((span, replica(storage, node, span).await?.ok_or_else(lost)?));
+        next = span.after().filter(|first| whole.contains(*first)).map(GroupId::Shard);
+    }
+    Ok(replicas)
+}
+
+async fn apply_rest(storage: &Arc<dyn Storage>, span: Span) -> Result<(), storage::Error> {
+    let (mut machine, _view) = StateMachine::open(Arc::clone(storage), span)?;
+    let (applied, _) = machine.applied_state().await.map_err(unreadable)?;
+    let mut log = LogStore::open(Arc::clone(storage), span.group())?;
+    let rest = log.entries_stream(applied.map_or(0, |id| id.index + 1)..).await;
+    machine.apply(Box::pin(rest.map_ok(|entry| (entry, None)))).await.map_err(unreadable)
+}
+
+fn unreadable(error: std::io::Error) -> storage::Error {
+    storage::Error::Corrupt { what: error.to_string() }
 }
 
 fn is_void(meta: &Meta, replica: ReplicaId, group: GroupId) -> bool {
@@ -154,18 +233,18 @@ fn append(group: GroupId, replica: &Replica, payloads: Vec<EntryPayload>, writes
 async fn replica(
     storage: &Arc<dyn Storage>,
     node: NodeId,
-    group: GroupId,
+    span: Span,
 ) -> Result<Option<Replica>, storage::Error> {
+    let group = span.group();
     let position = Position::load(&**storage, group)?;
     let mut log = LogStore::open(Arc::clone(storage), group)?;
-    let unreadable = |error: std::io::Error| storage::Error::Corrupt { what: error.to_string() };
     let last = log.get_log_state().await.map_err(unreadable)?.last_log_id.max(position.last);
     let Some(last) = last else { return Ok(None) };
     let vote = log.read_vote().await.map_err(unreadable)?;
-    let applied_at = match group {
-        GroupId::Meta => None,
-        GroupId::Shard(shard) => Some(state::stream(&**storage, shard)?.at),
-    };
+    let mut applied_at = None;
+    for shard in span.shards() {
+        applied_at = applied_at.max(Some(state::stream(&**storage, shard)?.at));
+    }
     let applied_index = position.last.map_or(0, |id| id.index);
     let membership = newest(&mut log, applied_index + 1..last.index + 1, &position).await?;
     Ok(Some(Replica {
@@ -185,7 +264,6 @@ async fn newest(
     rest: std::ops::Range<u64>,
     position: &Position,
 ) -> Result<Membership, storage::Error> {
-    let unreadable = |error: std::io::Error| storage::Error::Corrupt { what: error.to_string() };
     let mut newest = position.membership.membership().clone();
     let mut from = rest.start;
     while from < rest.end {
@@ -200,3 +278,6 @@ async fn newest(
     }
     Ok(newest)
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use drover_core::ids::GroupId;
+use drover_core::ids::Span;
 use drover_core::mutants::{Mutation, is_planted};
 use futures::stream::{self, Stream};
 use tokio::sync::mpsc;
@@ -26,13 +26,13 @@ impl SnapshotData {
     pub(crate) async fn receive(
         self,
         storage: &dyn Storage,
-        group: GroupId,
+        span: Span,
     ) -> Result<Incoming, Error> {
         let mut outgoing = match self {
             Self::Incoming(incoming) => return Ok(incoming),
             Self::Outgoing(outgoing) => outgoing,
         };
-        let mut incoming = Incoming::begin(storage, group)?;
+        let mut incoming = Incoming::begin(storage, span)?;
         while let Some(chunk) = outgoing.chunks.recv().await {
             incoming.add(chunk?)?;
         }
@@ -65,14 +65,18 @@ impl Outgoing {
 
 /// A snapshot that is being received. It is invisible until Raft installs it.
 pub struct Incoming {
-    group: GroupId,
+    span: Span,
     import: Box<dyn Import>,
     checksum: Checksum,
 }
 
 impl Incoming {
-    pub fn begin(storage: &dyn Storage, group: GroupId) -> Result<Self, Error> {
-        Ok(Self { group, import: storage.import(group)?, checksum: Checksum::default() })
+    pub fn begin(storage: &dyn Storage, span: Span) -> Result<Self, Error> {
+        Ok(Self { span, import: storage.import(span)?, checksum: Checksum::default() })
+    }
+
+    pub(crate) fn span(&self) -> Span {
+        self.span
     }
 
     pub fn add(&mut self, chunk: Chunk) -> Result<(), Error> {
@@ -88,13 +92,13 @@ impl Incoming {
         self.checksum
     }
 
-    /// Makes the records visible and durable.
-    pub(crate) fn install(self, group: GroupId) -> Result<(), Error> {
-        if group != self.group {
-            let what = format!("a snapshot of {} was received for {group}", self.group);
+    /// Makes the records visible and durable, in place of those of `replaced`.
+    pub(crate) fn install(self, replaced: Span) -> Result<(), Error> {
+        if replaced.group() != self.span.group() || replaced.width() < self.span.width() {
+            let what = format!("a snapshot of {} was received for {replaced}", self.span);
             return Err(Error::Corrupt { what });
         }
-        self.import.finish()
+        self.import.finish(replaced)
     }
 }
 

@@ -9,20 +9,22 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use drover_core::ids::{Etag, GroupId};
+use drover_core::change::GroupEntry;
+use drover_core::ids::{Etag, GroupId, ShardId, Span};
+use drover_core::mutants::{Mutation, is_planted};
 use futures::{Stream as AsyncStream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
 use super::position::Position;
-use super::snapshot::{CHUNK_BYTES, Outgoing, SnapshotData};
+use super::snapshot::{CHUNK_BYTES, Incoming, Outgoing, SnapshotData};
 use super::types::{LogId, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::apply::group::GroupState;
 use crate::apply::meta::MetaState;
 use crate::apply::response::Response;
-use crate::apply::shard::ShardState;
 use crate::apply::view::View;
 use crate::storage::segments::seal;
-use crate::storage::{Error, Storage};
+use crate::storage::{Batch, Error, Storage, state, synced};
 use crate::wire::record;
 
 /// Collected writes are stored at this number, so that a long replay does not fill memory.
@@ -30,7 +32,8 @@ const WRITES_MAX: usize = 4096;
 
 /// A group's applied state, and its position in the log.
 pub struct StateMachine {
-    group: GroupId,
+    /// As of the last applied entry, stored or not.
+    span: Span,
     storage: Arc<dyn Storage>,
     position: Position,
     state: State,
@@ -41,34 +44,39 @@ pub struct StateMachine {
 
 enum State {
     Meta(Box<MetaState>),
-    Shard(Box<ShardState>),
+    Shards(Box<GroupState>),
 }
 
 impl fmt::Debug for StateMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StateMachine")
-            .field("group", &self.group)
+            .field("span", &self.span)
             .field("position", &self.position)
             .finish_non_exhaustive()
     }
 }
 
 impl StateMachine {
-    /// Loads the state of the group.
-    pub fn open(storage: Arc<dyn Storage>, group: GroupId) -> Result<(Self, View), Error> {
-        let (state, view) = match group {
+    /// Loads the state of a group. `span` counts only if nothing is stored. It may be narrower than it was at the beginning of the
+    /// log: the changes of other shards are skipped.
+    pub fn open(storage: Arc<dyn Storage>, span: impl Into<Span>) -> Result<(Self, View), Error> {
+        let given: Span = span.into();
+        let mut position = Position::load(&*storage, given.group())?;
+        let span = *position.span.get_or_insert(given);
+        check_alone(&*storage, span)?;
+        let (state, view) = match span.group() {
             GroupId::Meta => {
                 let (meta, view) = MetaState::new(Arc::clone(&storage));
                 (State::Meta(Box::new(meta)), view)
             }
-            GroupId::Shard(shard) => {
-                let (shard, view) = ShardState::new(Arc::clone(&storage), shard);
-                (State::Shard(Box::new(shard)), view)
+            GroupId::Shard(first) => {
+                let (shards, view) = GroupState::new(Arc::clone(&storage), first, span);
+                (State::Shards(Box::new(shards)), view)
             }
         };
-        let (position, answers) = Default::default();
         let (unsupported, records) = (Arc::clone(&view.unsupported), Arc::clone(&view.records));
-        let mut machine = Self { group, storage, position, state, answers, unsupported, records };
+        let answers = Vec::new();
+        let mut machine = Self { span, storage, position, state, answers, unsupported, records };
         machine.load()?;
         Ok((machine, view))
     }
@@ -83,15 +91,14 @@ impl StateMachine {
 
     /// Loads the stored state: at the start, and after a snapshot has replaced it.
     fn load(&mut self) -> Result<(), Error> {
-        self.position = Position::load(&*self.storage, self.group)?;
         match &mut self.state {
             State::Meta(meta) => meta.load(),
-            State::Shard(shard) => shard.load(),
+            State::Shards(shards) => shards.load(),
         }
     }
 
-    fn apply_proposal(&mut self, proposal: Bytes) -> Result<Response, Error> {
-        let group = self.group;
+    fn apply_proposal(&mut self, id: LogId, proposal: Bytes) -> Result<Response, Error> {
+        let group = self.span.group();
         // The store has verified the entry's checksum, so the entry is not damaged.
         let unknown = |invalid| {
             Error::newer(format!("the log of {group} has an entry that cannot be read ({invalid})"))
@@ -102,38 +109,71 @@ impl StateMachine {
                 &record::decode_exact(proposal).map_err(unknown)?,
                 Etag::new(self.position.last.map_or(0, |last| last.index())),
             ),
-            State::Shard(shard) => {
+            State::Shards(shards) => {
                 let bytes = proposal.len();
-                let batch = record::decode_exact(proposal).map_err(unknown)?;
-                if ShardState::reads_chunks(&batch) {
-                    shard.commit(self.position.write(self.group))?;
+                let entry: GroupEntry = record::decode_exact(proposal).map_err(unknown)?;
+                if let Some(at) = entry.split {
+                    // A repeat is outside of the span. So is a split that had ended before this replica was started.
+                    if let Some((kept, child)) = self.span.split(at) {
+                        shards.narrow(kept, self.position.found(child, id)?);
+                        self.span = kept;
+                        (self.position.span, self.position.split) = (Some(kept), Some(id));
+                    } else if self.span.after() == Some(at) {
+                        self.position.split.get_or_insert(id);
+                    }
+                    return Ok(Response::None);
                 }
-                shard.apply(batch, bytes)
+                if GroupState::reads_chunks(&entry) {
+                    shards.commit(self.position.write(group))?;
+                }
+                shards.apply(entry, bytes)
             }
         }
     }
 
+    /// Replaces the records. Those of shards that the snapshot does not have any more are removed.
+    fn install(&mut self, incoming: Incoming) -> Result<(), Error> {
+        let (before, span) = (self.span, incoming.span());
+        {
+            let _replacing = self.records.write();
+            incoming.install(before)?;
+            self.position = Position::load(&*self.storage, span.group())?;
+            (self.span, self.position.span) = (span, Some(span));
+            if is_planted(Mutation::ChildFoundedEmpty)
+                && let Some((_, child)) = span.after().and_then(|at| before.split(at))
+                && let Some(split) = self.position.split
+            {
+                self.storage.write(Batch { writes: self.position.found(child, split)? })?;
+            }
+            if let State::Shards(shards) = &mut self.state {
+                shards.narrow(span, Vec::new());
+                shards.publish_span();
+            }
+        }
+        self.load()
+    }
+
     /// Writes a batch of a segment. `false`: the stream has changed since the segment was made.
-    pub(super) fn seal(&self, step: seal::Step) -> Result<bool, Error> {
+    pub(super) fn seal(&self, shard: ShardId, step: seal::Step) -> Result<bool, Error> {
         match &self.state {
             State::Meta(_) => Ok(false),
-            State::Shard(shard) => shard.seal(step),
+            State::Shards(shards) => shards.seal(shard, step),
         }
     }
 
     fn unstored_writes(&self) -> usize {
         match &self.state {
             State::Meta(meta) => meta.unstored_writes(),
-            State::Shard(shard) => shard.unstored_writes(),
+            State::Shards(shards) => shards.unstored_writes(),
         }
     }
 
     /// Stores the collected writes, then answers the callers.
     fn flush(&mut self) -> Result<(), Error> {
-        let position = self.position.write(self.group);
+        let position = self.position.write(self.span.group());
         match &mut self.state {
             State::Meta(meta) => meta.commit(position)?,
-            State::Shard(shard) => shard.commit(position)?,
+            State::Shards(shards) => shards.commit(position)?,
         }
         for (responder, response) in self.answers.drain(..) {
             responder.send(response);
@@ -147,6 +187,17 @@ impl StateMachine {
             last_membership: self.position.membership.clone(),
         }
     }
+}
+
+/// Two groups must never write the same keys. That could happen if a damaged replica was given up, and can be read again.
+fn check_alone(storage: &dyn Storage, span: Span) -> Result<(), Error> {
+    for other in span.shards().skip(1).map(GroupId::Shard) {
+        if state::applied(storage, other)?.is_some() {
+            let what = format!("the group of {span} overlaps that of {other}");
+            return Err(Error::Corrupt { what });
+        }
+    }
+    Ok(())
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
@@ -169,7 +220,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let response = match entry.payload {
                 EntryPayload::Blank => Response::None,
                 EntryPayload::Normal(Proposal(bytes)) => {
-                    self.apply_proposal(bytes).map_err(|error| self.stop(error))?
+                    self.apply_proposal(entry.log_id, bytes).map_err(|error| self.stop(error))?
                 }
                 EntryPayload::Membership(membership) => {
                     self.position.membership =
@@ -197,12 +248,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: SnapshotData,
     ) -> io::Result<()> {
         let incoming =
-            snapshot.receive(&*self.storage, self.group).await.map_err(io::Error::other)?;
-        {
-            let _replacing = self.records.write();
-            incoming.install(self.group).map_err(io::Error::other)?;
+            snapshot.receive(&*self.storage, self.span).await.map_err(io::Error::other)?;
+        if self.position.split.is_some() {
+            // The installation is durable by itself, and must not outlast the founding of a group that it leaves out.
+            synced(&*self.storage).await.map_err(io::Error::other)?;
         }
-        self.load().map_err(|error| self.stop(error))?;
+        self.install(incoming).map_err(|error| self.stop(error))?;
         if self.position.last != meta.last_log_id {
             let (given, found) = (meta.last_log_id, self.position.last);
             let what = format!("a snapshot of {given:?} was installed and is of {found:?}");
@@ -216,7 +267,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if self.position.last.is_none() {
             return Ok(None);
         }
-        let export = self.storage.export(self.group, CHUNK_BYTES).map_err(io::Error::other)?;
+        let export = self.storage.export(self.span, CHUNK_BYTES).map_err(io::Error::other)?;
         let data = SnapshotData::Outgoing(Outgoing { chunks: export.chunks });
         Ok(Some(Snapshot { meta: self.snapshot_meta(), snapshot: data }))
     }

@@ -1,8 +1,7 @@
 //! Sends openraft's messages to the replicas of a group on other nodes.
 //!
-//! Appends are pipelined: a request is sent as soon as openraft has it, and answers are returned in the order of the requests.
-//! The connection keeps that order, and the peer processes appends as they arrive. An append without entries only announces the
-//! commit index. It is held back for a moment, and dropped if an append with entries follows. A snapshot has a stream of its own,
+//! Appends are pipelined: a request is sent as soon as its [pace](super::pace) allows, and answers are returned in the order of the
+//! requests. The connection keeps that order, and the peer processes appends as they arrive. A snapshot has a stream of its own,
 //! so that it delays nothing else.
 
 use std::collections::VecDeque;
@@ -29,6 +28,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::messages as wire;
+use super::pace::{self, Followers, Pace};
 use super::snapshot::{Checksum, SnapshotData};
 use super::types::{
     Invalid, LogId, PeerNode, Snapshot, SnapshotMeta, StorageError, TypeConfig, Vote,
@@ -41,10 +41,6 @@ use crate::{metrics, storage};
 
 /// Time-out of an append. It detects a follower whose disk hangs; a lost connection is noticed at once.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an append without entries is held back: a fraction of the shortest election time-out. Followers apply entries that much
-/// later, and more at a time. No acknowledgement waits for them. Under load the next entry brings the commit index earlier. A
-/// follower with subscribers gets it as soon as it has answered all appends.
-const COMMIT_NEWS_DELAY: Duration = Duration::from_millis(50);
 /// Limit of appends of one group in flight to one peer.
 const PIPELINE: usize = 64;
 /// How long a replica may take to answer whether it is empty.
@@ -60,11 +56,12 @@ pub(crate) struct Transport {
     replica: ReplicaId,
     group: GroupId,
     peers: Peers,
+    pub(super) followers: Arc<Followers>,
 }
 
 impl Transport {
     pub(crate) fn new(replica: ReplicaId, group: GroupId, peers: Peers) -> Self {
-        Self { replica, group, peers }
+        Self { replica, group, peers, followers: Arc::default() }
     }
 
     /// Whether a replica has no data at all. `None` if it does not answer.
@@ -124,11 +121,10 @@ impl RaftNetworkV2<TypeConfig> for Remote {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         let pipeline = Pipeline {
+            pace: Pace::new(self.target, Arc::clone(&self.transport.followers)),
             remote: self,
             requests: Some(requests),
             under_way: VecDeque::with_capacity(1),
-            news: None,
-            has_readers: false,
             broken: None,
         };
         let answers = stream::unfold(pipeline, |mut pipeline| async move {
@@ -206,7 +202,7 @@ impl Remote {
         }
     }
 
-    /// Whether the commit index may arrive late: nodes act on what the meta group has committed, but followers of a shard do not.
+    /// Whether appends may arrive late: nodes act on what the meta group has committed, but followers of a shard do not.
     fn may_learn_later(&self) -> bool {
         self.transport.group != GroupId::Meta
     }
@@ -288,10 +284,7 @@ struct Pipeline<'s, S> {
     /// `None` once openraft has no more requests.
     requests: Option<S>,
     under_way: VecDeque<Append>,
-    /// An append without entries that is held back.
-    news: Option<News>,
-    /// Whether subscribers read at the follower, according to its last answer.
-    has_readers: bool,
+    pace: Pace,
     /// The error that ended the stream: returned after the answers of the appends in flight.
     broken: Option<RpcError>,
 }
@@ -304,12 +297,6 @@ struct Append {
     call: Call,
 }
 
-/// An append without entries, and when it must be sent.
-struct News {
-    request: AppendEntriesRequest<TypeConfig>,
-    due: Instant,
-}
-
 impl<S> Pipeline<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
@@ -317,8 +304,8 @@ where
     /// The next answer in the order of the requests. `None` after the last one, or after an answer that ends the stream.
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
         loop {
-            if self.has_readers && self.under_way.is_empty() {
-                self.send_news();
+            if self.pace.has_readers && self.under_way.is_empty() {
+                self.send_held();
             }
             let may_send = self.under_way.len() < PIPELINE;
             let Some(requests) = self.requests.as_mut() else {
@@ -332,7 +319,7 @@ where
                     let append = self.under_way.pop_front().expect("its answer has just come");
                     return Some(self.conclude(&append, answer));
                 }
-                () = due(self.news.as_ref()), if may_send => self.send_news(),
+                () = due(self.pace.due()), if may_send => self.send_held(),
             }
         }
     }
@@ -350,30 +337,25 @@ where
         match request {
             None => {
                 self.requests = None;
-                self.send_news();
+                self.send_held();
             }
-            Some(request) if request.entries.is_empty() && self.remote.may_learn_later() => {
-                let due = self.news.as_ref().map(|news| news.due);
-                let due = due.unwrap_or_else(|| Instant::now() + COMMIT_NEWS_DELAY);
-                self.news = Some(News { request, due });
+            Some(request) if self.remote.may_learn_later() => {
+                if let Some(request) = self.pace.take(request) {
+                    self.send(request);
+                }
             }
-            Some(request) => {
-                // This append carries the commit index itself. openraft counts the acknowledgement of a later log id for both.
-                self.news = None;
-                self.send(request);
-            }
+            Some(request) => self.send(request),
         }
     }
 
-    fn send_news(&mut self) {
-        if let Some(news) = self.news.take() {
-            self.send(news.request);
+    fn send_held(&mut self) {
+        if let Some(request) = self.pace.release() {
+            self.send(request);
         }
     }
 
     fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) {
-        let prev = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        let (prev, last) = (request.prev_log_id, pace::end(&request));
         let Transport { peers, group, .. } = &self.remote.transport;
         let (node, to) = (self.remote.target.node(), self.remote.addressee());
         let body = Body::AppendEntries(wire::append_to_proto(request));
@@ -395,7 +377,7 @@ where
         append: &Append,
         answer: Option<Result<Body, CallError>>,
     ) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
-        self.has_readers =
+        self.pace.has_readers =
             matches!(&answer, Some(Ok(Body::AppendEntriesResponse(it))) if it.has_readers);
         let concluded = match answer {
             None => Err(self.remote.timeout(RPCTypes::AppendEntries, APPEND_TIMEOUT)),
@@ -409,8 +391,10 @@ where
         if !goes_on {
             self.requests = None;
             self.under_way.clear();
-            self.news = None;
+            drop(self.pace.release());
             self.broken = None;
+        } else if let Some(last) = append.last.filter(|_| append.last != append.prev) {
+            self.pace.acknowledged(&(append.prev.map_or(0, |prev| prev.index + 1)..=last.index));
         }
         concluded
     }
@@ -424,9 +408,9 @@ async fn answered(append: Option<&mut Append>) -> Option<Result<Body, CallError>
     }
 }
 
-async fn due(news: Option<&News>) {
-    match news {
-        Some(news) => tokio::time::sleep_until(news.due).await,
+async fn due(time: Option<Instant>) {
+    match time {
+        Some(time) => tokio::time::sleep_until(time).await,
         None => std::future::pending().await,
     }
 }

@@ -56,7 +56,7 @@ pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, super::snapshot::SnapshotData>;
 pub type StorageError = openraft::StorageError<TypeConfig>;
 
-/// An encoded `Batch` (in a shard) or `MetaEntry` (in the meta group).
+/// An encoded `GroupEntry` (in a group of shards) or `MetaEntry` (in the meta group).
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proposal(pub Bytes);
 

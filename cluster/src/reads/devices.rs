@@ -10,7 +10,8 @@ use minicbor::{Decode, Encode};
 
 use super::view::{Page, Read, ReadError, ShardView};
 use crate::storage::{at_length, fleet, state, stream};
-use crate::wire::request::Response;
+use crate::wire::record;
+use crate::wire::request::{Failure, Response};
 
 #[derive(Debug, Encode, Decode)]
 #[cbor(transparent)]
@@ -89,6 +90,21 @@ impl Read for GetTwin {
     fn run(&self, view: &ShardView<'_>) -> Result<Twin, ReadError> {
         let twin = state::twin(view.store, view.shard, &self.0)?;
         Ok(twin.ok_or_else(|| Refusal::not_found(&self.0))?)
+    }
+
+    /// The device's actor answers, or else the store. After the barrier, neither is older than the applied state.
+    async fn serve(&self, view: &ShardView<'_>) -> Response<Twin> {
+        view.read_barrier().await?;
+        if let Some(twin) = view.twin_of_actor(&self.0).await {
+            let twin = state::decoded("a twin", record::decode(twin));
+            return view.answer(twin.map_err(ReadError::from));
+        }
+        let stored = view.run(self);
+        if matches!(stored, Err(Failure::Refused(_))) {
+            // While the read waited for the actor, the replica may have been removed with its records.
+            view.check_serving()?;
+        }
+        stored
     }
 }
 

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use drover_core::change::Refusal;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, Offset, ShardId};
 use minicbor::{Decode, Encode};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::error::{failure_of, unreadable};
-use crate::shard::inbox::Growth;
+use crate::shard::inbox::{Growth, ShardMsg};
 use crate::shard::router::Replica;
 use crate::shard::serve::{not_leader, serving};
 use crate::shard::shared::Shared;
@@ -93,7 +95,11 @@ impl<'a> ShardView<'a> {
     }
 
     pub(super) fn run<R: Read>(&self, read: &R) -> Response<R::Answer> {
-        read.run(self).map_err(|error| match error {
+        self.answer(read.run(self))
+    }
+
+    pub(super) fn answer<T>(&self, found: Result<T, ReadError>) -> Response<T> {
+        found.map_err(|error| match error {
             ReadError::Storage(error) => unreadable(&self.replica.group, error),
             ReadError::Failed(failure) => failure,
         })
@@ -101,6 +107,19 @@ impl<'a> ShardView<'a> {
 
     pub(super) async fn read_barrier(&self) -> Response<()> {
         self.replica.group.read_barrier().await.map_err(failure_of)
+    }
+
+    /// Asks the device's actor for the encoded twin. `None`: no actor has answered, or there is no such twin.
+    pub(super) async fn twin_of_actor(&self, device: &DeviceId) -> Option<Bytes> {
+        let (reader, answer) = oneshot::channel();
+        self.replica.actor.send_message(ShardMsg::ReadTwin(device.clone(), reader)).ok()?;
+        answer.await.ok()
+    }
+
+    /// Fails if this node has stopped leading the shard since the read began.
+    pub(super) fn check_serving(&self) -> Response<()> {
+        let is_serving = self.replica.leadership.borrow().serving;
+        if is_serving { Ok(()) } else { Err(not_leader(self.shared, self.shard)) }
     }
 
     /// Reads a growing log until the page is not empty, for at most `wait_ms`. `end` selects the end of that log.

@@ -1,6 +1,6 @@
-//! Congestion control for devices: limits how many requests of its devices a node sends to a shard at the same time (P6).
+//! Congestion control for devices: limits how many requests of its devices a node sends to a group of shards at the same time (P6).
 //!
-//! If a shard gets more than it can answer soon, requests wait there: against their deadlines, before those of other nodes, and
+//! If a group gets more than it can answer soon, requests wait there: against their deadlines, before those of other nodes, and
 //! at the cost of CPU that Raft needs. So they wait here instead, in order of arrival and without a deadline. The connection of a
 //! waiting request reads nothing more, so that TCP slows the device down.
 //!
@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use drover_core::ids::ShardId;
+use drover_core::ids::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-use crate::error::{Error, no_leader};
+use crate::error::Error;
 
 /// Initial size of a window, and its bounds: enough for some batches, and few enough that even a slow machine answers them all
 /// well within a deadline.
@@ -31,26 +31,27 @@ const QUICK: Duration = Duration::from_millis(250);
 const SLOW: Duration = Duration::from_millis(500);
 const SHRINK_EACH: u64 = 4;
 
-/// The windows of a node, one per shard. A window stays when its shard moves away: it is small, and the shard may come back.
+/// The windows of a node, one per group. A connection has one request in flight, so a busy device or shard cannot take the
+/// turns of others.
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
-    by_shard: Mutex<BTreeMap<ShardId, Arc<Window>>>,
+    by_group: Mutex<BTreeMap<GroupId, Arc<Window>>>,
 }
 
 impl FlowControl {
-    /// Runs a device's request to its shard when there is a permit. It does not begin earlier, so that its deadline counts from
-    /// then on. Fails if the shard has answered no request for `patience`.
+    /// Runs a device's request to a group when there is a permit. It does not begin earlier, so that its deadline counts from
+    /// then on. Fails if the group has answered no request for `patience`.
     ///
     /// The future is made here, because an async function has room for a future that it is given twice.
     pub(crate) async fn take<T, F: Future<Output = Result<T, Error>>>(
         &self,
-        shard: ShardId,
+        group: GroupId,
         patience: Duration,
         request: impl FnOnce() -> F,
     ) -> Result<T, Error> {
-        let window = self.of(shard);
+        let window = self.of(group);
         let Some(permit) = window.enter(patience).await else {
-            return Err(no_leader(shard));
+            return Err(Error::NoLeader { group });
         };
         let begun = Instant::now();
         let answer = request().await;
@@ -61,9 +62,9 @@ impl FlowControl {
         answer
     }
 
-    fn of(&self, shard: ShardId) -> Arc<Window> {
-        let mut by_shard = self.by_shard.lock();
-        Arc::clone(by_shard.entry(shard).or_default())
+    fn of(&self, group: GroupId) -> Arc<Window> {
+        let mut by_group = self.by_group.lock();
+        Arc::clone(by_group.entry(group).or_default())
     }
 }
 
@@ -88,7 +89,7 @@ impl Default for Window {
 }
 
 impl Window {
-    /// Waits for a permit as long as the shard answers other requests. `None`: it has answered none for `patience`.
+    /// Waits for a permit as long as the group answers other requests. `None`: it has answered none for `patience`.
     async fn enter(&self, patience: Duration) -> Option<SemaphorePermit<'_>> {
         if let Ok(permit) = self.permits.try_acquire() {
             return Some(permit);
@@ -150,7 +151,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_window_settles_where_answers_take_a_fraction_of_a_second() {
         let window = Window::default();
-        // A shard that processes 2,000 requests per second, one after the other.
+        // A group that processes 2,000 requests per second, one after the other.
         flood(&window, 4, |size| Duration::from_micros(500) * size as u32).await;
         let size = window.size.load(Ordering::Relaxed);
         assert!((500..=1000).contains(&size), "{size}");

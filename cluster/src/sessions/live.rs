@@ -117,12 +117,17 @@ impl LiveHub {
         self.report(Source::Telemetry, Committed::Appended { shard, first, count }, count);
     }
 
+    /// The kinds that any reader in the cluster wants.
+    pub(crate) fn wanted(&self) -> Sources {
+        self.shared.wanted()
+    }
+
     pub(crate) fn happened(&self, happened: Happened) {
         self.report(happened.event.source(), Committed::Event(happened), 1);
     }
 
     fn report(&self, source: Source, committed: Committed, count: u64) {
-        if self.shared.wanted().has(source) && self.shared.queue.try_send(committed).is_err() {
+        if self.wanted().has(source) && self.shared.queue.try_send(committed).is_err() {
             self.shared.missed.fetch_add(count, Ordering::Relaxed);
             metrics::live_missed(count);
         }
@@ -301,7 +306,7 @@ impl Publisher {
                 Ok(_) => return live.push(Live::Missed(end.get() - next.get())),
                 Err(error) => {
                     warn!(%shard, %error, "committed messages cannot be read for live readers");
-                    if let Some(group) = self.groups.get(self.groups.group_of(shard)) {
+                    if let Some(group) = self.groups.shard(shard) {
                         unreadable(&group, error);
                     }
                     return live.push(Live::Missed(end.get() - next.get()));

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use bytes::Bytes;
 use drover_core::broker::Errand;
 use drover_core::change::Effect;
 use drover_core::delivery::{Delivery, EndReason};
 use drover_core::event::{Event, Happened};
 use drover_core::ids::{DeviceId, LogTime, NodeId, SessionEpoch, ShardId};
 use ractor::{Actor, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info, warn};
@@ -26,30 +27,30 @@ use crate::config::Limits;
 use crate::error::unreadable;
 use crate::metrics;
 use crate::raft::Leadership;
-use crate::raft::group::Group;
+use crate::raft::shard_group::ShardGroup;
 use crate::sessions::addresses::{Address, Addresses, Announced, Moments};
 use crate::sessions::errands::Errands;
 use crate::sessions::live::LiveHub;
 use crate::sessions::liveness::{Liveness, Present};
 use crate::sessions::outbox::Outbox;
-use crate::shard::context::{DeviceContext, propose};
+use crate::shard::context::DeviceContext;
 use crate::shard::device::DeviceActor;
 use crate::shard::disconnects::Disconnects;
-use crate::shard::inbox::{Connected, DeviceMsg, Growth, Invocation, Judged, Proposal, ShardMsg};
+use crate::shard::inbox::{Connected, DeviceMsg, Invocation, Judged, Proposal, ShardMsg};
 use crate::shard::mailbox_timer::MailboxTimer;
-use crate::shard::proposer::Proposer;
+use crate::shard::queue::Queue;
 use crate::shard::shared::Shared;
 use crate::storage::state;
 use crate::wire::request::Failure;
 
+/// A read starts no actor in a shard that has this many, so that an export of all twins takes little memory.
+const STARTED_BY_READS_MAX: usize = 128;
+
 /// Arguments for starting a shard actor.
 pub(crate) struct ShardArguments {
-    pub(crate) shard: ShardId,
-    pub(crate) group: Group,
+    pub(crate) group: ShardGroup,
+    pub(crate) queue: Arc<Queue>,
     pub(crate) shared: Arc<Shared>,
-    /// When the node started.
-    pub(crate) started: Instant,
-    pub(crate) growth: watch::Sender<Growth>,
 }
 
 pub(crate) struct ShardActor;
@@ -67,7 +68,7 @@ pub(crate) struct ShardState {
     liveness: Arc<Liveness>,
     mailbox_timer: MailboxTimer,
     disconnects: Disconnects,
-    _tasks: [AbortOnDropHandle<()>; 3],
+    _tasks: [AbortOnDropHandle<()>; 2],
 }
 
 /// A device with an actor.
@@ -97,13 +98,11 @@ impl Actor for ShardActor {
         state: &mut ShardState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            ShardMsg::Change(Some(device), proposal) => state.change(&myself, device, proposal),
-            ShardMsg::Change(None, proposal) => {
-                propose(&state.context.proposer, state.shard, proposal);
-            }
+            ShardMsg::Change(device, proposal) => state.change(&myself, device, proposal),
             ShardMsg::Committed { connected, effects } => {
                 state.committed(&myself, connected, effects);
             }
+            ShardMsg::ReadTwin(device, reader) => state.read_twin(&myself, &device, reader),
             ShardMsg::Invoke(device, invocation) => state.invoke(&myself, device, invocation),
             ShardMsg::CallReported(reported) => {
                 let device = reported.device.clone();
@@ -156,23 +155,10 @@ impl Actor for ShardActor {
 
 impl ShardState {
     fn start(myself: ActorRef<ShardMsg>, arguments: ShardArguments) -> Self {
-        let ShardArguments { shard, group, shared, started, growth } = arguments;
+        let ShardArguments { group, queue, shared } = arguments;
         let (node, limits) = (shared.config.node, shared.config.limits.clone());
-        let (queue, proposals) = mpsc::channel(limits.shard_requests_max);
-        let proposer = Proposer {
-            node,
-            shard,
-            group: group.clone(),
-            owner: myself.clone(),
-            storage: Arc::clone(&shared.storage),
-            clock: Arc::clone(&shared.clock),
-            limits: limits.clone(),
-            queue: proposals,
-            started,
-            growth,
-        };
+        let (shard, disconnects) = (group.shard(), Disconnects::new(group.span()));
         let tasks = [
-            tokio::spawn(proposer.run()),
             tokio::spawn(follow(group.leadership(), myself.clone())),
             tokio::spawn(tick(limits.idle / 2, myself.clone())),
         ];
@@ -199,7 +185,7 @@ impl ShardState {
             moments: Arc::clone(&shared.moments),
             liveness: Arc::clone(&shared.liveness),
             mailbox_timer: MailboxTimer::default(),
-            disconnects: Disconnects::default(),
+            disconnects,
             _tasks: tasks.map(AbortOnDropHandle::new),
         }
     }
@@ -257,6 +243,18 @@ impl ShardState {
     fn tell_active(&self, device: &DeviceId, message: DeviceMsg) {
         if let Some(active) = self.active.get(device) {
             drop(active.actor.send_message(message));
+        }
+    }
+
+    /// Takes no permit: the actor answers at once, and readers must not crowd out the changes of the device.
+    fn read_twin(
+        &mut self,
+        myself: &ActorRef<ShardMsg>,
+        device: &DeviceId,
+        reader: oneshot::Sender<Bytes>,
+    ) {
+        if self.active.len() < STARTED_BY_READS_MAX || self.active.contains_key(device) {
+            self.tell(myself, device, DeviceMsg::ReadTwin(reader));
         }
     }
 

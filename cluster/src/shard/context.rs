@@ -7,25 +7,25 @@ use drover_core::change::{Change, DeviceChange};
 use drover_core::ids::{CallId, DeviceId, ShardId};
 use drover_core::level::FeatureLevel;
 use ractor::ActorRef;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use crate::admission::requests::RequestLimiter;
 use crate::clock::Clock;
-use crate::metrics;
-use crate::raft::group::Group;
+use crate::raft::shard_group::ShardGroup;
 use crate::sessions::outbox::Outbox;
 use crate::shard::inbox::{Proposal, ShardMsg};
+use crate::shard::queue::Queue;
 use crate::shard::reply::{Caller, Waiting};
 use crate::storage::Storage;
 use crate::wire::record;
-use crate::wire::request::{Failure, Response};
+use crate::wire::request::Response;
 
 /// Shared by all device actors of a shard.
 #[derive(Debug)]
 pub(crate) struct DeviceContext {
     pub(crate) shard: ShardId,
-    pub(crate) group: Group,
-    pub(crate) proposer: mpsc::Sender<Proposal>,
+    pub(crate) group: ShardGroup,
+    pub(crate) proposer: Arc<Queue>,
     pub(crate) outbox: Outbox,
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -50,8 +50,8 @@ impl DeviceContext {
         let change = record::encode(&Change::Device(device.clone(), change));
         let (caller, answer) = oneshot::channel();
         let reply = Waiting::new(Caller::Here(caller), Some(device), permit);
-        let proposal = Proposal { change, connects: None, frees: true, reply };
-        propose(&self.proposer, self.shard, proposal);
+        let proposal = Proposal { shard: self.shard, change, connects: None, frees: true, reply };
+        self.proposer.push(proposal);
         Some(answer)
     }
 
@@ -62,20 +62,5 @@ impl DeviceContext {
 
     pub(crate) fn next_call(&self) -> CallId {
         CallId::new(self.last_call.fetch_add(1, Ordering::Relaxed) + 1)
-    }
-}
-
-/// Puts a change into the proposer's queue, or says that it is full.
-pub(crate) fn propose(queue: &mpsc::Sender<Proposal>, shard: ShardId, proposal: Proposal) {
-    match queue.try_send(proposal) {
-        Ok(()) => {}
-        Err(mpsc::error::TrySendError::Full(proposal)) => {
-            metrics::refused("busy");
-            proposal.reply.fail(Failure::Busy { what: format!("the queue of shard {shard}") });
-        }
-        // The replica is stopping: another node leads or will lead.
-        Err(mpsc::error::TrySendError::Closed(proposal)) => {
-            proposal.reply.fail(Failure::NotLeader { leader: None });
-        }
     }
 }

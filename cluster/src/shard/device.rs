@@ -1,22 +1,27 @@
-//! One actor per active device: keeps its changes in order, and sends deliveries to its connection.
+//! One actor per active device: keeps its changes in order, answers reads of its twin, and sends deliveries to its connection.
 //!
-//! It has no state that must survive, except calls of methods, and only their callers need those. Records are read from the
-//! applied state when needed, the session's address is in the shard's table, and callers wait in the proposer. So stopping an
-//! idle actor is free, a restart loses only the requests in the inbox (their callers are told to try again), and an idle
-//! connection needs no actor. Commands are read just before they are sent, and only those that are still locked are sent.
+//! It holds the committed twin and the head of the mailbox. Apply keeps them current (`apply::held`), and the actor never edits
+//! them. Commands are looked up just before they are sent, and only those that are still locked are sent.
+//!
+//! It has no state that must survive, except calls of methods, and only their callers need those. The session's address is in the
+//! shard's table, and callers wait in the proposer. So stopping an idle actor is free, a restart loses only the requests in the
+//! inbox (their callers are told to try again), and an idle connection needs no actor.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use drover_core::delivery::{Delivery, SentCommand};
 use drover_core::ids::{DeliveryNumber, DeviceId, NodeId, SessionEpoch};
 use drover_core::mailbox::{Attempt, Command, Outgoing};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::oneshot;
 use tracing::warn;
 
+use crate::apply::held::Holding;
 use crate::error::unreadable;
 use crate::shard::calls::Calls;
-use crate::shard::context::{DeviceContext, propose};
-use crate::shard::inbox::{DeviceMsg, Proposal};
+use crate::shard::context::DeviceContext;
+use crate::shard::inbox::DeviceMsg;
 use crate::storage::mailbox;
 use crate::wire::request::Reported;
 use crate::{metrics, storage};
@@ -26,6 +31,7 @@ pub(crate) struct DeviceActor;
 pub(crate) struct DeviceState {
     device: DeviceId,
     context: Arc<DeviceContext>,
+    records: Holding,
     calls: Calls,
     _active: metrics::ActiveDevice,
 }
@@ -40,8 +46,9 @@ impl Actor for DeviceActor {
         _myself: ActorRef<DeviceMsg>,
         (device, context): Self::Arguments,
     ) -> Result<DeviceState, ActorProcessingErr> {
-        let calls = Calls::default();
-        Ok(DeviceState { device, context, calls, _active: metrics::ActiveDevice::enter() })
+        let (storage, calls) = (Arc::clone(&context.storage), Calls::default());
+        let records = context.group.held().hold(storage, context.shard, device.clone());
+        Ok(DeviceState { device, context, records, calls, _active: metrics::ActiveDevice::enter() })
     }
 
     async fn handle(
@@ -51,7 +58,8 @@ impl Actor for DeviceActor {
         state: &mut DeviceState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            DeviceMsg::Change(proposal) => state.propose(proposal),
+            DeviceMsg::Change(proposal) => state.context.proposer.push(proposal),
+            DeviceMsg::ReadTwin(reader) => state.read_twin(reader),
             DeviceMsg::Deliver { to, epoch, delivery } => state.deliver(to, epoch, delivery),
             DeviceMsg::SendCommands { to, epoch, commands } => {
                 state.send_commands(to, epoch, &commands);
@@ -85,8 +93,11 @@ impl Actor for DeviceActor {
 }
 
 impl DeviceState {
-    fn propose(&self, proposal: Proposal) {
-        propose(&self.context.proposer, self.context.shard, proposal);
+    /// Without an answer the reader asks the store, and reports a missing or unreadable twin itself.
+    fn read_twin(&self, reader: oneshot::Sender<Bytes>) {
+        if let Ok(Some(twin)) = self.records.twin() {
+            drop(reader.send(twin));
+        }
     }
 
     fn deliver(&self, to: NodeId, epoch: SessionEpoch, delivery: Delivery) {
@@ -98,10 +109,7 @@ impl DeviceState {
 impl DeviceState {
     fn send_commands(&self, to: NodeId, epoch: SessionEpoch, commands: &[Outgoing]) {
         let Some(first) = commands.first() else { return };
-        let read = |outgoing: &Outgoing| {
-            let DeviceContext { shard, storage, .. } = &*self.context;
-            mailbox::command(&**storage, *shard, &self.device, outgoing.sequence)
-        };
+        let read = |outgoing: &Outgoing| self.records.command(outgoing.sequence);
         let numbers = commands.iter().map(|outgoing| outgoing.number);
         match commands.iter().map(read).collect::<Result<Vec<_>, _>>() {
             Ok(found) => {
@@ -115,7 +123,7 @@ impl DeviceState {
     }
 
     /// Sends the commands again that were sent after `after` and are still locked. The others have ended, or will be sent under a
-    /// new number.
+    /// new number. This is rare and needs all commands, so it reads the store.
     fn resend_commands(&self, to: NodeId, epoch: SessionEpoch, after: DeliveryNumber) {
         let DeviceContext { shard, storage, .. } = &*self.context;
         match mailbox::commands(&**storage, *shard, &self.device) {
@@ -143,11 +151,10 @@ impl DeviceState {
         mut follows: DeliveryNumber,
         commands: Vec<Command>,
     ) {
-        let DeviceContext { shard, storage, clock, .. } = &*self.context;
-        let now = clock.now();
+        let now = self.context.clock.now();
         for command in commands.into_iter().filter(|command| command.expires > now) {
             let number = number(&command);
-            match mailbox::body(&**storage, *shard, &self.device, command.sequence) {
+            match self.records.body(command.sequence) {
                 Ok(Some(message)) => {
                     let sent = SentCommand { number, follows, command, message };
                     self.deliver(to, epoch, Delivery::Command(Box::new(sent)));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use drover_core::change::DeviceChange;
 use drover_core::device::{Device, Presence};
-use drover_core::ids::{DeviceId, SessionEpoch, ShardId};
+use drover_core::ids::{DeviceId, SessionEpoch, ShardId, Span};
 use drover_core::operations::Disconnect;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
@@ -22,13 +22,14 @@ use crate::storage;
 use crate::storage::{Storage, keys, state};
 use crate::wire::request::Failure;
 
-/// Limit of ends in flight: as many as fit into one entry.
+/// Limit of ends in flight: as many as fit into one entry. The shards of a group share it, but each gets the minimum.
 const TOGETHER_MAX: usize = 4096;
+const TOGETHER_MIN: usize = 512;
 /// When a new leader searches the records. By then nearly all connections have been announced.
 const LOOK_AFTER: Duration = Duration::from_secs(1);
 /// Devices and modules in one page.
 const PAGE: usize = 1000;
-/// Pause between two pages, so that the search does not slow down requests of a large shard.
+/// Pause between two pages of a group, so that the search does not slow down requests. Its shards search at the same time.
 const PAGE_PAUSE: Duration = Duration::from_millis(5);
 
 /// Proposes the ends of connections, for one shard.
@@ -39,13 +40,12 @@ pub(crate) struct Disconnects {
     look: Option<AbortOnDropHandle<()>>,
 }
 
-impl Default for Disconnects {
-    fn default() -> Self {
-        Self { limiter: RequestLimiter::new(TOGETHER_MAX, usize::MAX), look: None }
-    }
-}
-
 impl Disconnects {
+    pub(crate) fn new(group: Span) -> Self {
+        let together = (TOGETHER_MAX / group.width() as usize).max(TOGETHER_MIN);
+        Self { limiter: RequestLimiter::new(together, usize::MAX), look: None }
+    }
+
     /// Proposes that the connection has ended. If too many end at once, this is left for the next time.
     pub(crate) fn end(&self, context: &DeviceContext, device: &DeviceId, epoch: SessionEpoch) {
         let change = DeviceChange::Disconnect(Disconnect { epoch, will: None, is_lost: true });
@@ -91,7 +91,7 @@ async fn look(context: &DeviceContext) {
         if context.owner.send_message(message).is_err() {
             return;
         }
-        tokio::time::sleep(PAGE_PAUSE).await;
+        tokio::time::sleep(PAGE_PAUSE * context.group.span().width()).await;
     }
 }
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_core::change::Effect;
 use drover_core::delivery::Delivery;
-use drover_core::ids::{DeliveryNumber, DeviceId, NodeId, Offset, SessionEpoch, Version};
+use drover_core::ids::{DeliveryNumber, DeviceId, NodeId, Offset, SessionEpoch, ShardId, Version};
 use drover_core::mailbox::Outgoing;
 use drover_core::method::MethodName;
 use drover_core::method::MethodResponse;
+use tokio::sync::oneshot;
 
 use crate::raft::Leadership;
 use crate::sessions::addresses::Announced;
@@ -48,6 +49,8 @@ pub(crate) type LiveConnection = Option<(NodeId, SessionEpoch)>;
 pub(crate) enum DeviceMsg {
     /// From the shard: a change of this device, to be proposed in the order of arrival.
     Change(Proposal),
+    /// From the shard: a read has passed its barrier, and asks for the encoded twin.
+    ReadTwin(oneshot::Sender<Bytes>),
     /// From the shard: an effect of an applied change.
     Deliver { to: NodeId, epoch: SessionEpoch, delivery: Delivery },
     /// From the shard: an applied change has locked these commands for the connection.
@@ -71,12 +74,13 @@ pub(crate) enum DeviceMsg {
     Panic,
     /// From a test: how many calls have not been sent?
     #[cfg(test)]
-    CountUnsent(tokio::sync::oneshot::Sender<usize>),
+    CountUnsent(oneshot::Sender<usize>),
 }
 
 /// A change on its way into the log.
 #[derive(Debug)]
 pub(crate) struct Proposal {
+    pub(crate) shard: ShardId,
     /// An encoded `Change`.
     pub(crate) change: Bytes,
     /// The node of the connection that this change makes live.
@@ -95,7 +99,7 @@ pub(crate) struct Connected {
 }
 
 /// The ends of the stream and of the feedback, for readers that wait for more.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Growth {
     pub(crate) messages: Offset,
     pub(crate) feedback: Offset,
@@ -104,8 +108,11 @@ pub(crate) struct Growth {
 /// Messages to a shard actor. Each variant names its sender.
 #[derive(Debug)]
 pub(crate) enum ShardMsg {
-    /// From the router, here or on a peer. Without a device it changes the stream.
-    Change(Option<DeviceId>, Proposal),
+    /// From the router, here or on a peer: a change for the device's actor.
+    Change(DeviceId, Proposal),
+    /// From a read that has passed its barrier: ask the device's actor for the encoded twin. If the sender is dropped, the read
+    /// asks the store.
+    ReadTwin(DeviceId, oneshot::Sender<Bytes>),
     /// From the proposer: an entry was applied.
     Committed { connected: Vec<Connected>, effects: Vec<Effect> },
     /// From the router, here or on a peer: call a device.
@@ -135,5 +142,5 @@ pub(crate) enum ShardMsg {
     PanicDevice(DeviceId),
     /// From a test: how many calls of the device have not been sent?
     #[cfg(test)]
-    CountUnsent(DeviceId, tokio::sync::oneshot::Sender<usize>),
+    CountUnsent(DeviceId, oneshot::Sender<usize>),
 }

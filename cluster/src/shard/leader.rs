@@ -9,7 +9,7 @@ use tracing::warn;
 
 use crate::apply::stream_tail::StreamTail;
 use crate::error::{Error, error_of, failure_of, unreadable};
-use crate::raft::group::Group;
+use crate::raft::shard_group::ShardGroup;
 use crate::shard::serve::change_own;
 use crate::shard::shared::Shared;
 use crate::storage::{self, Storage, at_length};
@@ -21,7 +21,7 @@ pub(crate) struct ShardLeader {
     pub(crate) shard: ShardId,
     /// The Raft term in which this node leads.
     pub(crate) term: u64,
-    group: Group,
+    group: ShardGroup,
 }
 
 impl ShardLeader {

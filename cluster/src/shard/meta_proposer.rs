@@ -62,6 +62,6 @@ async fn propose(group: &Group, entry: &MetaEntry) -> Response<MetaAnswer> {
         Applied::Meta(Err(refusal)) | Applied::Defined(Err(refusal)) => {
             Err(Failure::RefusedByMeta(refusal))
         }
-        Applied::None | Applied::Shard { .. } => Err(Failure::Unknown),
+        Applied::None | Applied::Shards(_) => Err(Failure::Unknown),
     }
 }

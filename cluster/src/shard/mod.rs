@@ -4,21 +4,21 @@
 //! router ──▶ a peer, or here:
 //!
 //! NodeActor (supervisor)        one a node; starts and restarts the shards' actors
-//! └─ ShardActor (actor)         one a local replica; active while this node leads it
-//!    ├─ DeviceActor (device)    one an active device; made on first use, stopped when idle
-//!    └─ Proposer (a task)       one queue into the group ──▶ Raft ──▶ outcomes, effects
+//! ├─ ShardActor (actor)         one a local replica; active while this node leads it
+//! │  └─ DeviceActor (device)    one an active device; made on first use, stopped when idle
+//! └─ Proposer (a task)          one a group: a queue for all its shards ──▶ Raft ──▶ outcomes, effects
 //! ```
 //!
-//! Requests go down. Effects go from the proposer to the shard's actor, and from there to devices. No actor waits for another:
-//! callers wait in the proposer, whose answers need no actor.
+//! Requests go down through the actors to the proposer. Only the messages of a session, and changes of a shard as a whole, go to
+//! the proposer directly. Effects go from the proposer to the shard's actor, and from there to devices. No actor waits for
+//! another: callers wait in the proposer, whose answers need no actor.
 //!
 //! A restart of a device's actor loses the requests in its inbox. A restart of a shard's actor also loses the addresses of
-//! sessions, which are announced again. Callers of lost requests are told to try again, or that the outcome is unknown if their
-//! change was in flight.
+//! sessions, which are announced again. Callers of lost requests are told to try again.
 
 pub(crate) mod actor;
+mod batching;
 pub(crate) mod calls;
-mod commit_delay;
 pub(crate) mod consumer_states;
 pub(crate) mod context;
 pub(crate) mod device;
@@ -29,7 +29,8 @@ pub(crate) mod mailbox_timer;
 mod meta_proposer;
 pub(crate) mod methods;
 mod mutant;
-pub(crate) mod proposer;
+mod proposer;
+mod queue;
 pub(crate) mod reply;
 pub(crate) mod router;
 pub(crate) mod serve;

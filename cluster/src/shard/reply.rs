@@ -4,12 +4,12 @@
 //! caller can repeat the request. After that, the outcome is unknown. No reply is lost silently: dropping one sends the matching
 //! answer.
 
-use bytes::Bytes;
 use drover_core::change::Done;
 use drover_core::ids::DeviceId;
 use tokio::sync::oneshot;
 
 use crate::admission::requests::Permit;
+use crate::peers::Reply;
 use crate::wire::record::{self, Record};
 use crate::wire::request::{Failure, Response};
 
@@ -18,7 +18,7 @@ use crate::wire::request::{Failure, Response};
 pub(crate) enum Caller<T = Done> {
     Here(oneshot::Sender<Response<T>>),
     /// On the node that sent the request; the answer is encoded.
-    Peer(oneshot::Sender<Bytes>),
+    Peer(Reply),
 }
 
 impl<T: Record> Caller<T> {
@@ -26,7 +26,7 @@ impl<T: Record> Caller<T> {
     pub(crate) fn answer(self, response: Response<T>) {
         match self {
             Self::Here(caller) => drop(caller.send(response)),
-            Self::Peer(caller) => drop(caller.send(record::encode(&response))),
+            Self::Peer(caller) => caller.send(record::encode(&response)),
         }
     }
 }

@@ -7,19 +7,21 @@
 //! The router does not wait for nodes that cannot answer. A request is given up when this node's replica learns of another
 //! leader, or when the node is silent for too long (`raft/failure_detector`). A silent node gets no new requests until the next
 //! contact. If this node itself cannot reach the group, requests fail at once, so that callers can try another node.
+//!
+//! A request is addressed to a shard. Its group is looked up for each attempt, because a split may have moved the shard.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_core::change::Change;
+use drover_core::change::{Change, DeviceChange};
 use drover_core::ids::{DeviceId, GroupId, NodeId, ShardId};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use ractor::ActorRef;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
 use crate::admission::requests::RequestLimiter;
 use crate::backoff::Backoff;
@@ -29,7 +31,9 @@ use crate::peers::{CallError, Peers};
 use crate::raft::Leadership;
 use crate::raft::group::Group;
 use crate::raft::groups::Groups;
+use crate::raft::shard_group::ShardGroup;
 use crate::shard::inbox::{Growth, ShardMsg};
+use crate::shard::queue::Queue;
 use crate::wire::record::{self, Record};
 use crate::wire::request::{Failure, Request, Response, decode_response};
 
@@ -38,6 +42,13 @@ use crate::wire::request::{Failure, Request, Response, decode_response};
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 /// How long a leader that hands over may take to answer earlier requests. On a busy node they wait behind Raft's messages.
 const LAST_WORD_MAX: Duration = Duration::from_secs(2);
+/// After this time a request watches for reasons to give up. Nearly all answers come sooner, and cost only a timer.
+const LATE: Duration = Duration::from_millis(250);
+
+/// The address of a shard in requests and announcements, whichever group holds it.
+pub(crate) fn address(shard: ShardId) -> GroupId {
+    GroupId::Shard(shard)
+}
 
 /// Why a pause is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,8 +62,11 @@ enum Woken {
 /// A replica of a shard on this node, with its actor.
 #[derive(Debug, Clone)]
 pub(crate) struct Replica {
-    pub(crate) group: Group,
+    pub(crate) group: ShardGroup,
     pub(crate) actor: ActorRef<ShardMsg>,
+    /// The queue of its group's proposer.
+    pub(super) queue: Arc<Queue>,
+    /// Its part of the group's limit of requests.
     pub(crate) limiter: Arc<RequestLimiter>,
     /// Waiting calls of methods.
     pub(crate) calls: Arc<RequestLimiter>,
@@ -76,7 +90,7 @@ pub(crate) struct Router {
     pub(crate) groups: Groups,
     pub(crate) peers: Peers,
     replicas: RwLock<Arc<BTreeMap<ShardId, Replica>>>,
-    /// Leaders that peers have named, for groups without a replica here.
+    /// Leaders that peers have named, by address, for groups without a replica here.
     hints: Mutex<BTreeMap<GroupId, NodeId>>,
 }
 
@@ -109,11 +123,27 @@ impl Router {
 
     /// The leader of a shard, as far as it is known.
     pub(crate) fn target(&self, shard: ShardId) -> Target {
-        self.target_of(self.groups.group_of(shard), 0)
+        self.target_of(address(shard), 0)
     }
 
-    pub(crate) fn target_of(&self, group: GroupId, attempt: u32) -> Target {
-        if let Some(group) = self.groups.get(group) {
+    pub(crate) fn target_of(&self, to: GroupId, attempt: u32) -> Target {
+        self.choose(to, self.local(to).as_ref(), attempt)
+    }
+
+    fn group_of(&self, to: GroupId) -> GroupId {
+        match to {
+            GroupId::Shard(shard) => self.groups.group_of(shard),
+            GroupId::Meta => to,
+        }
+    }
+
+    /// This node's replica of the group that holds the address.
+    fn local(&self, to: GroupId) -> Option<Group> {
+        self.groups.get(self.group_of(to))
+    }
+
+    fn choose(&self, to: GroupId, local: Option<&Group>, attempt: u32) -> Target {
+        if let Some(group) = local {
             let leadership = *group.leadership().borrow();
             match leadership.leader {
                 Some(leader) if leader != self.node => return Target::Node(leader),
@@ -123,39 +153,39 @@ impl Router {
                 _ => return Target::Unknown,
             }
         }
-        if let Some(hint) = self.hints.lock().get(&group) {
+        if let Some(hint) = self.hints.lock().get(&to) {
             return Target::Node(*hint);
         }
-        self.guess(group, attempt)
+        self.guess(to, attempt)
     }
 
     /// Every replica knows its leader, so ask one after the other.
-    fn guess(&self, group: GroupId, attempt: u32) -> Target {
-        let others = self.others_with(group);
+    fn guess(&self, to: GroupId, attempt: u32) -> Target {
+        let others = self.others_with(to);
         match others.len() {
             0 => Target::Unknown,
             count => Target::Node(others[attempt as usize % count]),
         }
     }
 
-    /// The other nodes with a replica of the group.
-    fn others_with(&self, group: GroupId) -> Vec<NodeId> {
+    /// The other nodes with a replica.
+    fn others_with(&self, to: GroupId) -> Vec<NodeId> {
         let meta = self.groups.meta();
         let meta = meta.borrow();
         let Some(meta) = meta.as_ref() else { return Vec::new() };
-        let members: Vec<NodeId> = match group {
-            GroupId::Shard(shard) => meta.placement.get(&shard).cloned().unwrap_or_default(),
+        let members: Vec<NodeId> = match to {
+            GroupId::Shard(shard) => meta.placed(shard).to_vec(),
             GroupId::Meta => meta.members.keys().copied().collect(),
         };
         members.into_iter().filter(|node| *node != self.node).collect()
     }
 
-    /// Whether no node can be asked for the group. Without a replica here, any node that has one can name the leader.
-    fn is_unreachable(&self, group: GroupId) -> bool {
-        if self.groups.get(group).is_some() {
-            return self.groups.is_cut_off(group);
+    /// Whether no node can be asked. Without a replica here, any node that has one can name the leader.
+    fn is_unreachable(&self, to: GroupId, local: Option<&Group>) -> bool {
+        if let Some(group) = local {
+            return self.groups.is_cut_off(group.id());
         }
-        let others = self.others_with(group);
+        let others = self.others_with(to);
         !others.is_empty() && others.iter().all(|node| self.groups.is_silent(*node))
     }
 
@@ -175,7 +205,7 @@ impl Router {
         H: Fn() -> F + Send + Sync + 'a,
         F: Future<Output = Response<T>> + Send + 'a,
     {
-        Box::pin(self.ask_leader(self.groups.group_of(shard), request, deadline, here))
+        Box::pin(self.ask_leader(address(shard), request, deadline, here))
     }
 
     /// The same for the leader of the meta group.
@@ -192,9 +222,10 @@ impl Router {
         Box::pin(self.ask_leader(GroupId::Meta, request, deadline, here))
     }
 
-    async fn ask_leader<T: Record, H, F>(
+    /// The same for any address, and for a caller that boxes the future itself.
+    pub(crate) async fn ask_leader<T: Record, H, F>(
         &self,
-        group: GroupId,
+        to: GroupId,
         request: &Request,
         deadline: Instant,
         here: H,
@@ -207,45 +238,40 @@ impl Router {
         let mut encoded = None;
         let mut backoff = BACKOFF;
         for attempt in 0.. {
-            if self.is_unreachable(group) {
+            let local = self.local(to);
+            if self.is_unreachable(to, local.as_ref()) {
                 break;
             }
-            let target = self.target_of(group, attempt);
+            let target = self.choose(to, local.as_ref(), attempt);
             let asking = async {
                 match target {
                     Target::Unknown => Attempt::Again,
-                    Target::Here => match timeout_at(deadline, here()).await {
-                        Ok(response) => Attempt::Answered(response),
-                        Err(_) => Attempt::Lost(Error::Timeout),
-                    },
+                    Target::Here => Attempt::Answered(here().await),
                     // The request is not sent, because the wait for its answer would end at once. So nothing is in flight.
                     Target::Node(node) if self.groups.is_silent(node) => {
-                        self.learn(group, None);
+                        self.learn(to, None);
                         Attempt::Again
                     }
                     Target::Node(node) => {
                         let encoded = encoded.get_or_insert_with(|| record::encode(request));
-                        self.ask_peer(node, group, encoded.clone(), deadline).await
+                        self.ask_peer(node, to, encoded.clone(), deadline).await
                     }
                 }
             };
             let result = tokio::select! {
                 biased;
                 result = asking => result,
-                () = self.in_vain(group, target) => {
-                    self.learn(group, None);
-                    Attempt::Lost(Error::LeaderLost { group })
-                }
+                error = self.give_up(to, local.as_ref(), target, deadline) => Attempt::Lost(error),
             };
             match result {
                 Attempt::Answered(Ok(answer)) => return Ok(answer),
-                Attempt::Answered(Err(Failure::NotLeader { leader })) => self.learn(group, leader),
+                Attempt::Answered(Err(Failure::NotLeader { leader })) => self.learn(to, leader),
                 Attempt::Answered(Err(Failure::Unknown)) if !changes => {}
                 // Another replica will lead.
                 Attempt::Answered(Err(Failure::GroupStopped { .. })) if !changes => {
-                    self.learn(group, None);
+                    self.learn(to, None);
                 }
-                Attempt::Answered(Err(failure)) => return Err(error_of(group, failure)),
+                Attempt::Answered(Err(failure)) => return Err(error_of(to, failure)),
                 Attempt::Lost(error) if changes || Instant::now() >= deadline => return Err(error),
                 Attempt::Lost(_) | Attempt::Again => {}
             }
@@ -253,56 +279,75 @@ impl Router {
             if Instant::now() + pause >= deadline {
                 break;
             }
-            match self.wait(group, pause).await {
+            match self.wait(to, pause).await {
                 Woken::ByLeader => backoff.reset(),
                 Woken::ByTime => {}
             }
         }
+        let group = self.group_of(to);
         match self.groups.problems().remove(&group) {
             Some(problem) => Err(Error::GroupStopped { group, problem }),
-            None => Err(Error::NoLeader { group }),
+            None => Err(Error::NoLeader { group: to }),
         }
     }
 
     async fn ask_peer<T: Record>(
         &self,
         node: NodeId,
-        group: GroupId,
+        to: GroupId,
         encoded: Bytes,
         deadline: Instant,
     ) -> Attempt<T> {
         metrics::forwarded();
         let left = deadline.saturating_duration_since(Instant::now());
-        match self.peers.request(node, group, encoded, left).await {
+        match self.peers.forward(node, to, encoded, left).await {
             Ok(response) => Attempt::Answered(decode_response(response)),
             Err(CallError::Unreachable { .. } | CallError::Busy { .. }) => {
-                self.learn(group, None);
+                self.learn(to, None);
                 Attempt::Again
             }
             Err(CallError::Lost { .. }) => {
-                self.learn(group, None);
-                Attempt::Lost(Error::LeaderLost { group })
+                self.learn(to, None);
+                Attempt::Lost(Error::LeaderLost { group: to })
             }
             Err(CallError::Timeout { .. }) => Attempt::Lost(Error::Timeout),
         }
     }
 
-    /// Completes when no answer can be expected any more.
-    async fn in_vain(&self, group: GroupId, asked: Target) {
+    /// Completes at the deadline, or when no answer can be expected any more.
+    async fn give_up(
+        &self,
+        to: GroupId,
+        local: Option<&Group>,
+        asked: Target,
+        deadline: Instant,
+    ) -> Error {
+        sleep_until(deadline.min(Instant::now() + LATE)).await;
+        // Boxed, so that other requests need no room for it.
+        let in_vain = Box::pin(self.in_vain(to, local, asked));
+        if tokio::time::timeout_at(deadline, in_vain).await.is_err() {
+            return Error::Timeout;
+        }
+        self.learn(to, None);
+        Error::LeaderLost { group: to }
+    }
+
+    async fn in_vain(&self, to: GroupId, local: Option<&Group>, asked: Target) {
+        let group = local.map_or_else(|| self.group_of(to), Group::id);
         let Target::Node(node) = asked else {
             return self.groups.until_cut_off(group).await;
         };
         tokio::select! {
             () = self.groups.until_cut_off(group) => {}
             () = self.groups.until_silent(node) => {}
-            () = self.deposed(group, node) => {}
+            () = self.deposed(local, node) => {}
         }
     }
 
     /// Completes when this node's replica knows a leader other than `node`, and `node` has had time for a last answer: it can no
     /// longer commit the request.
-    async fn deposed(&self, group: GroupId, node: NodeId) {
-        let Some(group) = self.groups.get(group) else { return std::future::pending().await };
+    async fn deposed(&self, local: Option<&Group>, node: NodeId) {
+        let Some(group) = local else { return std::future::pending().await };
         let mut leadership = group.leadership();
         let is_other = |now: &Leadership| now.leader.is_some_and(|leader| leader != node);
         if leadership.wait_for(is_other).await.is_err() {
@@ -315,16 +360,16 @@ impl Router {
         }
     }
 
-    fn learn(&self, group: GroupId, leader: Option<NodeId>) {
+    fn learn(&self, to: GroupId, leader: Option<NodeId>) {
         match leader {
-            Some(leader) if leader != self.node => self.hints.lock().insert(group, leader),
-            Some(_) | None => self.hints.lock().remove(&group),
+            Some(leader) if leader != self.node => self.hints.lock().insert(to, leader),
+            Some(_) | None => self.hints.lock().remove(&to),
         };
     }
 
     /// Waits for `pause`, or until the group's leader changes.
-    async fn wait(&self, group: GroupId, pause: Duration) -> Woken {
-        let leadership = self.groups.get(group).map(|group| group.leadership());
+    async fn wait(&self, to: GroupId, pause: Duration) -> Woken {
+        let leadership = self.local(to).map(|group| group.leadership());
         let changed = async {
             match leadership {
                 Some(mut leadership) => {
@@ -348,6 +393,7 @@ impl Router {
 #[derive(Debug, Clone)]
 pub(crate) struct Entry {
     pub(crate) encoded: Bytes,
+    /// The device whose actor it passes.
     pub(crate) device: Option<DeviceId>,
     pub(crate) connects: bool,
     pub(crate) frees: bool,
@@ -358,10 +404,17 @@ impl Entry {
         let (device, connects, frees) = match change {
             Change::Device(device, change) => {
                 let facts = change.facts();
-                (Some(device.clone()), facts.connects, facts.frees_room)
+                // A session has one request in flight (decision 4). So its messages need no actor to keep their order or to limit them.
+                let is_direct = facts.epoch.is_some() && has_only_messages(change);
+                ((!is_direct).then(|| device.clone()), facts.connects, facts.frees_room)
             }
             Change::Stream(change) => (None, false, change.facts().frees_room),
         };
         Self { encoded, device, connects, frees }
     }
+}
+
+fn has_only_messages(change: &DeviceChange) -> bool {
+    matches!(change, DeviceChange::Telemetry(_))
+        || matches!(change, DeviceChange::Publish(publish) if publish.reported.is_empty())
 }

@@ -1,4 +1,4 @@
-//! Passes changes to the actor of a shard that this node leads, from this node or from a peer.
+//! Takes changes for a shard that this node leads, from this node or from a peer.
 
 use bytes::Bytes;
 use drover_core::change::Change;
@@ -7,6 +7,7 @@ use drover_core::message::StreamPage;
 use tokio::sync::oneshot;
 
 use crate::error::unreadable;
+use crate::peers::Reply;
 use crate::shard::inbox::{Proposal, ShardMsg};
 use crate::shard::reply::{Caller, Waiting};
 use crate::shard::router::{Entry, Replica};
@@ -15,22 +16,24 @@ use crate::storage::stream::{self, PageLimit};
 use crate::wire::record;
 use crate::wire::request::{Failure, Response, decode_request};
 
-/// Passes a change to the shard's actor. The answer comes through `caller`.
-pub(crate) fn submit(shared: &Shared, shard: ShardId, entry: Entry, from: NodeId, caller: Caller) {
-    let entered = serving(shared, shard).and_then(|replica| {
-        let permit = replica.limiter.admit(entry.encoded.len(), || format!("shard {shard}"))?;
-        Ok((replica, permit))
-    });
-    let (replica, permit) = match entered {
-        Ok(entered) => entered,
-        Err(failure) => return caller.answer(Err(failure)),
+/// Passes a change to the shard's actor, or to the proposer if it needs no device's actor. The answer comes through `caller`.
+fn submit(shared: &Shared, shard: ShardId, entry: Entry, from: NodeId, caller: Caller) {
+    let replicas = shared.router.replicas();
+    let Some(replica) = replicas.get(&shard).filter(|it| it.leadership.borrow().serving) else {
+        return caller.answer(Err(not_leader(shared, shard)));
     };
     let Entry { encoded: change, device, connects, frees } = entry;
+    let reply = match replica.limiter.admit(change.len(), || format!("shard {shard}")) {
+        Ok(permit) => Waiting::new(caller, device.clone(), permit),
+        Err(failure) => return caller.answer(Err(failure)),
+    };
     let connects = device.clone().filter(|_| connects).map(|device| (device, from));
-    let reply = Waiting::new(caller, device.clone(), permit);
-    let proposal = Proposal { change, connects, frees, reply };
-    // If the actor is gone, the message is dropped, and its reply tells the caller to try again.
-    drop(replica.actor.send_message(ShardMsg::Change(device, proposal)));
+    let proposal = Proposal { shard, change, connects, frees, reply };
+    match device {
+        // If the actor is gone, the message is dropped, and its reply tells the caller to try again.
+        Some(device) => drop(replica.actor.send_message(ShardMsg::Change(device, proposal))),
+        None => replica.queue.push(proposal),
+    }
 }
 
 /// Carries out a change at this node, for one of its own connections.
@@ -52,7 +55,7 @@ pub(crate) fn change_of_peer(
     shard: ShardId,
     encoded: Bytes,
     from: NodeId,
-    reply: oneshot::Sender<Bytes>,
+    reply: Reply,
 ) {
     let caller = Caller::Peer(reply);
     match decode_request(encoded.clone()) {

@@ -36,8 +36,9 @@ use crate::storage::Storage;
 use crate::timer_delay::TimerDelay;
 use crate::wire::request::{Failure, Occupancy, Response};
 
-/// However small the disk is, a shard may keep this much.
+/// However small the disk is, a shard may keep this much, unless the shards of the node would then have more than the second.
 const DISK_SHARE_BYTES_MIN: u64 = 256 << 20;
+const DISK_BYTES_MIN: u64 = 2 << 30;
 
 /// Shared by all requests on this node.
 #[derive(Debug)]
@@ -93,14 +94,14 @@ impl Shared {
         meta.allows(needed).map_err(|refusal| Failure::RefusedByMeta(refusal.into()))
     }
 
-    /// The retention limits of a shard. The replicas of this node share their part of the disk equally.
+    /// The retention limits of a shard. The shards of this node share their part of the disk equally.
     pub(crate) fn retention(&self) -> Retention {
         let Config { retention, disk_percent, node, .. } = self.config;
         let share = || {
             let percent = u64::from(disk_percent?);
-            let replicas = self.meta()?.placement.values().filter(|it| it.contains(&node)).count();
+            let shards = self.meta()?.shards_at(node).max(1) as u64;
             let bytes = self.storage.usage().ok()?.total_bytes / 100 * percent;
-            Some((bytes / replicas.max(1) as u64).max(DISK_SHARE_BYTES_MIN))
+            Some((bytes / shards).max(DISK_SHARE_BYTES_MIN.min(DISK_BYTES_MIN / shards)))
         };
         Retention { bytes_max: retention.bytes_max.or_else(share), ..retention }
     }

@@ -9,7 +9,7 @@ use crate::error::unreadable;
 use crate::raft::group::Group;
 use crate::shard::shared::Shared;
 use crate::storage::state;
-use crate::wire::request::{GroupSummary, NodeSummary};
+use crate::wire::request::{GroupSummary, NodeSummary, ShardSummary};
 
 /// The status that this node reports about itself.
 pub(crate) fn summary(shared: &Shared) -> NodeSummary {
@@ -49,18 +49,21 @@ fn group_summary(shared: &Shared, id: GroupId, group: &Group) -> GroupSummary {
     let (progress, learners) = (group.progress(), group.replicas().learners);
     let leadership = *group.leadership().borrow();
     let leads = leadership.serving;
-    let stream = match id {
-        GroupId::Meta => None,
+    let of_shard = |shard| {
         // This stops a replica that cannot be read, and lists it among the problems.
-        GroupId::Shard(shard) => state::stream(&*shared.storage, shard)
+        let stream = state::stream(&*shared.storage, shard)
             .inspect_err(|error| drop(unreadable(group, error.clone())))
-            .ok(),
-    }
-    .unwrap_or_default();
-    let occupancy = match id {
-        GroupId::Shard(shard) if leads => shared.occupancy.lock().get(&shard).copied(),
-        GroupId::Shard(_) | GroupId::Meta => None,
+            .unwrap_or_default();
+        ShardSummary {
+            first_offset: stream.first,
+            next_offset: stream.next,
+            device_count: stream.device_count,
+            occupancy: shared.occupancy.lock().get(&shard).copied().filter(|_| leads),
+        }
     };
+    let mut shards = group.span().shards().map(of_shard);
+    let first = shards.next().unwrap_or_default();
+    let further: Vec<_> = shards.collect();
     let matched: BTreeMap<_, _> = progress.matched.into_iter().collect();
     let replica = |node: NodeId| (node, matched.get(&node).copied());
     GroupSummary {
@@ -71,10 +74,11 @@ fn group_summary(shared: &Shared, id: GroupId, group: &Group) -> GroupSummary {
         committed_index: progress.committed_index,
         replicas: progress.voters.into_iter().map(replica).collect(),
         learners: learners.into_iter().map(|learner| replica(learner.node())).collect(),
-        first_offset: stream.first,
-        next_offset: stream.next,
-        device_count: stream.device_count,
+        first_offset: first.first_offset,
+        next_offset: first.next_offset,
+        device_count: first.device_count,
         load: group.load(),
-        occupancy,
+        occupancy: first.occupancy,
+        further_shards: (!further.is_empty()).then_some(further),
     }
 }

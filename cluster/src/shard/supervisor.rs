@@ -1,6 +1,9 @@
-//! The node's supervisor: starts an actor for each shard that has a replica here, and restarts it if it fails.
+//! The node's supervisor: starts a proposer for each group that has a replica here, and an actor for each of its shards.
 //!
-//! A restarted actor begins from the committed state. Requests that waited in the failed one are answered.
+//! An actor that fails is restarted, and begins from the committed state. Requests that waited in the failed one are answered.
+//!
+//! A shard that a split moves to a new group gets a new actor. The old one no longer serves, but stays for a while: it performs the
+//! effects of the entries before the split, and its queued changes are refused by apply and repeated by the router.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,14 +12,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use drover_core::ids::{GroupId, NodeId, ShardId};
 use ractor::{Actor, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tracing::error;
 
 use crate::admission::requests::RequestLimiter;
 use crate::metrics;
 use crate::raft::group::Group;
+use crate::raft::shard_group::ShardGroup;
 use crate::shard::actor::{ShardActor, ShardArguments};
 use crate::shard::inbox::Growth;
+use crate::shard::proposer::{Owner, Owners, Proposer};
+use crate::shard::queue::Queue;
 use crate::shard::router::Replica;
 use crate::shard::shared::Shared;
 
@@ -40,8 +45,17 @@ pub(crate) struct NodeActor;
 
 pub(crate) struct NodeState {
     shared: Arc<Shared>,
-    started: Instant,
+    hosted: BTreeMap<GroupId, Hosted>,
     running: BTreeMap<ShardId, Replica>,
+}
+
+/// What the shards of a group share. Dropping it ends the group's proposer.
+struct Hosted {
+    group: Group,
+    queue: Arc<Queue>,
+    owners: Owners,
+    requests: Arc<RequestLimiter>,
+    calls: Arc<RequestLimiter>,
 }
 
 impl Actor for NodeActor {
@@ -54,7 +68,7 @@ impl Actor for NodeActor {
         _myself: ActorRef<NodeMsg>,
         shared: Arc<Shared>,
     ) -> Result<NodeState, ActorProcessingErr> {
-        Ok(NodeState { shared, started: Instant::now(), running: BTreeMap::new() })
+        Ok(NodeState { shared, hosted: BTreeMap::new(), running: BTreeMap::new() })
     }
 
     async fn handle(
@@ -78,13 +92,11 @@ impl Actor for NodeActor {
         if let SupervisionEvent::ActorFailed(actor, problem) = event {
             let failed = |replica: &Replica| replica.actor.get_id() == actor.get_id();
             let found = state.running.iter().find(|(_, replica)| failed(replica));
-            if let Some((shard, group)) =
-                found.map(|(shard, replica)| (*shard, replica.group.clone()))
-            {
+            if let Some((shard, group)) = found.map(|(shard, it)| (*shard, it.group.clone())) {
                 error!(%shard, error = %problem, "a shard's actor failed and is restarted");
                 metrics::shard_restarted();
                 state.shared.liveness.want_all(state.shared.config.node);
-                state.start(&myself, shard, group);
+                state.start(&myself, group);
                 state.publish();
             }
         }
@@ -92,40 +104,76 @@ impl Actor for NodeActor {
     }
 }
 
+impl Hosted {
+    fn start(shared: &Arc<Shared>, first: ShardId, group: &Group) -> Self {
+        let (queue, owners) = (Arc::new(Queue::default()), Owners::default());
+        let proposer = Proposer {
+            group: group.clone(),
+            first,
+            queue: Arc::clone(&queue),
+            owners: Arc::clone(&owners),
+            shared: Arc::clone(shared),
+        };
+        tokio::spawn(proposer.run());
+        let limits = &shared.config.limits;
+        let requests = RequestLimiter::new(limits.group_requests_max, limits.node_bytes_max);
+        let calls = RequestLimiter::new(limits.group_calls_max, limits.node_bytes_max);
+        Self { group: group.clone(), queue, owners, requests, calls }
+    }
+}
+
+impl Drop for Hosted {
+    fn drop(&mut self) {
+        self.queue.close();
+    }
+}
+
 impl NodeState {
     fn host(&mut self, myself: &ActorRef<NodeMsg>, groups: &BTreeMap<GroupId, Group>) {
+        self.hosted.retain(|id, hosted| {
+            groups.get(id).is_some_and(|group| group.replica() == hosted.group.replica())
+        });
         self.running.retain(|shard, replica| {
-            let stays = groups.contains_key(&GroupId::Shard(*shard));
-            if !stays {
+            if !self.hosted.contains_key(&replica.group.id()) {
                 replica.actor.stop(None);
+                return false;
+            }
+            let stays = replica.group.span().contains(*shard);
+            if !stays {
+                // By then no caller waits for it any more.
+                replica.actor.exit_after(self.shared.config.limits.deadline);
+                // The new actor knows no sessions, even if this node leads the new group, too.
+                self.shared.liveness.want_all(self.shared.config.node);
             }
             stays
         });
         for (id, group) in groups {
-            if let GroupId::Shard(shard) = id
-                && !self.running.contains_key(shard)
+            if let GroupId::Shard(first) = id
+                && !self.hosted.contains_key(id)
             {
-                self.start(myself, *shard, group.clone());
+                self.hosted.insert(*id, Hosted::start(&self.shared, *first, group));
+                for shard in group.shards() {
+                    self.start(myself, shard);
+                }
             }
         }
         self.publish();
     }
 
-    fn start(&mut self, myself: &ActorRef<NodeMsg>, shard: ShardId, group: Group) {
-        let Shared { config, .. } = &*self.shared;
-        let name = actor_name(config.node, &format!("shard-{shard}"));
-        let (growth_sender, growth) = watch::channel(Growth::default());
-        let (shared, started) = (Arc::clone(&self.shared), self.started);
-        let arguments =
-            ShardArguments { shard, group: group.clone(), shared, started, growth: growth_sender };
+    fn start(&mut self, myself: &ActorRef<NodeMsg>, group: ShardGroup) {
+        let Some(hosted) = self.hosted.get(&group.id()) else { return };
+        let (shard, shared) = (group.shard(), Arc::clone(&self.shared));
+        let name = actor_name(shared.config.node, &format!("shard-{shard}"));
+        let queue = Arc::clone(&hosted.queue);
+        let arguments = ShardArguments { group: group.clone(), queue: Arc::clone(&queue), shared };
         let cell = myself.get_cell();
         match ActorRuntime::spawn_linked_instant(Some(name), ShardActor, arguments, cell) {
             Ok((actor, _)) => {
-                let limits = &config.limits;
-                let limiter = RequestLimiter::new(limits.shard_requests_max, limits.node_bytes_max);
-                let calls = RequestLimiter::new(limits.shard_calls_max, limits.node_bytes_max);
+                let (sender, growth) = watch::channel(Growth::default());
+                hosted.owners.lock().insert(shard, Owner { actor: actor.clone(), growth: sender });
+                let (limiter, calls) = (hosted.requests.part(), hosted.calls.part());
                 let leadership = group.leadership();
-                let replica = Replica { group, actor, limiter, calls, leadership, growth };
+                let replica = Replica { group, actor, queue, limiter, calls, leadership, growth };
                 self.running.insert(shard, replica);
             }
             // Only a name that is in use fails, and no name is used twice.

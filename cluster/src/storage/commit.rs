@@ -34,6 +34,8 @@ struct Queue {
 #[derive(Default)]
 struct Waiting {
     requests: Vec<OnDurable>,
+    /// The thread waits for a request. Each signal is a system call, so it gets none otherwise.
+    is_idle: bool,
     is_closed: bool,
 }
 
@@ -66,7 +68,12 @@ impl Commit {
             return done(Err(closed()));
         }
         waiting.requests.push(done);
-        self.queue.arrived.notify_one();
+        let is_idle = mem::take(&mut waiting.is_idle);
+        // Otherwise the thread would wake only to wait for the lock.
+        drop(waiting);
+        if is_idle {
+            self.queue.arrived.notify_one();
+        }
     }
 }
 
@@ -113,9 +120,12 @@ impl Queue {
     fn take(&self) -> Option<Vec<OnDurable>> {
         let mut waiting = self.lock();
         while waiting.requests.is_empty() && !waiting.is_closed {
+            waiting.is_idle = true;
             waiting = self.arrived.wait(waiting).expect(NOT_POISONED);
         }
-        self.taken.notify_all();
+        if waiting.requests.len() >= WAITING_MAX {
+            self.taken.notify_all();
+        }
         let requests = mem::take(&mut waiting.requests);
         (!requests.is_empty()).then_some(requests)
     }

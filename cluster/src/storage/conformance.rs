@@ -132,12 +132,12 @@ async fn an_export_is_the_state_of_its_moment_and_an_import_replaces_all_of_a_gr
     for number in 0..500 {
         write(storage, vec![put(Table::Stream, 6, &format!("{number:04}"), "0123456789")]);
     }
-    let mut export = storage.export(group(6), 512).expect("the store works");
+    let mut export = storage.export(group(6).into(), 512).expect("the store works");
     for table in applied {
         write(storage, vec![put(table, 6, "later", "1")]);
     }
     assert_eq!(export.group, [(key(6, "kept").into(), Bytes::from_static(b"1"))]);
-    let mut import = storage.import(group(7)).expect("there is room");
+    let mut import = storage.import(group(7).into()).expect("there is room");
     let mut chunks = 0;
     while let Some(chunk) = export.chunks.recv().await {
         let Chunk { table, records } = chunk.expect("readable");
@@ -149,7 +149,7 @@ async fn an_export_is_the_state_of_its_moment_and_an_import_replaces_all_of_a_gr
     }
     assert!(chunks > 10, "500 records came in {chunks} chunks of 512 bytes");
     assert_eq!(names(storage, Table::Device, 7), ["replaced"], "visible before it is finished");
-    import.finish().expect("the store works");
+    import.finish(group(7).into()).expect("the store works");
     for table in applied {
         let found = names(storage, table, 7);
         assert!(!found.contains(&"replaced".into()) && !found.contains(&"later".into()));
@@ -161,14 +161,14 @@ async fn an_export_is_the_state_of_its_moment_and_an_import_replaces_all_of_a_gr
 }
 
 fn an_import_of_another_groups_records_is_refused(storage: &dyn Storage) {
-    let mut import = storage.import(group(9)).expect("there is room");
+    let mut import = storage.import(group(9).into()).expect("there is room");
     let records = vec![(key(10, "a").into(), Bytes::new())];
     assert!(import.add(Chunk { table: Table::Device, records }).is_err());
 }
 
 fn an_import_that_is_dropped_changes_nothing(storage: &dyn Storage) {
     write(storage, vec![put(Table::Device, 11, "kept", "1")]);
-    let mut import = storage.import(group(11)).expect("there is room");
+    let mut import = storage.import(group(11).into()).expect("there is room");
     let records = vec![(key(11, "new").into(), Bytes::new())];
     import.add(Chunk { table: Table::Device, records }).expect("in order");
     drop(import);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use drover_core::ids::{ShardId, Span};
 use tempfile::TempDir;
 
 use super::conformance::{ALL, group, key, put, scan, sync, write};
@@ -142,7 +143,7 @@ async fn a_flipped_bit_in_a_file_is_an_error_and_never_a_short_answer() {
         })
         .count();
     assert!(damaged > 0);
-    let mut export = storage.export(group(1), 4096).expect("its group record is whole");
+    let mut export = storage.export(group(1).into(), 4096).expect("its group record is whole");
     let mut failed = false;
     while let Some(chunk) = export.chunks.recv().await {
         failed |= chunk.is_err();
@@ -186,7 +187,7 @@ fn a_full_disk_is_reported_and_takes_no_snapshot() {
     let settings = Settings { reserve_bytes, ..Settings::new(folder.path().to_owned()) };
     let storage = RocksStorage::open(settings).expect("a new store");
     assert!(storage.usage().expect("the folder is there").is_full());
-    assert!(matches!(storage.import(group(1)).err(), Some(Error::Full { .. })));
+    assert!(matches!(storage.import(group(1).into()).err(), Some(Error::Full { .. })));
     // Entries in flight must still be stored: proposers of new data check the free space before.
     write(&storage, vec![put(Table::Log, 1, "a", "1")]);
 }
@@ -208,7 +209,8 @@ fn with_an_import(folder: &Path) -> (RocksStorage, Box<import::SstImport>) {
     log_to_disk(&storage);
     let folder = import::folder(folder);
     let database = storage.database();
-    let mut import = import::SstImport::begin(database, &folder, group(1)).expect("there is room");
+    let mut import =
+        import::SstImport::begin(database, &folder, group(1).into()).expect("there is room");
     for table in Table::APPLIED {
         let records = vec![(key(1, "new").into(), Bytes::from_static(b"1"))];
         super::Import::add(&mut import, Chunk { table, records }).expect("in order");
@@ -235,10 +237,10 @@ async fn what_a_new_replica_receives_goes_to_the_last_level_and_is_not_compacted
     let folder = temporary();
     let storage = open(folder.path()).expect("a new store");
     write(&storage, vec![put(Table::Stream, 2, "of a neighbour", "1")]);
-    let mut import = storage.import(group(1)).expect("there is room");
+    let mut import = storage.import(group(1).into()).expect("there is room");
     let records = vec![(key(1, "new").into(), Bytes::from_static(b"1"))];
     import.add(Chunk { table: Table::Stream, records }).expect("in order");
-    import.finish().expect("the store works");
+    import.finish(group(1).into()).expect("the store works");
     let (database, family) = (storage.database(), Table::Stream);
     let files = |level: u32| {
         let name = format!("rocksdb.num-files-at-level{level}");
@@ -263,7 +265,10 @@ fn a_crash_before_an_import_is_complete_leaves_the_old_records() {
 fn a_crash_after_an_import_is_complete_leaves_the_new_records() {
     let folder = temporary();
     let (storage, mut import) = with_an_import(folder.path());
-    import.complete().expect("the disk works");
+    // The snapshot was taken after a split, which has taken the second shard.
+    write(&storage, vec![put(Table::Twin, 2, "split off", "1")]);
+    let replaced = Span::new(ShardId::FIRST, 2).expect("two shards");
+    import.complete(replaced).expect("the disk works");
     // The import had already removed some of the old records.
     let range = key(1, "")..key(2, "");
     for table in [Table::Group, Table::Twin] {
@@ -274,5 +279,6 @@ fn a_crash_after_an_import_is_complete_leaves_the_new_records() {
     for _ in 0..2 {
         let storage = open(crashed.path()).expect("the store opens");
         assert_eq!(names_of_group(&storage), [b"new"]);
+        assert_eq!(storage.get(Table::Twin, &key(2, "split off")), Ok(None));
     }
 }

@@ -15,8 +15,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_core::ids::GroupId;
-use rocksdb::{ColumnFamily, DB, ErrorKind, ReadOptions, WriteBatch};
+use drover_core::ids::{GroupId, Span};
+use rocksdb::{ColumnFamily, DB, ErrorKind, ReadOptions, WriteBatch, WriteOptions};
 
 use super::commit::{Commit, Flush};
 use super::failure::Failure;
@@ -37,6 +37,8 @@ pub struct RocksStorage {
     free_space: FreeSpace,
     settings: Settings,
     read_ahead: ReadAhead,
+    checked: ReadOptions,
+    unsynced: WriteOptions,
 }
 
 /// RocksDB, with its errors as ours.
@@ -85,7 +87,8 @@ impl RocksStorage {
         let commit = Commit::start(flush(Arc::clone(&database)), failure)?;
         let free_space = FreeSpace::new(settings.folder.clone(), settings.reserve_bytes);
         let read_ahead = ReadAhead::default();
-        Ok(Self { commit, fence, database, free_space, settings, read_ahead })
+        let (checked, unsynced) = (tuning::checked(), tuning::unsynced());
+        Ok(Self { commit, fence, database, free_space, settings, read_ahead, checked, unsynced })
     }
 
     #[cfg(test)]
@@ -98,7 +101,7 @@ impl Storage for RocksStorage {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.database.failure.check()?;
         let family = self.database.family(table);
-        let found = self.database.db.get_cf_opt(family, key, &tuning::checked());
+        let found = self.database.db.get_cf_opt(family, key, &self.checked);
         Ok(found.map_err(|error| of_rocksdb(&error))?.map(Bytes::from))
     }
 
@@ -116,7 +119,7 @@ impl Storage for RocksStorage {
     }
 
     fn write(&self, batch: Batch) -> Result<(), Error> {
-        self.database.write(batch, &tuning::unsynced())
+        self.database.write(batch, &self.unsynced)
     }
 
     fn sync(&self, done: OnDurable) {
@@ -137,13 +140,13 @@ impl Storage for RocksStorage {
         self.fence.write_now(group, fence).map_err(|error| self.database.failure.note(error))
     }
 
-    fn export(&self, group: GroupId, chunk_bytes: usize) -> Result<Export, Error> {
+    fn export(&self, span: Span, chunk_bytes: usize) -> Result<Export, Error> {
         self.database.failure.check()?;
-        export::start(Arc::clone(&self.database), group, chunk_bytes)
+        export::start(Arc::clone(&self.database), span, chunk_bytes)
     }
 
     /// Refused while the disk is full: the snapshot can be requested again later.
-    fn import(&self, group: GroupId) -> Result<Box<dyn Import>, Error> {
+    fn import(&self, span: Span) -> Result<Box<dyn Import>, Error> {
         self.database.failure.check()?;
         let usage = self.free_space.usage()?;
         if usage.is_full() {
@@ -151,7 +154,7 @@ impl Storage for RocksStorage {
             return Err(Error::Full { free_bytes, reserve_bytes });
         }
         let folder = import::folder(&self.settings.folder);
-        let import = import::SstImport::begin(Arc::clone(&self.database), &folder, group)?;
+        let import = import::SstImport::begin(Arc::clone(&self.database), &folder, span)?;
         Ok(Box::new(import))
     }
 
@@ -181,21 +184,37 @@ impl Database {
         self.failure.note(error)
     }
 
-    pub(super) fn write(&self, batch: Batch, options: &rocksdb::WriteOptions) -> Result<(), Error> {
+    pub(super) fn write(&self, batch: Batch, options: &WriteOptions) -> Result<(), Error> {
         self.failure.check()?;
-        let mut writes = WriteBatch::default();
+        let mut writes = WriteBatch::with_capacity_bytes(batch.writes.iter().map(room).sum());
+        // RocksDB's binding finds a table by its name.
+        let mut families = [None; Table::ALL.len()];
+        let mut family = |table: Table| {
+            *families[usize::from(table.number())].get_or_insert_with(|| self.family(table))
+        };
         for write in batch.writes {
             match write {
-                Write::Put { table, key, value } => writes.put_cf(self.family(table), key, value),
-                Write::Delete { table, key } => writes.delete_cf(self.family(table), key),
+                Write::Put { table, key, value } => writes.put_cf(family(table), key, value),
+                Write::Delete { table, key } => writes.delete_cf(family(table), key),
                 Write::DeleteRange { table, range } if range.start < range.end => {
-                    writes.delete_range_cf(self.family(table), range.start, range.end);
+                    writes.delete_range_cf(family(table), range.start, range.end);
                 }
                 Write::DeleteRange { .. } => {} // empty: RocksDB would refuse the whole batch
             }
         }
         self.db.write_opt(writes, options).map_err(|error| self.note(of_rocksdb(&error)))
     }
+}
+
+/// The room that a write needs in a batch of RocksDB, with a share of the batch's header.
+fn room(write: &Write) -> usize {
+    const OVERHEAD_BYTES: usize = 24;
+    let bytes = match write {
+        Write::Put { key, value, .. } => key.len() + value.len(),
+        Write::Delete { key, .. } => key.len(),
+        Write::DeleteRange { range, .. } => range.start.len() + range.end.len(),
+    };
+    OVERHEAD_BYTES + bytes
 }
 
 /// Reads the range that the iterator is bounded to. Then checks the iterator's status, because an iterator that meets a damaged

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc as std_mpsc;
 use std::thread;
 
-use drover_core::ids::GroupId;
+use drover_core::ids::Span;
 use rocksdb::Snapshot;
 use tokio::sync::mpsc;
 
@@ -24,7 +24,7 @@ type GroupRecords = Result<Vec<Record>, Error>;
 /// Returns as soon as the view is fixed.
 pub(super) fn start(
     database: Arc<Database>,
-    group: GroupId,
+    span: Span,
     chunk_bytes: usize,
 ) -> Result<Export, Error> {
     let (chunks_sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
@@ -32,7 +32,7 @@ pub(super) fn start(
     thread::Builder::new()
         .name("drover-export".into())
         .stack_size(STACK_BYTES)
-        .spawn(move || run(&database, group, chunk_bytes, &taken, &chunks_sender))
+        .spawn(move || run(&database, span, chunk_bytes, &taken, &chunks_sender))
         .map_err(|error| Error::Io { what: format!("no thread for an export: {error}") })?;
     let lost = |_| Error::Io { what: "the thread of an export panicked".into() };
     let group = view.recv().map_err(lost)??;
@@ -41,23 +41,22 @@ pub(super) fn start(
 
 fn run(
     database: &Database,
-    group: GroupId,
+    span: Span,
     chunk_bytes: usize,
     taken: &std_mpsc::SyncSender<GroupRecords>,
     chunks: &mpsc::Sender<Result<Chunk, Error>>,
 ) {
     let view = database.db().snapshot();
-    let records =
-        read(database, &view, Table::Group, keys::all(group).start, group, ScanLimit::NONE);
+    let records = read(database, &view, Table::Group, keys::all(span).start, span, ScanLimit::NONE);
     let is_readable = records.is_ok();
     if taken.send(records).is_err() || !is_readable {
         return;
     }
     let limit = ScanLimit { records: usize::MAX, bytes: chunk_bytes };
     for table in Table::APPLIED {
-        let mut from = keys::all(group).start;
+        let mut from = keys::all(span).start;
         loop {
-            let read = read(database, &view, table, from, group, limit);
+            let read = read(database, &view, table, from, span, limit);
             let last = read.as_ref().map(|records| records.last().map(|(key, _)| key.to_vec()));
             let last = last.unwrap_or_default();
             let failed = read.is_err();
@@ -78,10 +77,10 @@ fn read(
     view: &Snapshot<'_>,
     table: Table,
     from: Vec<u8>,
-    group: GroupId,
+    span: Span,
     limit: ScanLimit,
 ) -> GroupRecords {
-    let mut options = bounded(from..keys::all(group).end);
+    let mut options = bounded(from..keys::all(span).end);
     // These records are read once, and need no place in the cache.
     options.fill_cache(false);
     let records = view.raw_iterator_cf_opt(database.family(table), options);

@@ -1,7 +1,7 @@
 //! Import: receives a group's applied records as SST files and swaps them in. The receiving side of a snapshot.
 //!
-//! Files are written beside the database. When all are complete and durable, an empty file `complete` is added. From then on the
-//! import will happen, if necessary at the next start. So after a crash a group has either its old records or the new ones. The
+//! Files are written beside the database. When all are complete and durable, a file `complete` is added, with the number of
+//! shards that are replaced. From then on the import will happen, if necessary at the next start. So after a crash a group has either its old records or the new ones. The
 //! take-over can be repeated: it clears the group's range and ingests links to the files.
 
 use std::fs::{self, File};
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use drover_core::ids::GroupId;
+use drover_core::ids::{GroupId, Span};
 use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
 use super::db::{Database, bounded, of_file, of_rocksdb, scan};
@@ -29,7 +29,7 @@ static NEXT: AtomicU64 = AtomicU64::new(0);
 /// An import in progress. Dropping it before it is finished discards the received records.
 pub(super) struct SstImport {
     database: Arc<Database>,
-    group: GroupId,
+    span: Span,
     folder: PathBuf,
     table: Table,
     gathered: Vec<Record>,
@@ -58,7 +58,7 @@ pub(super) fn recover(database: &Database, imports: &Path) -> Result<(), Error> 
     folders.sort();
     for folder in folders {
         if folder.join(COMPLETE).exists() {
-            take_over(database, group_of(&folder)?, &folder)?;
+            take_over(database, replaced_by(&folder)?, &folder)?;
         }
         remove(&folder)?;
     }
@@ -69,16 +69,16 @@ impl SstImport {
     pub(super) fn begin(
         database: Arc<Database>,
         imports: &Path,
-        group: GroupId,
+        span: Span,
     ) -> Result<Self, Error> {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let folder = imports.join(format!("{:04}-{number}", group.number()));
+        let folder = imports.join(format!("{:04}-{number}", span.group().number()));
         fs::create_dir_all(&folder).map_err(|error| of_file(&folder, &error))?;
         let table = Table::Group;
         let gathered = Vec::new();
         Ok(Self {
             database,
-            group,
+            span,
             folder,
             table,
             gathered,
@@ -90,14 +90,14 @@ impl SstImport {
 
     /// Refuses records of another group or out of order, which would damage stored data.
     fn check(&self, chunk: &Chunk) -> Result<(), Error> {
-        let keys = keys::all(self.group);
+        let keys = keys::all(self.span);
         let last = (chunk.table == self.table).then(|| self.gathered.last()).flatten();
         let mut last = last.map(|(key, _)| key);
         for (key, _) in &chunk.records {
             if !keys.contains(&key.to_vec()) || last.is_some_and(|last| last >= key) {
                 let what = format!(
                     "a snapshot of {} has the key {key:02x?} out of place in {:?}",
-                    self.group, chunk.table
+                    self.span, chunk.table
                 );
                 return Err(Error::Corrupt { what });
             }
@@ -106,7 +106,7 @@ impl SstImport {
         if Table::APPLIED.contains(&chunk.table) && chunk.table >= self.table {
             return Ok(());
         }
-        let what = format!("a snapshot of {} has {:?} out of place", self.group, chunk.table);
+        let what = format!("a snapshot of {} has {:?} out of place", self.span, chunk.table);
         Err(Error::Corrupt { what })
     }
 
@@ -130,12 +130,13 @@ impl SstImport {
     }
 
     /// Marks the import as complete: from here on it will happen.
-    pub(super) fn complete(&mut self) -> Result<(), Error> {
+    pub(super) fn complete(&mut self, replaced: Span) -> Result<(), Error> {
         self.write_file()?;
         let imports = self.folder.parent().unwrap_or(&self.folder);
         sync_folder(&self.folder).map_err(|error| of_file(&self.folder, &error))?;
         sync_folder(imports).map_err(|error| of_file(imports, &error))?;
-        replace(&self.folder.join(COMPLETE), &[]).map_err(|error| of_file(&self.folder, &error))
+        let width = replaced.width().to_be_bytes();
+        replace(&self.folder.join(COMPLETE), &width).map_err(|error| of_file(&self.folder, &error))
     }
 }
 
@@ -153,10 +154,10 @@ impl Import for SstImport {
         if self.gathered_bytes >= FILE_BYTES { self.write_file() } else { Ok(()) }
     }
 
-    fn finish(mut self: Box<Self>) -> Result<(), Error> {
-        at_length(|| self.complete())?;
+    fn finish(mut self: Box<Self>, replaced: Span) -> Result<(), Error> {
+        at_length(|| self.complete(replaced))?;
         self.is_pending = true;
-        at_length(|| take_over(&self.database, self.group, &self.folder))
+        at_length(|| take_over(&self.database, replaced, &self.folder))
             .map_err(|error| self.database.note(error))?;
         self.is_pending = false;
         Ok(())
@@ -169,13 +170,13 @@ impl Drop for SstImport {
             return; // the next start takes it over
         }
         if let Err(error) = remove(&self.folder) {
-            tracing::warn!(group = %self.group, %error, "a received snapshot was not removed");
+            tracing::warn!(group = %self.span, %error, "a received snapshot was not removed");
         }
     }
 }
 
-fn take_over(database: &Database, group: GroupId, folder: &Path) -> Result<(), Error> {
-    clear(database, group)?;
+fn take_over(database: &Database, span: Span, folder: &Path) -> Result<(), Error> {
+    clear(database, span)?;
     let mut options = IngestExternalFileOptions::default();
     options.set_move_files(true);
     // The group's own records go last: if they are there, all others are, too.
@@ -193,11 +194,11 @@ fn take_over(database: &Database, group: GroupId, folder: &Path) -> Result<(), E
 
 /// Removes the group's old records, but only from tables that have any. A needless range tombstone would be expensive: files that
 /// are ingested over one go to the first level and are compacted later. Without it they go to the last level and stay there.
-fn clear(database: &Database, group: GroupId) -> Result<(), Error> {
+fn clear(database: &Database, span: Span) -> Result<(), Error> {
     let one = ScanLimit::records(1);
     let mut writes = Vec::new();
     for table in Table::APPLIED {
-        let range = keys::all(group);
+        let range = keys::all(span);
         let family = database.family(table);
         let records = database.db().raw_iterator_cf_opt(family, bounded(range.clone()));
         if !scan(records, Order::Ascending, one)?.is_empty() {
@@ -248,10 +249,17 @@ fn file_name(table: Table, number: u32) -> String {
     format!("{}-{number:06}.sst", table.name())
 }
 
-fn group_of(folder: &Path) -> Result<GroupId, Error> {
+/// The shards that a complete import replaces. The file `complete` of a build without splits is empty.
+fn replaced_by(folder: &Path) -> Result<Span, Error> {
     let name = folder.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let number = name.split('-').next().and_then(|number| number.parse().ok());
-    number.and_then(GroupId::from_number).ok_or_else(|| Error::Corrupt {
+    let width = fs::read(folder.join(COMPLETE)).map_err(|error| of_file(folder, &error))?;
+    let width = width.try_into().map_or(1, u32::from_be_bytes);
+    let span = |group| match group {
+        GroupId::Meta => Some(group.into()),
+        GroupId::Shard(first) => Span::new(first, width),
+    };
+    number.and_then(GroupId::from_number).and_then(span).ok_or_else(|| Error::Corrupt {
         what: format!("{} is not the folder of an import", folder.display()),
     })
 }

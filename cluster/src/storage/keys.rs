@@ -1,7 +1,7 @@
 //! The key layout of applied records. It is on disk: a change of it is a new format.
 //!
-//! A key begins with four bytes: 0 for the meta group, `n + 1` for shard `n`. A Raft group has the number of its shard, so it is one
-//! range of keys.
+//! A key begins with four bytes: 0 for the meta group, `n + 1` for shard `n`. A Raft group has the number of its first shard, and
+//! is one range of keys.
 //!
 //! | table | key after the prefix | value |
 //! |---|---|---|
@@ -47,7 +47,9 @@
 
 use std::ops::Range;
 
-use drover_core::ids::{CommandId, CommandSequence, DeviceId, GroupId, LogTime, Offset, ShardId};
+use drover_core::ids::{
+    CommandId, CommandSequence, DeviceId, GroupId, LogTime, Offset, ShardId, Span,
+};
 use drover_core::job::JobKey;
 use drover_core::message::Source;
 use drover_core::query::index::Term;
@@ -57,10 +59,11 @@ pub fn prefix(group: GroupId) -> [u8; 4] {
     group.number().to_be_bytes()
 }
 
-/// All keys of a group in any table, including those of its shard.
-pub fn all(group: GroupId) -> Range<Vec<u8>> {
-    let end = group.number() + 1;
-    prefix(group).to_vec()..end.to_be_bytes().to_vec()
+/// All keys of a group in any table, including those of its shards.
+pub fn all(span: impl Into<Span>) -> Range<Vec<u8>> {
+    let span: Span = span.into();
+    let end = span.group().number() + span.width();
+    prefix(span.group()).to_vec()..end.to_be_bytes().to_vec()
 }
 
 /// All keys of a shard in any table.
@@ -137,6 +140,13 @@ pub fn device(shard: ShardId, device: &DeviceId) -> Vec<u8> {
         return with(shard, &[&[CLIENTS], key]);
     }
     if device.is_module() { with(shard, &[&[MODULES], key]) } else { with(shard, &[key]) }
+}
+
+/// The id in a key of `Table::Device` or `Table::Twin`.
+pub fn identity(key: &[u8]) -> Option<&str> {
+    match key.get(4..)? {
+        [MODULES | CLIENTS, id @ ..] | id => std::str::from_utf8(id).ok(),
+    }
 }
 
 /// The key of a will in `Table::Mailbox`.
@@ -380,12 +390,19 @@ pub fn feedback_offset(key: &[u8]) -> Option<Offset> {
     Some(Offset::new(u64::from_be_bytes(bytes)))
 }
 
+/// A command is stored in two records, so that its body is written only once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CommandPart {
+    State = 0,
+    Body = 1,
+}
+
 pub fn command(shard: ShardId, device: &DeviceId, sequence: CommandSequence) -> Vec<u8> {
-    of_mailbox(shard, device, 0, sequence)
+    of_mailbox(shard, device, CommandPart::State, sequence)
 }
 
 pub fn command_body(shard: ShardId, device: &DeviceId, sequence: CommandSequence) -> Vec<u8> {
-    of_mailbox(shard, device, 1, sequence)
+    of_mailbox(shard, device, CommandPart::Body, sequence)
 }
 
 /// The key under which a command's sequence is found by the command's id.
@@ -399,9 +416,26 @@ pub fn commands_after(shard: ShardId, device: &DeviceId, after: CommandSequence)
     command(shard, device, after.next())..bodies
 }
 
-fn of_mailbox(shard: ShardId, device: &DeviceId, kind: u8, sequence: CommandSequence) -> Vec<u8> {
+pub fn of_mailbox(
+    shard: ShardId,
+    device: &DeviceId,
+    part: CommandPart,
+    sequence: CommandSequence,
+) -> Vec<u8> {
     let sequence = sequence.get().to_be_bytes();
-    with(shard, &[&[2], device.as_str().as_bytes(), &[0, kind], &sequence])
+    with(shard, &[&[2], device.as_str().as_bytes(), &[0, part as u8], &sequence])
+}
+
+/// The device, the part and the sequence of a command, from its key. `None` for other keys of `Table::Mailbox`.
+pub fn command_place(key: &[u8]) -> Option<(&str, CommandPart, CommandSequence)> {
+    let (rest, sequence) = key.get(4..)?.split_last_chunk::<8>()?;
+    let (device, part) = match rest {
+        [2, device @ .., 0, 0] => (device, CommandPart::State),
+        [2, device @ .., 0, 1] => (device, CommandPart::Body),
+        _ => return None,
+    };
+    let sequence = CommandSequence::new(u64::from_be_bytes(*sequence));
+    Some((std::str::from_utf8(device).ok()?, part, sequence))
 }
 
 /// A piece of a segment's file.

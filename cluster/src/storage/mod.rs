@@ -64,7 +64,7 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
-use drover_core::ids::GroupId;
+use drover_core::ids::{GroupId, Span};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::block_in_place;
@@ -195,8 +195,9 @@ pub struct Export {
 pub trait Import: Send {
     fn add(&mut self, chunk: Chunk) -> Result<(), Error>;
     /// Swaps the new records in and makes them durable. After a crash in the middle, the reopened store has either the group's
-    /// old records or the new ones, never a mixture. The group must not be read during the swap.
-    fn finish(self: Box<Self>) -> Result<(), Error>;
+    /// old records or the new ones, never a mixture. The group must not be read during the swap. `replaced`: the shards that
+    /// the group has had so far, which may be more than the snapshot has.
+    fn finish(self: Box<Self>, replaced: Span) -> Result<(), Error>;
 }
 
 /// Free space on the disk, and the reserve.
@@ -241,9 +242,9 @@ pub trait Storage: fmt::Debug + Send + Sync + 'static {
     /// Writes a fence and returns when it is fsynced. Required before a log is truncated.
     fn write_fence_now(&self, group: GroupId, fence: Fence) -> Result<(), Error>;
 
-    fn export(&self, group: GroupId, chunk_bytes: usize) -> Result<Export, Error>;
+    fn export(&self, span: Span, chunk_bytes: usize) -> Result<Export, Error>;
 
-    fn import(&self, group: GroupId) -> Result<Box<dyn Import>, Error>;
+    fn import(&self, span: Span) -> Result<Box<dyn Import>, Error>;
 
     fn usage(&self) -> Result<Usage, Error>;
 

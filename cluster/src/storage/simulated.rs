@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_core::ids::GroupId;
+use drover_core::ids::{GroupId, Span};
 use drover_core::mutants::{Mutation, is_planted};
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
@@ -81,6 +81,9 @@ struct Disk {
     noted_fences: BTreeMap<GroupId, Fence>,
     /// Syncs under way, each with the number of batches that must be durable before it is answered.
     waiting: Vec<(u64, OnDurable)>,
+    /// How often each key was read.
+    #[cfg(test)]
+    gets: BTreeMap<(Table, Vec<u8>), usize>,
 }
 
 impl fmt::Debug for Disk {
@@ -109,6 +112,8 @@ impl SimulatedDisk {
             durable_fences: BTreeMap::new(),
             noted_fences: BTreeMap::new(),
             waiting: Vec::new(),
+            #[cfg(test)]
+            gets: BTreeMap::new(),
         };
         Self { disk: Arc::new(Mutex::new(disk)) }
     }
@@ -177,6 +182,12 @@ impl SimulatedDisk {
     }
 
     /// Changes the free space.
+    /// How often a key was read since the last call.
+    #[cfg(test)]
+    pub(crate) fn take_gets(&self, table: Table, key: Vec<u8>) -> usize {
+        self.lock().gets.remove(&(table, key)).unwrap_or(0)
+    }
+
     pub fn set_free_bytes(&self, free_bytes: u64) {
         self.lock().free_bytes = free_bytes;
     }
@@ -320,6 +331,10 @@ impl SimulatedStorage {
 
 impl Storage for SimulatedStorage {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        #[cfg(test)]
+        {
+            *self.disk.lock().gets.entry((table, key.to_vec())).or_default() += 1;
+        }
         let disk = self.working()?;
         let found = disk.visible.get(&(table, key.to_vec()));
         found.map(|stored| self.read(table, stored)).transpose()
@@ -393,8 +408,8 @@ impl Storage for SimulatedStorage {
         Ok(())
     }
 
-    fn export(&self, group: GroupId, chunk_bytes: usize) -> Result<Export, Error> {
-        let scan = |table| self.scan(table, keys::all(group), Order::Ascending, ScanLimit::NONE);
+    fn export(&self, span: Span, chunk_bytes: usize) -> Result<Export, Error> {
+        let scan = |table| self.scan(table, keys::all(span), Order::Ascending, ScanLimit::NONE);
         let tables: Vec<_> = Table::APPLIED
             .into_iter()
             .map(|table| Ok((table, scan(table)?)))
@@ -413,8 +428,8 @@ impl Storage for SimulatedStorage {
         Ok(Export { group: records, chunks })
     }
 
-    fn import(&self, group: GroupId) -> Result<Box<dyn Import>, Error> {
-        Ok(Box::new(SimulatedImport { storage: self.clone(), group, records: Vec::new() }))
+    fn import(&self, span: Span) -> Result<Box<dyn Import>, Error> {
+        Ok(Box::new(SimulatedImport { storage: self.clone(), span, records: Vec::new() }))
     }
 
     fn usage(&self) -> Result<Usage, Error> {
@@ -445,26 +460,26 @@ fn cut(table: Table, records: Vec<Record>, bytes: usize) -> Vec<Chunk> {
 
 struct SimulatedImport {
     storage: SimulatedStorage,
-    group: GroupId,
+    span: Span,
     records: Vec<(Table, Record)>,
 }
 
 impl Import for SimulatedImport {
     fn add(&mut self, chunk: Chunk) -> Result<(), Error> {
         let table = chunk.table;
-        let range = keys::all(self.group);
+        let range = keys::all(self.span);
         if let Some((key, _)) = chunk.records.iter().find(|(key, _)| !range.contains(&key.to_vec()))
         {
-            let what = format!("a snapshot of {} has the key {key:02x?}", self.group);
+            let what = format!("a snapshot of {} has the key {key:02x?}", self.span);
             return Err(Error::Corrupt { what });
         }
         self.records.extend(chunk.records.into_iter().map(|record| (table, record)));
         Ok(())
     }
 
-    fn finish(self: Box<Self>) -> Result<(), Error> {
+    fn finish(self: Box<Self>, replaced: Span) -> Result<(), Error> {
         let mut disk = self.storage.working()?;
-        let range = keys::all(self.group);
+        let range = keys::all(replaced);
         let clear = |table| Write::DeleteRange { table, range: range.clone() };
         let mut writes: Vec<_> = Table::APPLIED.into_iter().map(clear).collect();
         let put =

@@ -5,6 +5,7 @@ use drover_core::ids::{CommandSequence, ShardId};
 use drover_core::mailbox::Ack;
 
 use super::*;
+use crate::apply::held::DEVICE_BYTES_MAX;
 use crate::hub::commands::SendCommand;
 use crate::hub::methods::MethodCall;
 use crate::storage::Table;
@@ -50,7 +51,8 @@ async fn a_command_that_cannot_be_read_stops_the_replica() {
         ack: Ack::None,
         expiry: None,
         not_before: None,
-        message: message("lost"),
+        // Too large for the device's actor, which would deliver it without reading the disk.
+        message: message(&"x".repeat(DEVICE_BYTES_MAX)),
     };
     node.cluster.send_command(&device, command).await.expect("accepted");
     let body = keys::command_body(shard, &device, CommandSequence::new(1));

@@ -15,7 +15,7 @@ async fn three() -> (Pipes, Vec<Node>, BTreeMap<NodeId, String>) {
 }
 
 /// Restarts a node at its address, on `disk` if given, otherwise on its own disk.
-async fn revive(
+pub(super) async fn revive(
     former: Node,
     disk: Option<SimulatedDisk>,
     pipes: &Pipes,
@@ -30,7 +30,7 @@ fn empty() -> SimulatedDisk {
     disk(99)
 }
 
-async fn acknowledged(cluster: &Cluster, device: &DeviceId, text: &str) -> Offset {
+pub(super) async fn acknowledged(cluster: &Cluster, device: &DeviceId, text: &str) -> Offset {
     let mut offset = None;
     until("a message is acknowledged", async || {
         if let Some((session, _queue)) = connect(cluster, device).await {
@@ -84,10 +84,8 @@ async fn a_node_that_has_lost_its_data_is_told_so_and_founds_nothing() {
     let why = timeout(PATIENCE, emptied.cluster.emptied()).await.expect("the others know it");
     assert!(why.contains("has lost its data"), "{why}");
     let members = nodes[0].cluster.meta().expect("a cluster").members.clone();
-    let members = members.into_iter().collect();
-    let initialization =
-        Initialization { members, shard_count: SHARDS, replication_factor: 3, owner_key: None };
-    emptied.cluster.initialize(initialization).await.expect_err("its cluster is alive");
+    let founded = emptied.cluster.initialize(initialization(members, SHARDS)).await;
+    founded.expect_err("its cluster is alive");
     assert!(nodes.iter().all(|node| node.cluster.ready().is_ok()));
 }
 

@@ -79,7 +79,11 @@ async fn a_node_whose_disk_stalls_leads_nothing_and_nothing_is_lost() {
 }
 
 /// Appends messages one by one until it is told to stop. Returns the number of stored messages, and the errors.
-async fn publish(cluster: Cluster, device: DeviceId, stop: Arc<AtomicBool>) -> (usize, Vec<Error>) {
+pub(super) async fn publish(
+    cluster: Cluster,
+    device: DeviceId,
+    stop: Arc<AtomicBool>,
+) -> (usize, Vec<Error>) {
     let (session, _queue) = connect(&cluster, &device).await.expect("all shards are led");
     let (mut appended, mut errors) = (0, Vec::new());
     while !stop.load(Ordering::Relaxed) {

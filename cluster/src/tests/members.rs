@@ -9,6 +9,15 @@ use super::*;
 async fn join(nodes: &mut Vec<Node>, number: u32) -> NodeId {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let peer_address = listener.local_addr().expect("bound").to_string();
+    join_behind(nodes, number, peer_address, Switch::new(listener)).await
+}
+
+pub(super) async fn join_behind(
+    nodes: &mut Vec<Node>,
+    number: u32,
+    peer_address: String,
+    switch: Switch,
+) -> NodeId {
     let host = &nodes[0].cluster;
     let (token, digest) = (format!("token-{number}"), Bytes::from_static(b"digest"));
     let expires = host.now().plus_ms(60_000);
@@ -22,7 +31,7 @@ async fn join(nodes: &mut Vec<Node>, number: u32) -> NodeId {
     let disk = disk(node.to_u64());
     let mut config = Config::new(node);
     config.seed = Some(node.to_u64());
-    nodes.push(run(config, disk, Switch::new(listener), BTreeMap::new()).await);
+    nodes.push(run(config, disk, switch, BTreeMap::new()).await);
     node
 }
 

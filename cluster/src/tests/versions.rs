@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use drover_core::definitions::{ABSENT, Change, Guard, Kind};
-use drover_core::ids::{GroupId, LogTime};
+use drover_core::ids::{GroupId, LogTime, Span};
 use drover_core::level::FeatureLevel;
 use drover_core::meta::{MetaChange, MetaEntry, MetaRefusal};
 use futures::future::join_all;
@@ -117,8 +117,8 @@ async fn the_logs_of_earlier_builds_give_the_same_records_when_this_one_applies_
         let folder = tempfile::tempdir().expect("a folder");
         let stored = open_fixture(&format!("level-{level}"), folder.path());
         let meta = state::meta(&*stored).expect("readable").expect("a cluster");
-        for group in meta.shard_count.shards().map(GroupId::Shard).chain([GroupId::Meta]) {
-            replay_and_compare(&stored, group).await;
+        for span in meta.spans().chain([GroupId::Meta.into()]) {
+            replay_and_compare(&stored, span).await;
         }
     }
 }
@@ -140,32 +140,31 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-async fn replay_and_compare(stored: &Arc<dyn Storage>, group: GroupId) {
+async fn replay_and_compare(stored: &Arc<dyn Storage>, span: Span) {
     let scan = |storage: &dyn Storage, table, range| -> BTreeMap<_, _> {
         let all = ScanLimit { records: usize::MAX, bytes: usize::MAX };
         storage.scan(table, range, Order::Ascending, all).expect("readable").into_iter().collect()
     };
     // The node was killed, so the end of its log may not be applied yet.
-    let (mut earlier, _) = StateMachine::open(Arc::clone(stored), group).expect("it can be read");
+    let (mut earlier, _) = StateMachine::open(Arc::clone(stored), span).expect("it can be read");
     let (last, _) = earlier.applied_state().await.expect("a position");
     let end = last.expect("entries were applied").index + 1;
-    let log = scan(&**stored, Table::Log, entry_keys(group, 0..end)).into_iter();
+    let log = scan(&**stored, Table::Log, entry_keys(span.group(), 0..end)).into_iter();
     let entries = log.map(|(key, value)| {
         Ok((decode_entry(entry_index(&key).expect("a key"), value).expect("an entry"), None))
     });
     let replayed = Arc::new(disk(1).open());
     let (mut machine, _) =
-        StateMachine::open(Arc::clone(&replayed) as _, group).expect("it is empty");
+        StateMachine::open(Arc::clone(&replayed) as _, span).expect("it is empty");
     machine.apply(futures::stream::iter(entries)).await.expect("every entry can be read");
     for table in Table::APPLIED {
-        let [mut old, mut new] =
-            [&**stored, &*replayed].map(|it| scan(it, table, keys::all(group)));
+        let [mut old, mut new] = [&**stored, &*replayed].map(|it| scan(it, table, keys::all(span)));
         // Sealing does not pass through the log. It replaces chunks and their history, and adds rollups.
         if matches!(table, Table::Stream | Table::History | Table::Segment | Table::Rollup) {
             old.retain(|key, value| new.contains_key(key) && !is_segment(table, value));
             new.retain(|key, _| old.contains_key(key));
         }
-        assert_eq!(new, old, "{table:?} of {group}");
+        assert_eq!(new, old, "{table:?} of {span}");
     }
 }
 

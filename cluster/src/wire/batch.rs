@@ -3,23 +3,41 @@
 //! A change is encoded once, at the node where it enters the cluster. Forwarding, proposing and logging copy those bytes.
 
 use bytes::Bytes;
-use drover_core::ids::LogTime;
+use drover_core::ids::{LogTime, ShardId};
 use minicbor::Encoder;
 
-/// Returns the encoding of a [`Batch`](drover_core::change::Batch) of these changes.
-pub fn encode_batch<'a>(at: LogTime, changes: impl Iterator<Item = &'a Bytes> + Clone) -> Bytes {
-    const HEAD_BYTES_MAX: usize = 19;
-    let bytes: usize = changes.clone().map(Bytes::len).sum();
-    let mut head = Encoder::new(Vec::with_capacity(HEAD_BYTES_MAX + bytes));
-    let count = changes.clone().count() as u64;
-    head.array(2).and_then(|head| head.encode(at)?.array(count)).expect("writing to memory");
-    let mut entry = head.into_writer();
-    changes.for_each(|change| entry.extend_from_slice(change));
-    entry.into()
+/// Returns the encoding of a [`GroupEntry`](drover_core::change::GroupEntry) of these changes. Those of one shard must be adjacent.
+/// `first`: the group's first shard. An entry that changes no other one names no shards, so that builds without splits can read it.
+pub fn encode_batch<'a>(
+    at: LogTime,
+    first: ShardId,
+    changes: impl Iterator<Item = (ShardId, &'a Bytes)> + Clone,
+) -> Bytes {
+    const HEADS_BYTES_MAX: usize = 24;
+    const RUN_BYTES_MAX: usize = 9;
+    let (mut runs, mut count, mut bytes) = (Vec::<(ShardId, u32)>::new(), 0, HEADS_BYTES_MAX);
+    for (shard, change) in changes.clone() {
+        match runs.last_mut().filter(|(last, _)| *last == shard) {
+            Some((_, length)) => *length += 1,
+            None => runs.push((shard, 1)),
+        }
+        (count, bytes) = (count + 1, bytes + change.len());
+    }
+    let names_shards = runs.iter().any(|(shard, _)| *shard != first);
+    let mut entry = Encoder::new(Vec::with_capacity(bytes + runs.len() * RUN_BYTES_MAX));
+    let head = entry.array(2 + u64::from(names_shards));
+    head.and_then(|head| head.encode(at)?.array(count)).expect("writing to memory");
+    changes.for_each(|(_, change)| entry.writer_mut().extend_from_slice(change));
+    if names_shards {
+        entry.encode(runs).expect("writing to memory");
+    }
+    entry.into_writer().into()
 }
 
 #[cfg(test)]
 mod tests {
+    use drover_core::change::GroupEntry;
+    use drover_core::ids::ShardCount;
     use proptest::prelude::*;
 
     use super::*;
@@ -27,9 +45,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_batch_of_encoded_changes_is_an_encoded_batch(batch in testing::batch()) {
+        fn an_entry_names_its_shards_unless_it_changes_only_the_first(batch in testing::batch()) {
             let changes: Vec<_> = batch.changes.iter().map(record::encode).collect();
-            prop_assert_eq!(encode_batch(batch.at, changes.iter()), record::encode(&batch));
+            let first = changes.iter().map(|change| (ShardId::FIRST, change));
+            prop_assert_eq!(encode_batch(batch.at, ShardId::FIRST, first), record::encode(&batch));
+
+            let shard = |place: u32| ShardId::new(1 + place / 2, ShardCount::DEFAULT).expect("few");
+            let spread = changes.iter().zip(0..).map(|(it, at)| (shard(at), it)).collect::<Vec<_>>();
+            let runs: Vec<_> = spread.chunks(2).map(|run| (run[0].0, run.len() as u32)).collect();
+            let shards = Some(runs).filter(|runs| !runs.is_empty());
+            let entry = GroupEntry { at: batch.at, changes: batch.changes, shards, split: None };
+            let encoded = encode_batch(batch.at, ShardId::FIRST, spread.into_iter());
+            prop_assert_eq!(record::decode_exact::<GroupEntry>(encoded).ok(), Some(entry));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use drover_core::change::Done;
-use drover_core::ids::{DeviceId, Etag, GroupId, LogTime, NodeId, Offset};
+use drover_core::ids::{DeviceId, Etag, GroupId, LogTime, NodeId, Offset, ShardId};
 use drover_core::meta::Meta;
 use minicbor::{Decode, Encode};
 
@@ -94,7 +94,8 @@ pub struct NodeSummary {
     pub artifacts: Option<Vec<String>>,
 }
 
-/// A node's report about one of its replicas.
+/// A node's report about one of its replicas. Offsets, devices and occupancy are those of the group's first shard: older builds
+/// have one shard in each group, and know only these.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct GroupSummary {
     #[n(0)]
@@ -124,6 +125,35 @@ pub struct GroupSummary {
     /// Only from a leader.
     #[n(11)]
     pub occupancy: Option<Occupancy>,
+    /// The shards behind the first, in order.
+    #[n(12)]
+    pub further_shards: Option<Vec<ShardSummary>>,
+}
+
+impl GroupSummary {
+    /// `None` if the replica does not hold this shard.
+    pub fn shard(&self, shard: ShardId) -> Option<ShardSummary> {
+        let GroupId::Shard(first) = self.group else { return None };
+        let Some(place) = shard.number().checked_sub(first.number())?.checked_sub(1) else {
+            let Self { first_offset, next_offset, device_count, occupancy, .. } = *self;
+            return Some(ShardSummary { first_offset, next_offset, device_count, occupancy });
+        };
+        self.further_shards.as_ref()?.get(place as usize).copied()
+    }
+}
+
+/// What a replica has of one shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
+pub struct ShardSummary {
+    #[n(0)]
+    pub first_offset: Offset,
+    #[n(1)]
+    pub next_offset: Offset,
+    #[n(2)]
+    pub device_count: u64,
+    /// Only from a leader.
+    #[n(3)]
+    pub occupancy: Option<Occupancy>,
 }
 
 /// The disk that a shard's stream takes at its leader, and the limits there.
@@ -144,6 +174,9 @@ pub struct Occupancy {
     /// The size of all items as they were sent, at that moment.
     #[n(5)]
     pub item_bytes: u64,
+    /// The limit that counts if the shards of the group use each other's room: `bytes_max`, and what the others leave free.
+    #[n(6)]
+    pub pooled_bytes_max: Option<u64>,
 }
 
 impl Occupancy {
@@ -151,7 +184,7 @@ impl Occupancy {
     /// much compressed history, or the import itself, to make room for bytes that soon shrink.
     pub(crate) fn awaits_sealing(self, item_bytes: u64) -> bool {
         let grown = item_bytes.saturating_sub(self.item_bytes);
-        self.bytes_max.is_some_and(|max| {
+        self.pooled_bytes_max.or(self.bytes_max).is_some_and(|max| {
             self.unsealed_bytes + grown > max / 10 && self.stored_bytes + grown > max / 10 * 9
         })
     }

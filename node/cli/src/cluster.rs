@@ -8,9 +8,10 @@ use clap::{Args, Subcommand};
 use drover_base::credentials::keys::{key_text, random_key};
 use drover_base::credentials::token::is_own_host;
 use drover_core::definitions::OWNER;
+use drover_core::ids::ShardCount;
 use drover_proto::admin::{
     ClusterStatus, InitializeRequest, InitializeResponse, Member, MemberState, NodeStatus,
-    ReplicaStatus, RetentionStatus, ShardStatus,
+    RetentionStatus,
 };
 use serde_json::json;
 use tonic::Status;
@@ -19,7 +20,7 @@ use super::client::{Client, HubArguments};
 use super::firmware::bar::size;
 use super::output::{Form, Output, Table, counted, printable};
 use super::zones::Zones;
-use super::{Failure, backup, drain, files, json, members, policies, replicas, upgrade};
+use super::{Failure, backup, drain, files, groups, json, members, policies, replicas, upgrade};
 
 /// Pause between two updates of `status --watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -30,11 +31,10 @@ const DAYS_SHOWN_MAX: f64 = 36_525.0;
 pub enum Command {
     /// Create a cluster of configured nodes. Run it once, for one of them, with the bootstrap token of that node.
     Init(Init),
-    /// Show nodes, shards, leaders and replication lag.
+    /// Show nodes, groups, shards, leaders and replication lag.
     Status {
-        /// List each shard.
-        #[arg(long)]
-        shards: bool,
+        #[command(flatten)]
+        lists: Lists,
         /// Refresh every two seconds.
         #[arg(long)]
         watch: bool,
@@ -53,6 +53,8 @@ pub enum Command {
     Rebuild(members::Rebuild),
     /// Set the number of copies of each shard.
     Replicas(replicas::Replicas),
+    /// Split a Raft group in two, so that another node can lead a part of its shards. Groups also split by themselves.
+    Split(members::Split),
     /// Hold or finish a rolling upgrade.
     #[command(subcommand)]
     Upgrade(upgrade::Command),
@@ -66,6 +68,16 @@ pub enum Command {
     Backup(backup::Command),
 }
 
+#[derive(Debug, Clone, Copy, Args)]
+struct Lists {
+    /// List each Raft group with its shards, leader and replicas.
+    #[arg(long)]
+    groups: bool,
+    /// List the groups, then each shard with its offsets and devices.
+    #[arg(long)]
+    shards: bool,
+}
+
 #[derive(Debug, Args)]
 pub struct Init {
     /// A node, such as 1=10.0.0.1:7070,hub-1.example:7443. Repeat it for each.
@@ -75,10 +87,13 @@ pub struct Init {
         required = true
     )]
     members: Vec<MemberArgument>,
-    /// How many shards the devices are spread over, 1 to 4096 [default: two for each member]. This cannot be changed
-    /// later: if the cluster is to grow, take two for each node that it will have.
-    #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
+    /// How many shards the devices are spread over, 1 to 4096. This cannot be changed later.
+    #[arg(long, value_name = "COUNT", default_value_t = ShardCount::DEFAULT.get())]
     shards: u32,
+    /// How many Raft groups hold the shards at first [default: 1, or more if there are more members than replicas]. Groups
+    /// split as the cluster grows.
+    #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
+    groups: u32,
     /// Copies of each shard: 1, 3 or 5. With fewer nodes, the missing copies are created as nodes join.
     #[arg(long, value_name = "COUNT", default_value_t = 3)]
     replicas: u32,
@@ -120,14 +135,15 @@ pub async fn call(
     let client = || connection.client();
     match command {
         Command::Init(arguments) => init(arguments, connection, out).await,
-        Command::Status { shards, watch: false } => {
-            show(&client()?.cluster_status().await?, shards, out)
+        Command::Status { lists, watch: false } => {
+            show(&client()?.cluster_status().await?, lists, out)
         }
-        Command::Status { shards, watch: true } => watch(shards, &client()?, out).await,
+        Command::Status { lists, watch: true } => watch(lists, &client()?, out).await,
         Command::JoinToken(arguments) => members::join_token(arguments, &client()?, out).await,
         Command::Ca => print_ca(connection, out),
         Command::Drain(node) => drain::call(node, &client()?, out).await,
         Command::Replicas(replicas) => replicas::set(replicas, &client()?, out).await,
+        Command::Split(at) => members::split(at, &client()?, out).await,
         Command::Upgrade(command) => upgrade::call(command, &client()?, out).await,
         Command::Rename(rename) => upgrade::rename(rename, &client()?, out).await,
         Command::Undrain(node) => members::undrain(node, &client()?, out).await,
@@ -158,6 +174,7 @@ async fn init(
     let request = InitializeRequest {
         members: arguments.members.into_iter().map(MemberArgument::member).collect(),
         shard_count: arguments.shards,
+        groups: arguments.groups,
         replication_factor: arguments.replicas,
         owner_key: key_text(&random_key()),
     };
@@ -205,30 +222,32 @@ fn show_made(made: &InitializeResponse, first: &str, out: &mut Output<'_>) -> Re
 
 /// Repeats until the output is closed or the command is interrupted. An error is shown, and the next attempt may
 /// succeed.
-async fn watch(shards: bool, client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
+async fn watch(lists: Lists, client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
     loop {
         let status = client.cluster_status().await;
         out.clear()?;
         match status {
-            Ok(status) => show(&status, shards, out)?,
+            Ok(status) => show(&status, lists, out)?,
             Err(failure) => out.line(&failure.to_string())?,
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
     }
 }
 
-fn show(status: &ClusterStatus, shards: bool, out: &mut Output<'_>) -> Result<(), Failure> {
+fn show(status: &ClusterStatus, lists: Lists, out: &mut Output<'_>) -> Result<(), Failure> {
     if out.form() == Form::Json {
         return out.json(&json::of(status));
     }
-    let leaderless = status.shards.iter().filter(|shard| shard.leader.is_none()).count();
+    let leaderless = groups::of(status).filter(|group| group.first.leader.is_none()).count();
+    let group_count = groups::of(status).filter(|group| group.first.shard.is_some()).count();
     let shard_count = status.shards.iter().filter(|shard| shard.shard.is_some()).count();
     out.line(&format!(
-        "Cluster {}: {}, {} ({} without a leader), {}, feature level {}",
+        "Cluster {}: {}, {} in {} ({} without a leader), {}, feature level {}",
         cluster_name(status),
         counted(status.nodes.len() as u64, "node"),
         counted(shard_count as u64, "shard"),
-        counted(leaderless as u64, "group"),
+        counted(group_count as u64, "group"),
+        leaderless,
         counted(status.device_count, "device"),
         status.active_level,
     ))?;
@@ -247,8 +266,15 @@ fn show(status: &ClusterStatus, shards: bool, out: &mut Output<'_>) -> Result<()
     }
     out.table(&nodes_table(&status.nodes))?;
     let zones = Zones::of(status);
-    if shards {
-        out.table(&shards_table(&status.shards, &zones))?;
+    if lists.groups || lists.shards {
+        let table = groups::table(status, |shard| Vec::from_iter(zones.of_shard(shard)).join(" "));
+        out.table(&table)?;
+    }
+    if lists.shards {
+        out.table(&groups::shards_table(status))?;
+    }
+    for shard in &status.splits {
+        out.line(&format!("A group is being split at shard {shard}"))?;
     }
     if let Some(problem) = replicas::problem(status) {
         out.line(&problem)?;
@@ -337,55 +363,10 @@ fn node_name(member: &Member) -> String {
     }
 }
 
-fn shards_table(shards: &[ShardStatus], zones: &Zones) -> Table {
-    let mut table = Table::new(&[
-        "SHARD",
-        "LEADER",
-        "TERM",
-        "COMMITTED",
-        "REPLICAS (LAG)",
-        "ZONES",
-        "FIRST",
-        "NEXT",
-        "DEVICES",
-        "LOAD",
-    ]);
-    for shard in shards {
-        table.row([
-            shard.shard.map_or_else(|| "meta".to_owned(), |shard| shard.to_string()),
-            shard.leader.map_or_else(|| "NONE".to_owned(), |leader| leader.to_string()),
-            shard.term.to_string(),
-            shard.committed_index.to_string(),
-            shard
-                .replicas
-                .iter()
-                .map(|replica| replica_text(shard, replica))
-                .collect::<Vec<_>>()
-                .join(" "),
-            zones.of_shard(shard).into_iter().collect::<Vec<_>>().join(" "),
-            shard.first_offset.to_string(),
-            shard.next_offset.to_string(),
-            shard.device_count.to_string(),
-            format!("{} KiB/s", shard.load >> 10),
-        ]);
-    }
-    table
-}
-
-/// The leader has no lag.
-fn replica_text(shard: &ShardStatus, replica: &ReplicaStatus) -> String {
-    if shard.leader == Some(replica.node) && replica.problem.is_empty() {
-        return replica.node.to_string();
-    }
-    let lag = replica.lag.map_or_else(|| "?".to_owned(), |lag| lag.to_string());
-    match replica.problem.as_str() {
-        "" => format!("{}({lag})", replica.node),
-        problem => format!("{}({lag}: {problem})", replica.node),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use drover_proto::admin::{ReplicaStatus, ShardStatus};
+
     use super::*;
 
     #[test]
@@ -420,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_shows_nodes_and_on_request_shards_with_their_lag() {
+    fn a_status_shows_nodes_and_on_request_groups_with_their_lag_and_shards() {
         let member =
             Member { number: 1, admin_address: "hub:7443".to_owned(), ..Member::default() };
         let node = NodeStatus {
@@ -435,25 +416,37 @@ mod tests {
         };
         let replica = ReplicaStatus { node: 1, lag: Some(4), ..ReplicaStatus::default() };
         let (replicas, load) = (vec![replica], 5 << 10);
-        let shard = ShardStatus { shard: Some(0), replicas, load, ..ShardStatus::default() };
+        let group = Some(0);
+        let first = ShardStatus { shard: group, group, replicas, load, ..ShardStatus::default() };
+        let second = ShardStatus {
+            shard: Some(1),
+            next_offset: 9,
+            device_count: 2,
+            load: 0,
+            ..first.clone()
+        };
         let status = ClusterStatus {
             cluster_id: "c".to_owned(),
             name: "North".to_owned(),
             active_level: 1,
             nodes: vec![node],
-            shards: vec![shard],
+            shards: vec![first, second],
             ..ClusterStatus::default()
         };
         let mut bytes = Vec::new();
-        show(&status, true, &mut Output::new(&mut bytes, Form::People)).expect("memory takes it");
+        let lists = Lists { groups: false, shards: true };
+        show(&status, lists, &mut Output::new(&mut bytes, Form::People)).expect("memory takes it");
         assert_eq!(
             String::from_utf8(bytes).expect("it is text"),
-            "Cluster North (c): 1 node, 1 shard (1 group without a leader), 0 devices, feature level 1\n\
+            "Cluster North (c): 1 node, 2 shards in 1 group (1 without a leader), 0 devices, feature level 1\n\
              All nodes support feature level 2: it comes in a moment\n\
              NODE  REACHABLE  STATE  ADDRESS   ZONE  VERSION  LEVEL  REPLICAS  LEADERS  SESSIONS  DISK FREE  SYNC  DELAY  PROBLEMS\n\
              1     yes        -      hub:7443  -     0.1.0    2      0         0        0         3 MiB      7 ms  0 ms   disk is full\n\
-             SHARD  LEADER  TERM  COMMITTED  REPLICAS (LAG)  ZONES  FIRST  NEXT  DEVICES  LOAD\n\
-             0      NONE    0     0          1(4)            -      0      0     0        5 KiB/s\n"
+             SHARDS  LEADER  TERM  COMMITTED  REPLICAS (LAG)  ZONES  DEVICES  LOAD\n\
+             0 to 1  NONE    0     0          1(4)            -      2        5 KiB/s\n\
+             SHARD  LEADER  FIRST  NEXT  DEVICES\n\
+             0      NONE    0      0     0\n\
+             1      NONE    0      9     2\n"
         );
     }
 }

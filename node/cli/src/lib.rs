@@ -27,6 +27,7 @@ mod failure;
 pub mod files;
 mod firmware;
 mod follow;
+mod groups;
 pub mod hub;
 mod import;
 mod issuers;

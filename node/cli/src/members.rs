@@ -1,17 +1,18 @@
-//! `drover cluster`: commands for nodes that join or leave, and for the moves of replicas that follow.
+//! `drover cluster`: commands for nodes that join or leave, and for the splits of groups and moves of replicas that follow.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use drover_proto::admin::{
     CancelMovesRequest, ClusterStatus, CreateJoinTokenRequest, MoveStatus, PauseMovesRequest,
-    RebuildReplicaRequest, RemoveNodeRequest, ResumeMovesRequest, UndrainNodeRequest,
+    RebuildReplicaRequest, RemoveNodeRequest, ResumeMovesRequest, SplitGroupRequest,
+    UndrainNodeRequest,
 };
 use serde_json::json;
 
 use super::client::Client;
 use super::output::{Form, Output, Table, counted};
-use super::{Failure, json};
+use super::{Failure, groups, json};
 
 #[derive(Debug, Args)]
 pub(crate) struct JoinToken {
@@ -31,8 +32,14 @@ pub(crate) struct Rebuild {
     /// The number of the replica's node.
     #[arg(long, value_name = "NUMBER")]
     node: u32,
-    /// The number of the replica's shard.
+    /// Any shard of the replica's group.
     #[arg(long, value_name = "NUMBER")]
+    shard: u32,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Split {
+    /// The first shard of the new group.
     shard: u32,
 }
 
@@ -40,7 +47,7 @@ pub(crate) struct Rebuild {
 pub(crate) enum Moves {
     /// Show the progress of replica moves.
     Show,
-    /// Pause all replica moves.
+    /// Pause all replica moves, and automatic splits of groups.
     Pause,
     /// Continue after a pause.
     Resume,
@@ -83,7 +90,16 @@ pub(crate) async fn rebuild(
 ) -> Result<(), Failure> {
     let Rebuild { node, shard } = arguments;
     client.call(RebuildReplicaRequest { number: node, shard }).await?;
-    said(out, &format!("The replica of shard {shard} on node {node} is being rebuilt"))
+    said(out, &format!("The replica that holds shard {shard} on node {node} is being rebuilt"))
+}
+
+pub(crate) async fn split(
+    Split { shard }: Split,
+    client: &Client,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    client.call(SplitGroupRequest { shard }).await?;
+    said(out, &format!("A new group begins at shard {shard}: drover cluster status --groups"))
 }
 
 pub(crate) async fn moves(
@@ -122,19 +138,20 @@ pub(crate) fn show(status: &ClusterStatus, out: &mut Output<'_>) -> Result<(), F
     let paused = if status.moves_paused { ", paused" } else { "" };
     let planned = counted(status.moves.len() as u64, "move");
     out.line(&format!("{planned} planned, {begun} under way{paused}"))?;
-    if status.moves.is_empty() { Ok(()) } else { out.table(&table(&status.moves)) }
+    if status.moves.is_empty() { Ok(()) } else { out.table(&table(status)) }
 }
 
-fn table(moves: &[MoveStatus]) -> Table {
-    let mut table = Table::new(&["SHARD", "FROM", "TO", "STATE", "COPIED"]);
-    for m in moves {
+fn table(status: &ClusterStatus) -> Table {
+    let mut table = Table::new(&["SHARDS", "FROM", "TO", "STATE", "COPIED"]);
+    for m in &status.moves {
+        let group = groups::of(status).find(|group| group.first.shard == Some(m.shard));
         let state = match (m.began.is_some(), m.cancelled) {
             (_, true) => "cancelled",
             (true, false) => "under way",
             (false, false) => "waits",
         };
         table.row([
-            m.shard.to_string(),
+            group.map_or_else(|| m.shard.to_string(), groups::Group::name),
             m.from.map_or_else(String::new, |from| from.to_string()),
             m.to.to_string(),
             state.to_owned(),

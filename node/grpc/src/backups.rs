@@ -32,7 +32,8 @@ impl Backups for Service {
             None => GroupId::Meta,
         };
         let copy = self.cluster.copy_group(group).await.map_err(status::of)?;
-        let moment = Copied::Moment(GroupMoment { term: copy.term, index: copy.index });
+        let (term, index, shard_count) = (copy.term, copy.index, copy.span.width());
+        let moment = Copied::Moment(GroupMoment { term, index, shard_count });
         let records = copy.chunks.flat_map(move |chunk| {
             stream::iter(match chunk {
                 Ok(chunk) => copied(group, chunk).map(Ok).collect(),
@@ -112,7 +113,7 @@ impl Backups for Service {
 }
 
 impl Service {
-    fn shard_id(&self, number: u32) -> Result<ShardId, Status> {
+    pub(super) fn shard_id(&self, number: u32) -> Result<ShardId, Status> {
         let shard = ShardId::new(number, shard_count(&self.cluster)?);
         shard.ok_or_else(|| status::of(Invalid::new("shard", "there is no such shard")))
     }
@@ -125,7 +126,7 @@ fn copied(group: GroupId, chunk: Chunk) -> impl Iterator<Item = Copied> {
     std::iter::once(Copied::Records(backups::records(chunk))).chain(artifacts)
 }
 
-/// The records of a shard. If the client disconnects early, or announces another number of records than it sent, the
+/// The records of a group. If the client disconnects early, or announces another number of records than it sent, the
 /// stream ends with an error and nothing is restored.
 fn received(requests: Streaming<RestoreShardRequest>) -> Records {
     let chunks = stream::try_unfold((requests, 0), move |(mut requests, count)| async move {

@@ -1,9 +1,9 @@
-//! The gRPC service `drover.admin.v1.Members`: nodes that join and leave, replicas, upgrades, moves.
+//! The gRPC service `drover.admin.v1.Members`: nodes that join and leave, replicas, upgrades, splits, moves.
 
 use drover_base::credentials::join_token;
 use drover_base::tls::signer;
 use drover_cluster::Error;
-use drover_core::ids::{NodeId, ShardId};
+use drover_core::ids::NodeId;
 use drover_core::membership::Signer;
 use drover_edge::service::authorization::Caller;
 use drover_proto::admin::members_server::Members;
@@ -14,13 +14,13 @@ use drover_proto::admin::{
     PauseMovesRequest, PauseMovesResponse, RebuildReplicaRequest, RebuildReplicaResponse,
     RemoveNodeRequest, RemoveNodeResponse, RenameClusterRequest, RenameClusterResponse,
     ResumeMovesRequest, ResumeMovesResponse, SetReplicasRequest, SetReplicasResponse,
-    UndrainNodeRequest, UndrainNodeResponse,
+    SplitGroupRequest, SplitGroupResponse, UndrainNodeRequest, UndrainNodeResponse,
 };
 use rand::RngCore as _;
 use tonic::{Request, Response, Status};
 
 use super::convert::{self, members};
-use super::service::{Reply, Service, shard_count};
+use super::service::{Reply, Service};
 use super::status;
 
 /// Long enough that it cannot be guessed.
@@ -109,9 +109,7 @@ impl Members for Service {
     ) -> Reply<RebuildReplicaResponse> {
         let RebuildReplicaRequest { number, shard } = request.into_inner();
         let node = self.cluster.member(number).map_err(status::of)?;
-        let shard = ShardId::new(shard, shard_count(&self.cluster)?)
-            .ok_or_else(|| status::of(status::Invalid::new("shard", "there is no such shard")))?;
-        self.cluster.rebuild(node, shard).await.map_err(status::of)?;
+        self.cluster.rebuild(node, self.shard_id(shard)?).await.map_err(status::of)?;
         Ok(Response::new(RebuildReplicaResponse {}))
     }
 
@@ -122,6 +120,12 @@ impl Members for Service {
         let replicas = convert::cluster::replication_factor(request.into_inner().replicas);
         self.cluster.set_replicas(replicas.map_err(status::of)?).await.map_err(status::of)?;
         Ok(Response::new(SetReplicasResponse {}))
+    }
+
+    async fn split_group(&self, request: Request<SplitGroupRequest>) -> Reply<SplitGroupResponse> {
+        let at = self.shard_id(request.into_inner().shard)?;
+        self.cluster.split_group(at).await.map_err(status::of)?;
+        Ok(Response::new(SplitGroupResponse {}))
     }
 
     async fn hold_upgrade(&self, _: Request<HoldUpgradeRequest>) -> Reply<HoldUpgradeResponse> {

@@ -100,13 +100,13 @@ impl<S: Stream> Connection<S> {
 
     /// Runs until the session has ended. `None`: the CONNECT is one for the broker.
     async fn serve(&mut self) -> Option<CloseReason> {
+        let mut now = self.shared.now();
         loop {
             if self.session.expects() == Expects::Connect
                 && broker::takes(self.socket.input(), &self.shared.config.host_names)
             {
                 return None;
             }
-            let now = self.shared.now();
             advance(
                 self,
                 |it| it.parse(now),
@@ -117,7 +117,8 @@ impl<S: Stream> Connection<S> {
                 return Some(reason);
             }
             let event = poll_fn(|context| self.poll_event(context)).await;
-            self.handle(event, self.shared.now());
+            now = self.shared.now();
+            self.handle(event, now);
         }
     }
 

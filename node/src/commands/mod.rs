@@ -201,6 +201,7 @@ mod tests {
         "drover cluster rename North",
         "drover cluster remove 3",
         "drover cluster rebuild --node 2 --shard 5",
+        "drover cluster split 16",
         "drover cluster moves pause",
         "drover cluster moves resume",
         "drover cluster moves cancel",

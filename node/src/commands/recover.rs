@@ -114,8 +114,9 @@ async fn check_others(meta: &Meta, node: NodeId) -> Result<(), Failure> {
 
 fn check_accepted(arguments: &Arguments, survey: &Survey) -> Result<(), Failure> {
     let missing = survey.groups.iter().filter(|group| group.found.is_err());
-    let missing: Vec<String> = missing.map(|group| group.group.to_string()).collect();
-    if survey.groups.iter().any(|group| group.group == GroupId::Meta && group.found.is_err()) {
+    let missing: Vec<String> = missing.map(|group| group.span.to_string()).collect();
+    if survey.groups.iter().any(|group| group.span.group() == GroupId::Meta && group.found.is_err())
+    {
         let text =
             "nothing was changed: this node lacks a usable meta group, recover from another node";
         return Err(Failure::Failed(text.to_owned()));
@@ -157,7 +158,7 @@ fn show(survey: &Survey, out: &mut Output<'_>) -> Result<(), Failure> {
 }
 
 fn row(group: &Survivor) -> [String; 6] {
-    let name = group.group.to_string();
+    let name = group.span.to_string();
     match &group.found {
         Ok(replica) => [
             name,
@@ -175,7 +176,7 @@ fn row(group: &Survivor) -> [String; 6] {
 }
 
 fn group_json(group: &Survivor) -> Value {
-    let name = group.group.to_string();
+    let name = group.span.to_string();
     match &group.found {
         Ok(replica) => json!({
             "group": name, "lastIndex": replica.last_index, "lastTerm": replica.last_term,

@@ -104,6 +104,7 @@ pub(super) async fn finish(config: &Config, cluster: &Cluster) -> anyhow::Result
         let initialization = Initialization {
             members: vec![(node, member)],
             shard_count: config.cluster.shards,
+            groups: Some(config.cluster.groups),
             replication_factor: REPLICAS,
             owner_key: None,
         };

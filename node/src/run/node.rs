@@ -163,8 +163,9 @@ impl RunningNode {
         if timeout_at(deadline - within / 4, self.grpc).await.is_err() {
             warn!("some calls of the admin API did not end in time");
         }
-        let left = deadline.saturating_duration_since(Instant::now());
-        self.cluster.stop(left.as_millis() as u64).await;
+        let left = || deadline.saturating_duration_since(Instant::now());
+        self.cluster.step_down(left() / 2).await;
+        self.cluster.stop(left().as_millis() as u64).await;
     }
 }
 
@@ -424,7 +425,7 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
             deadline: limits.request_timeout.as_duration(),
             node_requests_max: limits.requests as usize,
             node_bytes_max: limits.request_bytes.bytes() as usize,
-            shard_requests_max: limits.requests_per_shard as usize,
+            group_requests_max: limits.requests_per_shard as usize,
             device_requests_max: limits.requests_per_device as usize,
             drained_sessions_per_second: limits.drained_sessions_per_second as usize,
             device_messages: rate(
@@ -435,6 +436,8 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
                 limits.device_bytes_per_second.bytes(),
                 limits.device_bytes_burst.bytes(),
             ),
+            split_bytes_per_second: NonZeroU64::new(config.raft.split_rate.bytes())
+                .map_or(u64::MAX, NonZeroU64::get),
             gone_after: config.presence.gone_after.as_duration(),
             ..cluster_config::Limits::default()
         },

@@ -141,7 +141,7 @@ impl Admin {
         address: SocketAddr,
         token: &str,
         members: Vec<(u32, String, String)>,
-        shard_count: u32,
+        (shard_count, groups): (u32, u32),
     ) -> Result<String> {
         let admin = Self::with_credential(ca, address, Some(&format!("Bearer {token}")))?;
         let member = |(number, peer_address, admin_address)| Member {
@@ -151,7 +151,8 @@ impl Admin {
             ..Member::default()
         };
         let members = members.into_iter().map(member).collect();
-        let request = InitializeRequest { members, shard_count, ..InitializeRequest::default() };
+        let request =
+            InitializeRequest { members, shard_count, groups, ..InitializeRequest::default() };
         let initialize = async || admin.cluster.clone().initialize(request.clone()).await;
         let policies = crate::until_ok("the cluster", initialize).await.into_inner().policies;
         let may_administer = Permission::ClusterAdmin as i32;

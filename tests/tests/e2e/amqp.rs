@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use drover_chaos::ports;
 use drover_tests::balancer::Balancer;
 use drover_tests::certificates::Identity;
-use drover_tests::nodes::{Nodes, program};
+use drover_tests::nodes::{Layout, Nodes, program};
 use drover_tests::programs::{self, Running};
 use drover_tests::{needs, service_sdks};
 use serde_json::json;
@@ -31,18 +31,24 @@ fn script(nodes: &Nodes, index: usize, count: usize, name: &str) -> Result<Comma
     Ok(command)
 }
 
+/// The scripts expect four partitions. Each node leads some.
+async fn start(count: usize, settings: &[(&str, &str)]) -> Result<Nodes> {
+    let groups = if count == 3 { 3 } else { 0 };
+    Nodes::start_in(count, Layout { shards: 4, groups }, settings).await
+}
+
 async fn run(nodes: &Nodes, count: usize, name: &str) -> Result<()> {
     programs::run(&mut script(nodes, 0, count, name)?).await.map(drop)
 }
 
 #[tokio::test]
 async fn the_sdks_for_python_read_events_and_send_commands_over_each_transport() -> Result<()> {
-    run(&Nodes::start(1).await?, 1, "back_end.py").await
+    run(&start(1, &[]).await?, 1, "back_end.py").await
 }
 
 #[tokio::test]
 async fn events_read_alike_fresh_and_sealed_until_retention_removes_them() -> Result<()> {
-    let mut nodes = Nodes::start(1).await?;
+    let mut nodes = start(1, &[]).await?;
     let read = async |nodes: &Nodes, state| {
         let said = programs::run(script(nodes, 0, 1, "event_hubs.js")?.arg(state)).await?;
         anyhow::Ok(said.lines().find(|line| line.starts_with("read ")).map(str::to_owned))
@@ -68,7 +74,7 @@ async fn restart_with(nodes: &mut Nodes, settings: &[(&str, &str)]) -> Result<()
 
 #[tokio::test]
 async fn limits_epochs_and_routes_of_readers_hold_at_every_node() -> Result<()> {
-    let nodes = Nodes::start(5).await?;
+    let nodes = start(5, &[]).await?;
     let mut shards = nodes.admin(0)?.status().await?.shards.into_iter();
     assert!(
         shards.any(|it| it.shard.is_some() && it.replicas.iter().all(|replica| replica.node != 1)),
@@ -79,7 +85,7 @@ async fn limits_epochs_and_routes_of_readers_hold_at_every_node() -> Result<()> 
 
 #[tokio::test]
 async fn two_consumers_with_checkpoints_miss_no_message_when_a_node_is_killed() -> Result<()> {
-    let mut nodes = Nodes::start(3).await?;
+    let mut nodes = start(3, &[]).await?;
     let storage = ports::consecutive(1)?.to_string();
     let mut azurite = Command::new(programs::clients().join("node/node_modules/.bin/azurite-blob"));
     azurite
@@ -108,7 +114,7 @@ async fn the_service_sdk_for_node_sends_commands_and_shares_feedback_and_files()
 
 #[tokio::test]
 async fn the_device_sdk_for_node_does_its_whole_job_over_amqp() -> Result<()> {
-    let mut nodes = Nodes::start(1).await?;
+    let mut nodes = start(1, &[]).await?;
     let (certificate, key) = Identity::self_signed("meter")?.write(nodes.folder(), "meter")?;
     let mut devices = Running::start(script(&nodes, 0, 1, "devices.js")?.args([certificate, key]))?;
     devices.says("restart").await?;
@@ -121,13 +127,13 @@ async fn the_device_sdk_for_node_does_its_whole_job_over_amqp() -> Result<()> {
 async fn devices_on_one_connection_stay_apart_and_have_one_session_each() -> Result<()> {
     let limits =
         [("limits.device_bytes_per_second", "32KiB"), ("limits.device_bytes_burst", "1MiB")];
-    run(&Nodes::start_with(3, &limits).await?, 3, "gateway.js").await
+    run(&start(3, &limits).await?, 3, "gateway.js").await
 }
 
 #[tokio::test]
 async fn qpid_proton_logs_in_with_a_user_and_a_password() -> Result<()> {
     needs!("qpid-proton");
-    let nodes = Nodes::start(1).await?;
+    let nodes = start(1, &[]).await?;
     let ours = script(&nodes, 0, 1, "plain.py")?;
     let environment = ours.as_std().get_envs().filter_map(|(name, value)| Some((name, value?)));
     let mut debians = Command::new(programs::DEBIAN_PYTHON);
@@ -141,5 +147,5 @@ async fn bad_amqp_gets_its_condition_within_bounded_memory_and_others_go_on() ->
         ("limits.connect_timeout", "10s"),
         ("amqp.idle_timeout", "10s"),
     ];
-    run(&Nodes::start_with(1, &settings).await?, 1, "bad_input.js").await
+    run(&start(1, &settings).await?, 1, "bad_input.js").await
 }

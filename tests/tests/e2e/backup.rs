@@ -307,7 +307,7 @@ async fn a_backup_that_is_interrupted_says_how_far_it_was_and_is_none() -> Resul
     }
     // There are no leaders, so the backup waits for them.
     let mut running = Beside::start(&mut backing_up(&nodes, &["create"], &location)?)?;
-    running.until_it_says("0 of 5 groups").await?;
+    running.until_it_says("0 of 4 groups").await?;
     running.interrupt()?;
     let (succeeded, text) = running.end().await?;
     assert!(!succeeded && text.contains("it was interrupted; what was written"), "{text}");
@@ -333,12 +333,12 @@ async fn a_backup_that_is_not_whole_is_refused_with_the_reason_and_makes_no_clus
     assert!(!again.status.success());
     assert!(said(&again).contains("is not empty"), "a backup is never written over: {again:?}");
 
-    let object = location.join("shard-0001/000000");
+    let object = location.join("shard-0000/000000");
     let empty = Nodes::start_without_cluster(1)?;
     let manifest = location.join("manifest.json");
     let break_it: [(&Path, Damage, &str); 3] = [
-        (&object, |bytes| bytes[5] ^= 1, "shard-0001/000000 was changed or damaged"),
-        (&object, |bytes| bytes.truncate(5), "shard-0001/000000 was changed or damaged"),
+        (&object, |bytes| bytes[5] ^= 1, "shard-0000/000000 was changed or damaged"),
+        (&object, |bytes| bytes.truncate(5), "shard-0000/000000 was changed or damaged"),
         (&manifest, |bytes| bytes.truncate(90), "manifest.json was changed or damaged"),
     ];
     for (file, breaks, reason) in break_it {

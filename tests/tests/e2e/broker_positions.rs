@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use drover_core::ids::{DeviceId, ShardCount, ShardId};
 use drover_tests::clients::broker::{Kind, Publish, create_device, create_user};
-use drover_tests::nodes::{Nodes, SHARDS};
+use drover_tests::nodes::{Layout, Nodes};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -14,6 +14,8 @@ use crate::backup::restore;
 use crate::broker_sessions::connect;
 
 const OVER_QUOTA: u8 = 0x97;
+/// A group for each shard, so that a backup copies them at different moments.
+const APART: Layout = Layout { shards: 4, groups: 4 };
 
 async fn back_up(nodes: &Nodes, folder: &Path) -> Result<()> {
     let folder = folder.to_str().context("a path")?;
@@ -42,12 +44,12 @@ fn mix(early: &Path, late: &Path, shard: ShardId) -> Result<()> {
 async fn a_session_that_is_ahead_of_its_restored_stream_gets_all_new_messages() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let [early, late] = ["early", "late"].map(|name| folder.path().join(name));
-    let count = ShardCount::new(SHARDS).context("a count")?;
+    let count = ShardCount::new(APART.shards).context("a count")?;
     let home = ShardId::of(&"meter".parse()?, count);
     let is_apart = |id: &String| ShardId::of(&DeviceId::client("app", id), count) != home;
     let id = (0..100).map(|number: u32| number.to_string()).find(is_apart).context("an id")?;
 
-    let nodes = Nodes::start(1).await?;
+    let nodes = Nodes::start_in(1, APART, &[]).await?;
     let user = create_user(&nodes, "app", json!({"subscribe": ["#"]})).await?.id(&id).persistent();
     let device = create_device(&nodes, "meter", "generic").await?;
     back_up(&nodes, &early).await?;
@@ -120,7 +122,7 @@ async fn groups_never_go_back_and_a_client_beyond_its_budget_leaves_room_for_oth
     let filters: Vec<_> = (0..64).map(|number| format!("$share/{number}/+/none")).collect();
     let filters: Vec<_> = filters.iter().map(|filter| (filter.as_str(), 1)).collect();
     let mut members = Vec::new();
-    for _ in 0..2_048 / (64 * SHARDS) {
+    for _ in 0..2_048 / (64 * ShardCount::DEFAULT.get()) {
         let mut member = connect(&nodes, 0, &greedy).await;
         assert_eq!(member.subscribe_all(&filters, &[]).await?.code(), 1);
         members.push(member);

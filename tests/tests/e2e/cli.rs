@@ -60,12 +60,12 @@ async fn tables_are_for_people_and_json_is_for_programs() -> Result<()> {
     let status = programs::run(&mut drover(&nodes, &["cluster", "status"])?).await?;
     assert!(
         status.contains(
-            ": 1 node, 4 shards (0 groups without a leader), 1 device, feature level 5\n"
+            ": 1 node, 32 shards in 1 group (0 without a leader), 1 device, feature level 6\n"
         ),
         "{status}"
     );
     let shards = programs::run(&mut drover(&nodes, &["cluster", "status", "--shards"])?).await?;
-    assert_eq!(shards.lines().count(), status.lines().count() + 1 + 5, "{shards}");
+    assert_eq!(shards.lines().count(), status.lines().count() + (1 + 2) + (1 + 32), "{shards}");
     let listed = programs::run(&mut drover(&nodes, &["devices", "list", "--json"])?).await?;
     let device: Value = serde_json::from_str(listed.trim()).context("one object a line")?;
     assert_eq!(device["deviceId"], "pump");

@@ -185,6 +185,7 @@ async fn a_backup_that_finds_a_flipped_bit_stops_that_replica() -> Result<()> {
 /// The device `logger` and its messages.
 struct Stored {
     device: Device,
+    /// The first shard of the device's group.
     shard: u32,
     sent: Vec<Vec<u8>>,
 }
@@ -200,7 +201,9 @@ async fn store_messages(nodes: &mut Nodes, is_sealed: bool, restarted: usize) ->
     for body in &sent {
         device.publish(&topic, body).await?;
     }
-    let shard = admin.messages_of("logger").await?[0].shard;
+    let own = admin.messages_of("logger").await?[0].shard;
+    let row = admin.status().await?.shards.into_iter().find(|row| row.shard == Some(own));
+    let shard = row.and_then(|row| row.group).context("its group")?;
     if is_sealed {
         let sealed = async || {
             let page = nodes.get(0, "/metrics").await.unwrap_or_default();
@@ -305,10 +308,11 @@ async fn a_node_whose_file_system_turns_read_only_ends_the_others_serve_and_it_c
     Ok(())
 }
 
-/// The shard and node of each stopped replica.
+/// The group and node of each stopped replica.
 async fn stopped_replicas(admin: &Admin) -> Result<Vec<(Option<u32>, u32)>, tonic::Status> {
     let status = admin.cluster.clone().get_status(GetStatusRequest {}).await?.into_inner();
-    let replicas = status.shards.iter().flat_map(|shard| {
+    let groups = status.shards.iter().filter(|row| row.shard == row.group);
+    let replicas = groups.flat_map(|shard| {
         shard.replicas.iter().map(|replica| (shard.shard, replica.node, replica.problem.as_str()))
     });
     Ok(replicas

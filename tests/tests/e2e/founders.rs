@@ -54,7 +54,7 @@ async fn one_node_grows_to_three_copies_of_everything() -> Result<()> {
     let mut nodes = Nodes::start(1).await?;
     let said = nodes.drover(0, &["cluster", "status"]).await?;
     assert!(
-        said.contains("4 shards with fewer than 3 copies, 1 at least: join 2 more nodes"),
+        said.contains("32 shards with fewer than 3 copies, 1 at least: join 2 more nodes"),
         "{said}"
     );
     for _ in 0..2 {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use drover_core::documents::{iso_time, parse_time};
 use drover_proto::admin::{BulkCreateDevicesRequest, CreateDeviceRequest, ShardStatus};
 use drover_tests::clients::Device;
-use drover_tests::nodes::Nodes;
+use drover_tests::nodes::{Layout, Nodes};
 use drover_tests::programs::Running;
 use drover_tests::{service_sdks, until, until_ok};
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use crate::queries::lines;
 
 /// With [`large_patch`], a job takes about 35 steps for so many twins: time enough to kill a node in between.
 const TWINS: usize = 300;
-/// More than a job calls at once in all shards of one node.
+/// More than a job calls at once in four shards.
 const ABSENT: usize = 300;
 
 /// Runs a command whose arguments have no spaces, and returns its lines.
@@ -147,7 +147,7 @@ async fn a_job_does_not_repeat_a_call_that_a_killed_leader_has_made() -> Result<
 
 #[tokio::test]
 async fn a_job_that_is_cancelled_or_out_of_time_leaves_the_other_devices_alone() -> Result<()> {
-    let nodes = Nodes::start(1).await?;
+    let nodes = Nodes::start_in(1, Layout { shards: 4, groups: 1 }, &[]).await?;
     create(&nodes, 0, 0..ABSENT).await?;
     let waiting = "reboot --devices * --connect-timeout 5m";
     run(&nodes, 0, &format!("jobs call late {waiting} --within 1s")).await?;

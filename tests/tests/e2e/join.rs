@@ -86,10 +86,11 @@ fn node(status: &ClusterStatus, number: u32) -> Option<&NodeStatus> {
     status.nodes.iter().find(|node| node.member.as_ref().is_some_and(|m| m.number == number))
 }
 
-/// The numbers of replicas and of led groups on a node. Fails while moves are running.
+/// The numbers of shards that a node holds and leads. Fails while moves or splits are running.
 async fn share(nodes: &Nodes, asked: usize, number: u32) -> Result<(u32, u32)> {
     let status = status(nodes, asked).await?;
     ensure!(status.moves.is_empty(), "{:?}", status.moves);
+    ensure!(status.splits.is_empty(), "{:?}", status.splits);
     let node = node(&status, number).context("it is no member")?;
     ensure!(node.reachable, "it is not reachable");
     Ok((node.replicas, node.leaders))
@@ -98,7 +99,7 @@ async fn share(nodes: &Nodes, asked: usize, number: u32) -> Result<(u32, u32)> {
 async fn until_it_has_its_share(nodes: &Nodes, number: u32) {
     until_ok("the new node to have its share", async || {
         let (replicas, leaders) = share(nodes, 2, number).await?;
-        // Twelve replicas and four leaders are spread over four or five nodes. With five, one of them leads nothing.
+        // Six shards are spread over four or five nodes. With five, one of them may lead nothing.
         let leaders_min = u32::from(number == 4);
         ensure!(replicas >= 2 && leaders >= leaders_min, "{replicas} replicas, {leaders} leaders");
         anyhow::Ok(())

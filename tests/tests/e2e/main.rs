@@ -37,6 +37,7 @@ mod formation;
 mod founders;
 mod gateways;
 mod generic_clients;
+mod groups;
 mod history;
 mod https;
 mod images;

@@ -14,7 +14,7 @@ const FILES: u32 = 65_536;
 #[tokio::test]
 async fn devices_that_ask_for_more_than_can_be_done_wait_and_stay_connected() -> Result<()> {
     process::raise_file_limit(FILES).await?;
-    let mut nodes = Nodes::start(&Shape { nodes: 3, shards: 0 }).await?;
+    let mut nodes = Nodes::start(&Shape { nodes: 3, shards: 0, groups: None }).await?;
     let fleet = nodes.fleet("crowd-{n}");
     nodes.admin().create_devices(&fleet, 0..CONNECTIONS).await?;
     let plan = closed::Plan::new(Kind::Telemetry, CONNECTIONS, 1, Duration::from_secs(10));

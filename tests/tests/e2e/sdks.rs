@@ -32,8 +32,7 @@ const SYSTEM_PROPERTIES: [(&str, &str); 13] = [
     ("Diagnostic-Id", "trace-1"),
     ("Correlation-Context", "creationtimeutc=1,k=v"),
 ];
-/// Short, but longer than an SDK needs to start on a busy machine.
-const RENEW_TOKEN_AFTER_S: u32 = 4;
+const RENEW_TOKEN_AFTER_S: u32 = 2;
 
 #[derive(Debug, Clone, Copy)]
 enum Sdk {
@@ -93,7 +92,7 @@ impl Credential {
         })))
     }
 
-    /// Renews the token after this many seconds.
+    /// Renews the token twice, this many seconds apart, and not before the device listens.
     fn renewed_after(mut self, seconds: u32) -> Self {
         self.0["renewTokenAfter"] = seconds.into();
         self
@@ -279,30 +278,33 @@ async fn the_client_for_node_does_its_whole_job_with_each_credential() -> Result
     by_each_credential(Sdk::Node).await
 }
 
-/// While commands arrive, each client replaces its token twice, each time with a new connection. Without that, Node's tokens
-/// would expire during the test.
+/// While commands arrive, each client replaces its token twice, each time with a new connection.
 #[tokio::test]
 async fn every_client_renews_its_token_and_loses_no_command() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let admin = nodes.admin(0)?;
-    let jobs = EACH.map(async |(id, sdk, transport)| {
+    let renews = async |id: &str, sdk, transport: Transport| {
         let balancer = Balancer::start(transport.address(&nodes, 0)).await?;
         let credential = Credential::with_key(&admin, id).await?.renewed_after(RENEW_TOKEN_AFTER_S);
         let mut device = credential.start(sdk, transport, &nodes, balancer.port())?;
         device.says("listening").await?;
-        let mut sent = 0;
-        while device.times_said("renewed") < 2 || balancer.connections() < 3 {
-            sent += 1;
+        for sent in 1.. {
+            // The last command proves that the last connection is open. A patch or a call would not wait for that.
+            let is_last = device.times_said("renewed") >= 2 && balancer.connections() >= 3;
             let command = format!("{id}-{sent}");
             admin.send_command(id, &command).await?;
             // If a connection ends before an acknowledgement arrives, the command is delivered again.
             while device.says_json("command").await?["id"] != command {}
             is_completed(&admin, id, &command).await;
+            if is_last {
+                break;
+            }
         }
         ensure!(balancer.connections() <= 1 + device.times_said("renewed") as u32 + 1);
         hears_a_patch(&admin, &mut device, id, 1).await?;
-        answers_a_method(&admin, &mut device, id).await.with_context(|| id.to_owned())
-    });
+        answers_a_method(&admin, &mut device, id).await
+    };
+    let jobs = EACH.map(async |(id, sdk, transport)| renews(id, sdk, transport).await.context(id));
     try_join_all(jobs).await.map(drop)
 }
 

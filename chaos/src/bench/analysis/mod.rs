@@ -19,7 +19,6 @@ use tokio::time::Instant;
 use self::history::History;
 use self::traffic::Traffic;
 use super::figures::{System, median};
-use super::hub::SHARDS;
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::{Kind, Payload, open};
@@ -68,7 +67,7 @@ pub(super) async fn all(sitting: &mut Sitting) {
 /// The segments of the fleet are too young to be merged. Those of the small hub are as in a hub that has run for four weeks.
 async fn sizes(sitting: &mut Sitting) -> anyhow::Result<()> {
     let fleet = Traffic::sealed(sitting.options.scaled(DEVICES), 3);
-    let small = Traffic { every_ms: 600_000, shards: SHARDS, ..Traffic::sealed(9, 28 * 24) };
+    let small = Traffic { every_ms: 600_000, ..Traffic::sealed(9, 28 * 24) };
     for (traffic, metrics) in [
         (fleet, &FLEET_SIZES[..]),
         (small, &SMALL_HUB_SIZES),

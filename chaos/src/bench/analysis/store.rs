@@ -1,6 +1,7 @@
 //! Fills a store with the traffic of days in seconds. It runs the node's own state machine and sealing, with log times in the past.
 //!
-//! Each message is an entry of its own, as at a low rate. The entries bypass the log, so a shard's applied position stays.
+//! Each message is an entry of its own, as at a low rate. The entries bypass the log. Each shard is filled by a state machine of its
+//! own, as if it were a group, and the applied positions are put back afterwards. So the node finds its groups as it left them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,8 +35,6 @@ use super::traffic::{Arrival, Traffic, floor, id};
 use crate::load::payload::now;
 use crate::nodes::DEVICE_KEY;
 
-/// Later than any term of the node, so that the state machine skips no entry.
-const TERM: u64 = 1 << 32;
 /// Entries that are applied in one batch.
 const ENTRIES_MAX: usize = 4_096;
 const PAGE: ScanLimit = ScanLimit { records: usize::MAX, bytes: 16 << 20 };
@@ -52,11 +51,22 @@ pub(super) struct Sizes {
 pub(super) async fn fill(folder: &Path, traffic: Traffic) -> anyhow::Result<Sizes> {
     let storage: Arc<dyn Storage> = Arc::new(RocksStorage::open(Settings::new(folder.to_owned()))?);
     let shards = ShardCount::new(traffic.shards).context("there are no shards")?;
+    let (mut cleared, mut positions) = (Vec::new(), Vec::new());
+    for shard in shards.shards() {
+        let group = GroupId::Shard(shard);
+        let position = state::applied(&*storage, group)?;
+        positions.push(Write::set(Table::Group, keys::applied(group), position));
+        // A position holds the shards of its group, and the empty stream may have the present time already.
+        let stale = [keys::applied(group), keys::stream(shard)];
+        cleared.extend(stale.map(|key| Write::set(Table::Group, key, None)));
+    }
+    storage.write(storage::Batch { writes: cleared })?;
     let fillers = shards.shards().map(|shard| {
         let storage = Arc::clone(&storage);
         spawn_blocking(move || fill_shard(storage, shard, shards, traffic))
     });
     try_join_all(fillers).await?.into_iter().collect::<anyhow::Result<()>>()?;
+    storage.write(storage::Batch { writes: positions })?;
     storage::synced(&*storage).await?;
     let mut sizes = Sizes::default();
     for shard in shards.shards() {
@@ -74,14 +84,7 @@ fn fill_shard(
     shards: ShardCount,
     traffic: Traffic,
 ) -> anyhow::Result<()> {
-    let group = GroupId::Shard(shard);
-    let position =
-        Write::set(Table::Group, keys::applied(group), state::applied(&*storage, group)?);
-    // The empty stream may have the present time already.
-    storage.write(storage::Batch {
-        writes: vec![Write::set(Table::Group, keys::stream(shard), None)],
-    })?;
-    let (machine, _) = StateMachine::open(Arc::clone(&storage), group)?;
+    let (machine, _) = StateMachine::open(Arc::clone(&storage), GroupId::Shard(shard))?;
     let mut replica =
         Replica { storage, shard, machine, index: 0, entries: Vec::new(), merge_round: 0 };
     let ids = (0..traffic.devices).map(|number| id(number).parse());
@@ -108,7 +111,7 @@ fn fill_shard(
     replica.seal(&sealing, now())?;
     let stored = state::stream(&*replica.storage, shard)?.next.get();
     ensure!(stored == items, "shard {shard} has stored {stored} of {items} items");
-    Ok(replica.storage.write(storage::Batch { writes: vec![position] })?)
+    Ok(())
 }
 
 fn create() -> anyhow::Result<DeviceChange> {
@@ -138,7 +141,7 @@ impl Replica {
         let batch = Batch { at, changes: vec![Change::Device(id.clone(), change)] };
         let payload = EntryPayload::Normal(Proposal(record::encode(&batch)));
         self.index += 1;
-        self.entries.push(Entry { log_id: log_id(TERM, self.index), payload });
+        self.entries.push(Entry { log_id: log_id(1, self.index), payload });
         if self.entries.len() < ENTRIES_MAX { Ok(()) } else { self.apply() }
     }
 

@@ -12,7 +12,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tempfile::NamedTempFile;
 
-use crate::bench::hub::{DEVICES, SHARDS_PER_NODE};
+use crate::bench::hub::{DEVICES, SHARDS};
 use crate::load::payload::{now, rfc_3339};
 use crate::load::{Payload, Sensor};
 
@@ -46,7 +46,7 @@ impl Traffic {
             every_ms: MINUTE_MS,
             hours,
             end: floor(now(), MINUTE_MS),
-            shards: SHARDS_PER_NODE,
+            shards: SHARDS,
             sealing: Sealing::default(),
         }
     }

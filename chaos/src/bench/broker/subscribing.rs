@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::clients::{PARALLEL, SESSIONS_PER_USER, back_end, sensors};
 use crate::bench::figures::System;
-use crate::bench::hub::{SETTLE, SHARDS, SHARDS_PER_NODE, start};
+use crate::bench::hub::{SETTLE, SHARDS, start};
 use crate::bench::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::idle;
@@ -37,7 +37,7 @@ pub(super) async fn broadcast(sitting: &mut Sitting, system: System) -> anyhow::
             deliver(sitting, system, &fleets, qos).await?;
             continue;
         }
-        let ((mut nodes, _), mut fleets) = (start(1, SHARDS_PER_NODE).await?, Vec::new());
+        let ((mut nodes, _), mut fleets) = (start(1, SHARDS).await?, Vec::new());
         for user in 0..users {
             fleets.push(back_end(&nodes, user).await?);
         }

@@ -48,7 +48,7 @@ pub(super) struct Claims {
     crashed: BTreeSet<u32>,
     /// The newest durable vote of each replica.
     votes: BTreeMap<(ReplicaId, GroupId), record::Vote>,
-    /// The state at each applied index: the node where it was first seen, and its hash.
+    /// The state of the meta group and of each shard at each applied index: the node where it was first seen, and its hash.
     states: BTreeMap<(GroupId, u64), (u32, u64)>,
 }
 
@@ -109,7 +109,8 @@ impl Claims {
         }
     }
 
-    /// Replicas that have applied the same entries must have the same state.
+    /// Replicas that have applied the same entries must have the same state. Here `group` stands for one shard: its indexes
+    /// continue across splits.
     pub(super) fn see_state(&mut self, node: u32, group: GroupId, applied: u64, state: u64) {
         let (first, known) = *self.states.entry((group, applied)).or_insert((node, state));
         self.history.lock().counts.checks.equal_states += u64::from(first != node);
@@ -211,6 +212,11 @@ impl Claims {
     pub(super) fn newest_voters(&self, group: GroupId) -> Option<&Voters> {
         let mut of_group = self.committed_voters.range((group, 0)..=(group, u64::MAX));
         of_group.next_back().map(|(_, voters)| voters)
+    }
+
+    /// The machine that leads a group, as far as known.
+    pub(super) fn leader(&self, group: GroupId) -> Option<u32> {
+        self.leading.get(&group).copied()
     }
 
     /// Records former members.
@@ -326,11 +332,11 @@ impl Claims {
         self.history.violate(Violation::new(invariant, subject, seen));
     }
 
-    /// The committed entries of a group; `None` if some are missing, because a log was truncated before it was read.
-    pub(super) fn log(&self, group: GroupId) -> Option<Vec<Bytes>> {
+    /// The committed entries of a group; `None` if some are missing, because a log was truncated before it was read. `expected`
+    /// is the first index, if that is known.
+    pub(super) fn log(&self, group: GroupId, mut expected: Option<u64>) -> Option<Vec<Bytes>> {
         let entries = self.committed.range((group, 0)..=(group, u64::MAX));
         let mut log = Vec::new();
-        let mut expected = None;
         for ((_, index), (_, value)) in entries {
             if expected.is_some_and(|expected| expected != *index) {
                 return None;

@@ -2,7 +2,7 @@
 
 use drover_cluster::Error;
 use drover_cluster::core::change::{Condition, Refusal, TwinUpdate};
-use drover_cluster::core::ids::{DeviceId, Etag, Offset, ShardCount, ShardId, Version};
+use drover_cluster::core::ids::{DeviceId, Etag, Offset, ShardId, Version};
 use drover_cluster::core::message::Sources;
 use drover_cluster::core::operations::UpdateTwin;
 use drover_cluster::core::twin::Twin;
@@ -162,7 +162,7 @@ impl Workload {
     }
 
     async fn read_stream(&self, draw: &mut StdRng) {
-        let shards = ShardCount::new(self.plan.shards).expect("a plan has a few shards");
+        let shards = self.plan.shard_count();
         let number = draw.random_range(0..self.plan.shards);
         let shard = ShardId::new(number, shards).expect("below the count");
         let Ok(state) = self.cluster.stream_state(shard).await else { return };

@@ -13,13 +13,14 @@ mod outcast;
 mod presence;
 mod repair;
 mod rollouts;
+mod splits;
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use drover_cluster::Cluster;
 use drover_cluster::core::ids::DeviceId;
-use futures::future::{join, join_all, join3};
+use futures::future::{join_all, join3, join4};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
@@ -55,8 +56,8 @@ impl Workload {
         let devices = (0..).zip(&self.devices[..at_nodes]);
         let connections = devices.map(|(client, device)| self.connect_often(device, draw(client)));
         let back_ends = (0..BACK_ENDS).map(|client| self.serve_often(draw(1000 + client)));
-        let clients = join(join_all(connections), join_all(back_ends));
-        join3(clients, self.administer(), self.roll_out(draw(2000))).await;
+        let clients = join3(join_all(connections), join_all(back_ends), self.read_slowly());
+        join4(clients, self.administer(), self.split_often(), self.roll_out(draw(2000))).await;
         while self.history.phase() < Phase::Final {
             sleep(POLL).await;
         }

@@ -1,6 +1,6 @@
 //! Checks that a removed node that still runs, or was started again, serves nothing, whatever is on its disk (I-35).
 
-use drover_cluster::core::ids::{Offset, ShardCount, ShardId};
+use drover_cluster::core::ids::{Offset, ShardId};
 use drover_cluster::core::message::Sources;
 use drover_cluster::hub::streams::ReadLimits;
 
@@ -15,7 +15,7 @@ impl Workload {
     /// Asks the node for everything that a member would serve.
     pub(super) async fn check_outcast(&self) {
         let device = &self.devices[0];
-        let shards = ShardCount::new(self.plan.shards).expect("a plan has a few shards");
+        let shards = self.plan.shard_count();
         let stream = self.cluster.read_stream(ShardId::of(device, shards), Offset::new(0), PAGE);
         let served = [
             ("is ready", self.cluster.ready().is_ok()),

@@ -26,13 +26,13 @@ impl Workload {
         }
     }
 
-    /// The shards whose replica at this node is stopped, according to the cluster's status.
+    /// The groups whose replica at this node is stopped, according to the cluster's status.
     async fn stopped(&self, node: NodeId) -> Vec<ShardId> {
         let Ok(status) = self.cluster.status().await else { return Vec::new() };
         let is_it = |(of, _, problem): &(NodeId, Option<u64>, String)| {
             *of == node && problem.as_str() == "stopped"
         };
-        let stopped = status.shards.iter().filter(|shard| shard.replicas.iter().any(is_it));
+        let stopped = status.groups().filter(|shard| shard.replicas.iter().any(is_it));
         stopped.filter_map(|shard| shard.shard).collect()
     }
 

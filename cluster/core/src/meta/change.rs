@@ -55,6 +55,11 @@ impl MetaChange {
     pub fn level(&self) -> FeatureLevel {
         match self {
             Self::Rename { .. } => level::of_next_release().unwrap_or(FeatureLevel::FIRST),
+            Self::Membership(
+                MembershipChange::PlanSplit { .. }
+                | MembershipChange::EndSplit { .. }
+                | MembershipChange::Regroup { .. },
+            ) => crate::splits::LEVEL,
             Self::Initialize(..)
             | Self::Place { .. }
             | Self::Membership(_)

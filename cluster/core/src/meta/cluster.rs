@@ -26,7 +26,7 @@ pub struct Meta {
     pub replication_factor: u8,
     #[n(4)]
     pub members: BTreeMap<NodeId, Member>,
-    /// The replicas of each shard; the first is where the leader should be.
+    /// The replicas of each group, by its first shard; the first is where the leader should be.
     #[n(5)]
     pub placement: Placement,
     #[n(6)]

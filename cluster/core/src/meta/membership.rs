@@ -15,6 +15,7 @@ use crate::level::FeatureLevel;
 use crate::meta::{Member, Meta};
 use crate::mutants::{Mutation, is_planted};
 use crate::refusals;
+use crate::splits::{GROUPS_MAX, Split};
 
 /// The largest cluster: each node keeps a connection to every other, and all of them follow the meta group.
 pub const MEMBERS_MAX: usize = 1_000;
@@ -50,6 +51,9 @@ pub struct Membership {
     /// How many replicas of a shard on a node are void. A missing entry means 0.
     #[n(7)]
     pub retired: BTreeMap<(ShardId, NodeId), u16>,
+    /// The groups that splits make, by their first shards.
+    #[n(8)]
+    pub splits: Option<BTreeMap<ShardId, Split>>,
 }
 
 /// Signs the certificates of nodes that join by a token.
@@ -246,6 +250,25 @@ pub enum MembershipChange {
         #[n(0)]
         survivor: NodeId,
     },
+    /// The shards from this one on are to leave their group, and become one of their own.
+    #[n(15)]
+    PlanSplit {
+        #[n(0)]
+        at: ShardId,
+    },
+    /// The new group has a leader, so a majority of its replicas has its records.
+    #[n(16)]
+    EndSplit {
+        #[n(0)]
+        at: ShardId,
+    },
+    /// Follows [`Self::Recover`]. The survivor's replicas may be ahead of this state about splits, or behind it: their groups count.
+    #[n(17)]
+    Regroup {
+        /// The first shard of each group, with the incarnation of the survivor's replica.
+        #[n(0)]
+        groups: BTreeMap<ShardId, u16>,
+    },
 }
 
 refusals! {
@@ -293,6 +316,15 @@ refusals! {
         NoSuchMove { shard: ShardId }
             => Conflict, "NO_SUCH_MOVE",
             "this move of shard {shard} has ended, or another one has replaced it";
+        NoSuchSplit { shard: ShardId }
+            => Precondition, "NO_SUCH_SPLIT",
+            "no group can be split at shard {shard}: name a shard of the cluster that is not the first of its group";
+        GroupChanges { shard: ShardId }
+            => Conflict, "GROUP_CHANGES",
+            "the group of shard {shard} is being moved, split or restored: try again when that has ended";
+        TooManyGroups { limit: usize }
+            => Exhausted, "TOO_MANY_GROUPS",
+            "splits make at most {limit} groups, and the cluster has as many";
     }
 }
 
@@ -304,8 +336,8 @@ impl Meta {
 
     /// Whether a node holds a replica of a shard, or is getting one.
     pub fn hosts(&self, shard: ShardId, node: NodeId) -> bool {
-        let is_placed = self.placement.get(&shard).is_some_and(|nodes| nodes.contains(&node));
-        is_placed || self.membership.begun(shard).is_some_and(|m| m.to == node)
+        let arriving = self.membership.begun(self.group_of(shard));
+        self.placed(shard).contains(&node) || arriving.is_some_and(|m| m.to == node)
     }
 
     /// The voters that a shard's group should have: its placement, with the move that is under way already done.
@@ -317,6 +349,11 @@ impl Meta {
             nodes.insert(under_way.to);
         }
         nodes.into_iter().map(|node| self.replica(shard, node)).collect()
+    }
+
+    /// Whether the group neither moves nor splits, and is not about to.
+    pub fn is_at_rest(&self, first: ShardId) -> bool {
+        !self.membership.moves.contains_key(&first) && self.splitting(first).is_none()
     }
 
     /// Members that are not departing.
@@ -433,6 +470,9 @@ pub(crate) fn apply(
         }
         MembershipChange::Rebuild { shard, replica } => rebuild(meta, *shard, *replica, at),
         MembershipChange::Recover { survivor } => recover(meta, *survivor),
+        MembershipChange::PlanSplit { at } => plan_split(meta, *at),
+        MembershipChange::EndSplit { at } => end_split(meta, *at),
+        MembershipChange::Regroup { groups } => regroup(meta, groups),
     }
 }
 
@@ -560,7 +600,7 @@ fn forget(meta: &mut Meta, node: NodeId) -> Result<(), MembershipRefusal> {
 fn plan_moves(meta: &mut Meta, moves: &[PlannedMove]) -> Result<(), MembershipRefusal> {
     for PlannedMove { shard, from, to } in moves {
         let placed = meta.placement.get(shard).map_or(&[][..], Vec::as_slice);
-        let fits = !meta.membership.moves.contains_key(shard)
+        let fits = meta.is_at_rest(*shard)
             && meta.members.contains_key(to)
             && (!placed.contains(to) || from.is_some_and(|from| from != *to))
             && from.is_none_or(|from| placed.contains(&from));
@@ -624,7 +664,7 @@ fn rebuild(
 ) -> Result<(), MembershipRefusal> {
     let node = replica.node();
     let placed = meta.placement.get(&shard).map_or(&[][..], Vec::as_slice);
-    let begins = !meta.membership.moves.contains_key(&shard)
+    let begins = meta.is_at_rest(shard)
         && meta.replica(shard, node) == replica
         && placed.contains(&node)
         && placed.len() >= REPLICAS_TO_REBUILD_MIN;
@@ -635,6 +675,31 @@ fn rebuild(
     let begun = Move { id, from, to: node, is_cancelled: false, began: Some(at) };
     meta.membership.moves.insert(shard, begun);
     meta.membership.retire(shard, node);
+    Ok(())
+}
+
+fn plan_split(meta: &mut Meta, at: ShardId) -> Result<(), MembershipRefusal> {
+    let first = meta.group_of(at);
+    if meta.span(first).split(at).is_none() {
+        return Err(MembershipRefusal::NoSuchSplit { shard: at });
+    }
+    if !meta.is_at_rest(first) || meta.restoring.is_some() {
+        return Err(MembershipRefusal::GroupChanges { shard: at });
+    }
+    if !meta.has_room_for_group() {
+        return Err(MembershipRefusal::TooManyGroups { limit: GROUPS_MAX });
+    }
+    meta.membership.splits.get_or_insert_default().insert(at, Split::Planned);
+    Ok(())
+}
+
+fn end_split(meta: &mut Meta, at: ShardId) -> Result<(), MembershipRefusal> {
+    if meta.split_at(at) != Some(Split::Planned) {
+        return Err(MembershipRefusal::NoSuchSplit { shard: at });
+    }
+    meta.membership.splits.get_or_insert_default().insert(at, Split::Ended);
+    let placed = meta.placed(at).to_vec();
+    meta.placement.insert(at, placed);
     Ok(())
 }
 
@@ -650,7 +715,22 @@ fn recover(meta: &mut Meta, survivor: NodeId) -> Result<(), MembershipRefusal> {
     meta.membership.retired.retain(|(_, node), _| *node == survivor);
     meta.membership.stores.retain(|node, _| *node == survivor);
     meta.levels.supported.retain(|node, _| *node == survivor);
-    meta.placement = meta.shard_count.shards().map(|shard| (shard, vec![survivor])).collect();
+    meta.placement.values_mut().for_each(|placed| *placed = vec![survivor]);
+    Ok(())
+}
+
+/// Splits are forgotten: the survivor must found those groups empty of which it has no replica.
+fn regroup(meta: &mut Meta, groups: &BTreeMap<ShardId, u16>) -> Result<(), MembershipRefusal> {
+    let survivor = meta.members.keys().copied().next().filter(|_| meta.members.len() == 1);
+    let fits = groups.contains_key(&ShardId::FIRST)
+        && groups.keys().all(|first| first.number() < meta.shard_count.get());
+    let Some(survivor) = survivor.filter(|_| fits) else {
+        return Err(MembershipRefusal::GroupChanges { shard: ShardId::FIRST });
+    };
+    meta.placement = groups.keys().map(|first| (*first, vec![survivor])).collect();
+    let retired = groups.iter().filter(|(_, count)| **count > 0);
+    meta.membership.retired = retired.map(|(first, count)| ((*first, survivor), *count)).collect();
+    meta.membership.splits = None;
     Ok(())
 }
 

@@ -9,6 +9,7 @@ pub mod membership;
 pub mod moves;
 pub mod placement;
 mod refusal;
+pub mod splits;
 
 pub use change::{MetaChange, MetaEntry, apply, check_cluster_name};
 pub(crate) use cluster::is_legal_name;

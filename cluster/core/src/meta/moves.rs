@@ -19,14 +19,16 @@ const META_VOTERS_MIN: usize = 3;
 
 /// Moves that are needed and not yet planned.
 pub fn next(meta: &Meta) -> Vec<PlannedMove> {
-    if meta.membership.is_paused {
+    // Splits come first, so that less is copied. Only a node that is removed cannot wait for them.
+    let is_urgent = meta.members.keys().any(|node| meta.membership.is_leaving(*node));
+    if meta.membership.is_paused || meta.is_splitting() && !is_urgent {
         return Vec::new();
     }
     let today = under_way(meta);
     let tomorrow = target(meta, &today);
     let mut moves = Vec::new();
     for (shard, wanted) in &tomorrow {
-        if meta.membership.moves.contains_key(shard) {
+        if !meta.is_at_rest(*shard) {
             continue;
         }
         let placed = today.get(shard).map_or(&[][..], Vec::as_slice);
@@ -86,7 +88,7 @@ pub fn meta_voters(meta: &Meta, today: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
 /// The target placement, for replicas that are where `today` says.
 fn target(meta: &Meta, today: &Placement) -> Placement {
     let replicas = usize::from(meta.replication_factor);
-    placement::plan(meta.shard_count, replicas, &eligible(meta, replicas), today)
+    placement::plan(meta.placement.keys().copied(), replicas, &eligible(meta, replicas), today)
 }
 
 /// Members that may hold replicas. A drained one still does if there are too few others: a missing replica is worse than a drain

@@ -1,4 +1,4 @@
-//! Plans where the replicas of each shard live.
+//! Plans where the replicas of each group live. Here a shard stands for the group that begins with it.
 //!
 //! A pure planner: it takes members and today's placement and returns tomorrow's. It moves as few replicas as it can, because a
 //! move copies every record of the shard. It spreads replicas over zones first, then evenly over members, and preferred leaders
@@ -6,20 +6,20 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::ids::{NodeId, ShardCount, ShardId};
+use crate::ids::{NodeId, ShardId};
 use crate::meta::Member;
 
-/// The replicas of each shard; the first is where the leader should be.
+/// The replicas of each group, by its first shard; the first is where the leader should be.
 pub type Placement = BTreeMap<ShardId, Vec<NodeId>>;
 
-/// Plans where the replicas of every shard should be. The same input gives the same plan at every node.
+/// Plans where the replicas of these groups should be. The same input gives the same plan at every node.
 pub fn plan(
-    shards: ShardCount,
+    groups: impl IntoIterator<Item = ShardId>,
     replication_factor: usize,
     members: &BTreeMap<NodeId, Member>,
     today: &Placement,
 ) -> Placement {
-    let mut plan = Plan::keep(shards, replication_factor.min(members.len()), members, today);
+    let mut plan = Plan::keep(groups, replication_factor.min(members.len()), members, today);
     plan.fill();
     plan.spread_over_zones();
     plan.level_replicas();
@@ -40,7 +40,7 @@ struct Plan<'a> {
 impl<'a> Plan<'a> {
     /// Keeps today's replicas that are on members, up to the wanted number.
     fn keep(
-        shards: ShardCount,
+        groups: impl IntoIterator<Item = ShardId>,
         replicas: usize,
         members: &'a BTreeMap<NodeId, Member>,
         today: &Placement,
@@ -51,7 +51,7 @@ impl<'a> Plan<'a> {
             placement: Placement::new(),
             load: members.keys().map(|node| (*node, 0)).collect(),
         };
-        for shard in shards.shards() {
+        for shard in groups {
             plan.placement.insert(shard, Vec::new());
             for node in today.get(&shard).into_iter().flatten() {
                 let placed = &plan.placement[&shard];
@@ -221,6 +221,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::ids::ShardCount;
 
     fn members(zones: &[&str]) -> BTreeMap<NodeId, Member> {
         let member = |zone: &&str| Member {
@@ -231,8 +232,8 @@ mod tests {
         (1..).map(|n| NodeId::new(n, 0)).zip(zones.iter().map(member)).collect()
     }
 
-    fn count(shards: u32) -> ShardCount {
-        ShardCount::new(shards).expect("a legal count")
+    fn count(shards: u32) -> impl Iterator<Item = ShardId> {
+        ShardCount::new(shards).expect("a legal count").shards()
     }
 
     fn spread(counts: &BTreeMap<NodeId, usize>) -> usize {
@@ -307,7 +308,7 @@ mod tests {
     /// Any former placement of a shard, also with replicas on nodes that are gone or are listed twice.
     fn placements() -> impl Strategy<Value = Placement> {
         let nodes = prop::collection::vec((1_u32..9).prop_map(|n| NodeId::new(n, 0)), 0..5);
-        prop::collection::vec(nodes, 16).prop_map(|placed| count(16).shards().zip(placed).collect())
+        prop::collection::vec(nodes, 16).prop_map(|placed| count(16).zip(placed).collect())
     }
 
     proptest! {

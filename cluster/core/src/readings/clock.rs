@@ -99,24 +99,42 @@ impl Zone {
 ///
 /// This runs for every message, so it parses no JSON. It takes anything that looks like a plausible time for one.
 pub fn late_since(message: &[u8], received: LogTime) -> Option<LogTime> {
-    let is_of_time = |byte: &u8| {
-        byte.is_ascii_digit()
-            || matches!(byte, b'.' | b':' | b'+' | b'-' | b'T' | b'Z' | b'e' | b'E')
-    };
     let plausible = received.minus_ms(BEHIND_MS_MAX + 24 * HOUR_MS + ZONE_MS_MAX);
-    let (mut left, mut earliest) = (message, received);
-    while let Some(start) = left.iter().position(u8::is_ascii_digit) {
-        left = &left[start..];
-        let (word, rest) =
-            left.split_at(left.iter().position(|it| !is_of_time(it)).unwrap_or(left.len()));
-        left = rest;
-        if word.len() >= DATE_BYTES || word.iter().any(|byte| matches!(byte, b'e' | b'E')) {
-            let time = str::from_utf8(word).ok().and_then(earliest_meaning);
-            earliest =
-                time.filter(|time| *time >= plausible).map_or(earliest, |time| time.min(earliest));
-        }
-    }
+    let times = candidates(message).filter_map(|word| earliest_meaning(str::from_utf8(word).ok()?));
+    let earliest = times.filter(|time| *time >= plausible).min()?;
     (received.since_ms(earliest) > LATE_MS).then_some(earliest)
+}
+
+/// 1 for each byte that a time may have, and 0 for the others.
+const OF_TIME: [u8; 256] = {
+    let (mut table, mut left) = ([0; 256], b"0123456789.:+-TZeE".as_slice());
+    while let [byte, rest @ ..] = left {
+        table[*byte as usize] = 1;
+        left = rest;
+    }
+    table
+};
+
+/// The words that may be times: they begin with a digit, and are as long as a date or have an exponent.
+pub(super) fn candidates(mut left: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let of_time = |byte: u8| usize::from(OF_TIME[usize::from(byte)]);
+    let is_exponent = |byte: u8| byte | 0x20 == b'e';
+    let words = std::iter::from_fn(move || {
+        // The scan has no branch at the ends of short words, because the processor cannot predict those.
+        let (mut length, mut least) = (0, DATE_BYTES);
+        let last = left.iter().position(|byte| {
+            length = (length + 1) * of_time(*byte);
+            length >= std::mem::replace(&mut least, if is_exponent(*byte) { 3 } else { DATE_BYTES })
+        })?;
+        let end = last + left[last..].iter().take_while(|byte| of_time(**byte) == 1).count();
+        let word = &left[last + 1 - length..end];
+        left = &left[end..];
+        Some(word)
+    });
+    let words = words.filter_map(|word| word.get(word.iter().position(u8::is_ascii_digit)?..));
+    words.filter(move |word| {
+        word.len() >= DATE_BYTES || word[..word.len() - 1].iter().copied().any(is_exponent)
+    })
 }
 
 fn earliest_meaning(word: &str) -> Option<LogTime> {

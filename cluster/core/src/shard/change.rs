@@ -5,7 +5,7 @@
 use minicbor::{Decode, Encode};
 
 pub use crate::device::{Condition, DeviceSpec, Sender};
-use crate::ids::{DeviceId, LogTime};
+use crate::ids::{DeviceId, LogTime, ShardId};
 use crate::level::FeatureLevel;
 pub use crate::message::Thinning;
 pub use crate::operations::{DeviceChange, Done};
@@ -16,7 +16,23 @@ pub use crate::shard::payload::Message;
 pub use crate::shard::shard_operations::{DeadLetter, StreamChange};
 pub use crate::twin::TwinUpdate;
 
-/// One log entry of a shard: the changes that the proposer collected, and the leader's time stamp.
+/// One log entry of a group of shards. If it only changes the group's first shard, it has the bytes of a [`Batch`].
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+#[cbor(context_bound = "crate::encoding::Input")]
+pub struct GroupEntry {
+    #[n(0)]
+    pub at: LogTime,
+    #[n(1)]
+    pub changes: Vec<Change>,
+    /// The shards of the changes, in their order: each with the number of its changes.
+    #[n(2)]
+    pub shards: Option<Vec<(ShardId, u32)>>,
+    /// The shards from this one on become a group of their own. Such an entry has no changes.
+    #[n(3)]
+    pub split: Option<ShardId>,
+}
+
+/// The part of a log entry for one shard: the changes that the proposer collected, and the leader's time stamp.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 #[cbor(context_bound = "crate::encoding::Input")]
 pub struct Batch {

@@ -149,6 +149,21 @@ impl Part {
         self.check_size(&result)?; // a merge adds no key, value or level that neither side had
         Ok(result)
     }
+
+    /// The same in place. A refusal changes nothing.
+    fn merge(self, base: &mut Object, patch: &Object) -> Result<(), Refusal> {
+        let fits = |size: fn(&Object) -> usize, max| size(base) + size(patch) <= max;
+        // A result is never larger than both sides together, so only a part near its limit needs a copy to try the patch on.
+        if document::check_content(patch).is_ok()
+            && fits(document::size, self.bytes_max())
+            && fits(document::json_size, JSON_FACTOR * self.bytes_max())
+        {
+            document::merge(base, patch);
+        } else {
+            *base = self.merged(base, patch)?;
+        }
+        Ok(())
+    }
 }
 
 impl Twin {
@@ -191,7 +206,7 @@ impl Twin {
         let (tags, desired) = match mode {
             TwinUpdate::Merge => (
                 tags.map(|tags| Part::Tags.merged(&self.tags, tags)).transpose()?,
-                desired.map(|patch| self.desired.patched(Part::Desired, patch, at)).transpose()?,
+                desired.map(|patch| self.desired.patched(patch, at)).transpose()?,
             ),
             TwinUpdate::Replace => (
                 Some(Part::Tags.merged(&Object::new(), tags.unwrap_or(&Object::new()))?),
@@ -221,9 +236,11 @@ impl Twin {
         at: LogTime,
     ) -> Result<Version, Refusal> {
         self.reported.check_version(expected)?;
-        let (section, _) = self.reported.patched(Part::Reported, patch.clone(), at)?;
-        self.reported = section;
-        Ok(self.reported.version)
+        let Section { properties, version, metadata } = &mut self.reported;
+        Part::Reported.merge(properties, patch)?;
+        *version = version.next();
+        metadata.record(patch, at, *version);
+        Ok(*version)
     }
 }
 
@@ -263,9 +280,9 @@ impl Section {
         }
     }
 
-    /// The section after a merge, and the patch that was merged.
-    fn patched(&self, part: Part, patch: Object, at: LogTime) -> Result<(Self, Object), Refusal> {
-        let properties = part.merged(&self.properties, &patch)?;
+    /// The desired properties after a merge, and the patch that was merged.
+    fn patched(&self, patch: Object, at: LogTime) -> Result<(Self, Object), Refusal> {
+        let properties = Part::Desired.merged(&self.properties, &patch)?;
         let version = self.version.next();
         let mut metadata = self.metadata.clone();
         metadata.record(&patch, at, version);
@@ -297,13 +314,19 @@ impl Metadata {
         self.updated = at;
         self.updated_version = version;
         for (key, value) in patch {
-            let leaf = Self::leaf(at, version);
-            if let Value::Object(patch) = value {
-                self.members.entry(key.clone()).or_insert(leaf).record(patch, at, version);
-            } else if *value == Value::Null {
+            if *value == Value::Null {
                 self.members.remove(key);
+                continue;
+            }
+            // Most keys are known, and need no copy.
+            let member = match self.members.get_mut(key) {
+                Some(member) => member,
+                None => self.members.entry(key.clone()).or_insert(Self::leaf(at, version)),
+            };
+            if let Value::Object(patch) = value {
+                member.record(patch, at, version);
             } else {
-                self.members.insert(key.clone(), leaf);
+                *member = Self::leaf(at, version);
             }
         }
     }
@@ -402,6 +425,17 @@ mod tests {
         let before = twin.clone();
         twin.report(None, &part(2), LogTime::new(12)).expect_err("48 KB");
         assert_eq!(twin, before);
+        twin.report(None, &part(1), LogTime::new(13)).expect("it replaces as much as it adds");
+    }
+
+    #[test]
+    fn small_patches_cannot_add_up_to_more_json_than_the_limit() {
+        let mut twin = twin("{}");
+        let part = |key: &str| {
+            Object::from([(key.to_owned(), Value::Array(vec![Value::Array(Vec::new()); 25_000]))])
+        };
+        twin.report(None, &part("a"), LogTime::new(11)).expect("75 KB as JSON");
+        twin.report(None, &part("b"), LogTime::new(12)).expect_err("150 KB as JSON");
     }
 
     #[test]

@@ -14,6 +14,7 @@ use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::Etag;
 
 use crate::apply::definitions::Definitions;
+use crate::consumers::twins::Twins;
 
 /// The rules of the cluster, as a runner uses them.
 #[derive(Debug, Clone, Default)]
@@ -21,12 +22,14 @@ pub(crate) struct Rules {
     definitions: Vec<Arc<Definition>>,
     /// No rule may send commands or change twins.
     is_halted: bool,
+    /// The runners of all shards share them.
+    twins: Arc<Twins>,
 }
 
 impl Rules {
-    pub(crate) fn of(definitions: &Definitions) -> Self {
-        let all = |kind| definitions.all_of(kind);
-        Self { definitions: all(Kind::Rule), is_halted: !all(Kind::Halt).is_empty() }
+    pub(crate) fn update(&mut self, definitions: &Definitions) {
+        self.definitions = definitions.all_of(Kind::Rule);
+        self.is_halted = !definitions.all_of(Kind::Halt).is_empty();
     }
 
     /// Whether any rule is on.

@@ -41,7 +41,7 @@ pub(super) struct Reading<'s> {
     tail: StreamTail,
     shard: ShardId,
     engine: Engine,
-    twins: Twins,
+    twins: Arc<Twins>,
     /// Whether the feature level allows late alarms.
     pub(super) has_device_time: bool,
     /// The number of runs that are committed.
@@ -120,7 +120,7 @@ impl<'s> Reading<'s> {
             tail,
             shard,
             engine,
-            twins: Twins::default(),
+            twins: Arc::clone(&rules.twins),
             has_device_time: false,
             runs: progress.runs,
             next: next.min(live_from),

@@ -70,7 +70,7 @@ pub(super) fn node_id(number: u32) -> NodeId {
 
 /// An entry that changes nothing.
 pub(super) fn entry() -> Bytes {
-    encode_batch(LogTime::default(), [].iter())
+    encode_batch(LogTime::default(), ShardId::FIRST, std::iter::empty())
 }
 
 pub(super) fn shard(number: u32) -> GroupId {

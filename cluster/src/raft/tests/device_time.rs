@@ -121,7 +121,11 @@ impl Hub {
                 if let Some(seal) = next.expect("readable") {
                     let mut steps = seal.encode(&*storage).expect("encoded").steps;
                     steps.pop();
-                    assert!(steps.into_iter().all(|step| machine.seal(step).expect("written")));
+                    assert!(
+                        steps
+                            .into_iter()
+                            .all(|step| machine.seal(ShardId::FIRST, step).expect("written"))
+                    );
                 }
             }
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use drover_core::change::{Batch as Entries, Change, DeviceChange, Message};
-use drover_core::ids::{DeviceId, GroupId, LogTime};
+use drover_core::ids::{DeviceId, GroupId, LogTime, Span};
 use drover_core::mailbox::{Ack, Expiry, Limits, NewCommand};
 use openraft::storage::RaftStateMachine;
 
@@ -83,12 +83,12 @@ impl Storage for Counting {
         self.storage.write_fence_now(group, fence)
     }
 
-    fn export(&self, group: GroupId, chunk_bytes: usize) -> Result<Export, Error> {
-        self.storage.export(group, chunk_bytes)
+    fn export(&self, span: Span, chunk_bytes: usize) -> Result<Export, Error> {
+        self.storage.export(span, chunk_bytes)
     }
 
-    fn import(&self, group: GroupId) -> Result<Box<dyn Import>, Error> {
-        self.storage.import(group)
+    fn import(&self, span: Span) -> Result<Box<dyn Import>, Error> {
+        self.storage.import(span)
     }
 
     fn usage(&self) -> Result<Usage, Error> {

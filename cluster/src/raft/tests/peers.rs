@@ -86,7 +86,7 @@ impl End {
         tokio::spawn(async move {
             while let Some(incoming) = self.incoming.recv().await {
                 if let Incoming::Request { reply, .. } = incoming {
-                    reply.send(Bytes::from_static(b"!")).ok();
+                    reply.send(Bytes::from_static(b"!"));
                 }
             }
         });

@@ -180,7 +180,10 @@ impl Replica {
 
     fn put(&mut self, segment: Seal) {
         for step in segment.encode(&self.storage).expect("encoded").steps {
-            assert!(self.machine.seal(step).expect("written"), "nothing has changed it");
+            assert!(
+                self.machine.seal(ShardId::FIRST, step).expect("written"),
+                "nothing has changed it"
+            );
         }
     }
 
@@ -325,7 +328,7 @@ fn no_record_of_a_segment_is_written_after_another_has_taken_its_place() {
         late.expect("readable").expect("old enough").encode(&replica.storage).expect("encoded");
     replica.seal(100);
     for step in late.steps {
-        assert!(!replica.machine.seal(step).expect("readable"));
+        assert!(!replica.machine.seal(ShardId::FIRST, step).expect("readable"));
     }
 }
 

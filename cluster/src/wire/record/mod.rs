@@ -26,11 +26,27 @@ impl<T: Encode<Bytes> + for<'b> Decode<'b, Bytes>> Record for T {}
 
 /// Encodes into a buffer of exactly the right size.
 pub fn encode<T: Encode<Bytes> + ?Sized>(value: &T) -> Bytes {
-    let mut size = 0;
-    write(value, &mut |part| size += part.len());
+    // Most values fit here, and need only one pass.
+    let (mut short, mut size) = ([0_u8; 1024], 0_usize);
+    write(value, &mut |part| {
+        if let Some(room) = short.get_mut(size..size + part.len()) {
+            room.copy_from_slice(part);
+        }
+        size += part.len();
+    });
+    if let Some(bytes) = short.get(..size) {
+        return Bytes::copy_from_slice(bytes);
+    }
     let mut bytes = Vec::with_capacity(size);
     write(value, &mut |part| bytes.extend_from_slice(part));
     bytes.into()
+}
+
+/// The length of a value's encoding.
+pub(crate) fn size<T: Encode<Bytes>>(value: &T) -> usize {
+    let mut size = 0;
+    write(value, &mut |part| size += part.len());
+    size
 }
 
 /// Decodes a value, and ignores fields that a newer build has added.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use drover_core::alarm::Alarms;
 use drover_core::broker::{Retained, Usage};
-use drover_core::change::{Batch, Change, DeadLetter};
+use drover_core::change::{Batch, Change, DeadLetter, GroupEntry};
 use drover_core::cluster_time::Checkpoint;
 use drover_core::definitions::Definition;
 use drover_core::device::Device;
@@ -123,6 +123,9 @@ fn the_pinned_bytes_of_every_record_keep_their_meaning() {
     let mut samples = Samples { pins: Pins::read("pinned_bytes.txt"), missing: Vec::new() };
     samples.check::<Change>("change", drawn(1500, testing::change()));
     samples.check::<Batch>("batch", [tests::patch_batch(tests::nested(1))]);
+    let (shards, split) = (Some(vec![(ShardId::FIRST, 0)]), Some(ShardId::FIRST));
+    samples
+        .check("entry", [GroupEntry { at: LogTime::new(1), changes: Vec::new(), shards, split }]);
     samples.check::<Device>("device", drawn(100, testing::device()));
     samples.check::<Twin>("twin", drawn(50, testing::twin()));
     samples.check::<Event>("event", drawn(300, testing::event()));

@@ -19,6 +19,7 @@ use drover_core::membership::{
 use drover_core::message::Sources;
 use drover_core::meta::{Member, Meta, MetaChange, MetaEntry};
 use drover_core::operations::{Telemetry, Update, UpdateTwin};
+use drover_core::splits::Split;
 use drover_core::twin::Metadata;
 use drover_proto::record;
 use proptest::prelude::*;
@@ -142,6 +143,7 @@ fn membership() -> Membership {
         removed: BTreeSet::from([node(9)]),
         moves: BTreeMap::from([(shard(), moved(Some(1), Some(6))), (other, moved(None, None))]),
         is_paused: true,
+        splits: Some(BTreeMap::from([(shard(), Split::Ended), (other, Split::Planned)])),
         retired: BTreeMap::from([((shard(), node(3)), 2)]),
         stores: BTreeMap::from([(node(1), StoreId::new(u64::MAX)), (node(2), StoreId::new(2))]),
     }
@@ -182,6 +184,9 @@ fn membership_changes() -> Vec<MembershipChange> {
         MembershipChange::CancelMoves,
         MembershipChange::Rebuild { shard: shard(), replica: ReplicaId::new(node, 2) },
         MembershipChange::Recover { survivor: node },
+        MembershipChange::PlanSplit { at: shard() },
+        MembershipChange::EndSplit { at: shard() },
+        MembershipChange::Regroup { groups: [(shard(), 2)].into() },
     ]
 }
 

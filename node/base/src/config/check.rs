@@ -182,7 +182,7 @@ impl Config {
     }
 
     fn cluster_problems(&self) -> Vec<String> {
-        let Cluster { nodes, shards, .. } = &self.cluster;
+        let Cluster { nodes, shards, groups, .. } = &self.cluster;
         let checks = [
             (
                 self.is_self_forming() && !self.peers.is_empty(),
@@ -194,6 +194,10 @@ impl Config {
             ),
             (nodes.len() > PEERS_MAX, "cluster.nodes is too long: list at most 64 nodes"),
             (ShardCount::new(*shards).is_none(), "cluster.shards must be between 1 and 4096"),
+            (
+                !(1..=(*shards).max(1)).contains(groups),
+                "cluster.groups must be between 1 and cluster.shards",
+            ),
         ];
         checks.into_iter().filter(|(fails, _)| *fails).map(|(_, text)| text.to_owned()).collect()
     }

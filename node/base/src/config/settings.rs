@@ -57,9 +57,10 @@ settings! {
         /// same list, and the same secret in the variable `DROVER_CLUSTER_SECRET`. If empty, the node founds a cluster
         /// alone.
         nodes: Vec<String> = Vec::new(),
-        /// Number of shards of a cluster that forms by itself. It cannot be changed later: use two for each node that
-        /// the cluster will have.
-        shards: u32 = 6,
+        /// Number of shards of a cluster that forms by itself. It cannot be changed later.
+        shards: u32 = 32,
+        /// Number of Raft groups that hold those shards at first. Groups split by themselves as nodes join and load grows.
+        groups: u32 = 1,
         /// File outside the data folder to which a self-forming node copies the cluster's CA certificate, readable by
         /// all users. While it exists, the node founds no new cluster.
         ca_file: PathBuf = PathBuf::new(),
@@ -167,7 +168,8 @@ settings! {
         /// Total size of the requests in progress at this node. It limits the memory that a flood of large messages can
         /// take.
         request_bytes: ByteSize = ByteSize::kib(256 * 1024),
-        /// Requests in progress for one shard. The default is about what a shard can handle in one second.
+        /// Requests in progress for one Raft group; its shards share them. The default is about what a group can
+        /// handle in one second.
         requests_per_shard: u32 = 16_384,
         /// Requests in progress for one device, so that it leaves room for the other devices of its shard.
         requests_per_device: u32 = 256,
@@ -350,6 +352,9 @@ settings! {
         /// Bytes per second that this node sends in snapshots, all together: for moves of replicas, for followers that
         /// fell behind, for backups. 0: no limit.
         snapshot_rate: ByteSize = ByteSize::kib(16 * 1024),
+        /// A group that writes more bytes per second to its log for a minute is split, up to four groups for each node.
+        /// 0: load splits no group.
+        split_rate: ByteSize = ByteSize::kib(16 * 1024),
     }
 
     log: Log {

@@ -1,6 +1,7 @@
 //! `drover cluster backup create`: copies each group of a running cluster and its firmware into objects, then writes the manifest.
 //!
-//! If a copy breaks off, because its leader was lost, it starts again and overwrites its objects.
+//! If a copy breaks off, because its leader was lost, it starts again and overwrites its objects. Groups may split meanwhile: each copy
+//! says which shards it has, and the next group begins behind them.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use drover_base::clock::{self, timestamp};
 use drover_core::ids::LogTime;
 use drover_core::level::FeatureLevel;
 use drover_proto::admin::copy_group_response::Part;
-use drover_proto::admin::{Artifact, ClusterStatus, CopyGroupRequest};
+use drover_proto::admin::{Artifact, ClusterStatus, CopyGroupRequest, GroupMoment};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use rand::RngCore as _;
 use tonic::Code;
@@ -19,7 +20,7 @@ use super::objects::Writer;
 use super::progress::Progress;
 use super::target::Target;
 use crate::client::Client;
-use crate::{Failure, json};
+use crate::{Failure, groups, json};
 
 /// Groups that are copied at the same time. Each keeps an object in memory here, and a snapshot at its leader.
 const TOGETHER: usize = 4;
@@ -63,11 +64,14 @@ async fn write(
     progress: &Progress,
 ) -> Result<Manifest, Failure> {
     let shards = status.shards.iter().filter(|shard| shard.shard.is_some()).count() as u32;
-    progress.expect(shards as usize + 1);
-    let groups = std::iter::once(None).chain((0..shards).map(Some));
-    let copies = groups.map(|shard| copy_until_done(client, target, shard, progress));
-    let (groups, named): (Vec<Group>, Vec<Named>) =
-        stream::iter(copies).buffered(TOGETHER).try_collect().await?;
+    let firsts: Vec<Option<u32>> = groups::of(&status).map(|group| group.first.shard).collect();
+    progress.expect(firsts.len());
+    let ends = firsts.iter().flatten().copied().chain([shards]);
+    let walks = firsts.iter().zip(ends).map(|(first, end)| {
+        walk(*first, end, move |shard| copy_until_done(client, target, shard, progress))
+    });
+    let copies: Vec<_> = stream::iter(walks).buffered(TOGETHER).try_concat().await?;
+    let (groups, named): (Vec<Group>, Vec<Named>) = copies.into_iter().unzip();
     // Firmware that was deleted since the meta group was copied stays readable for `firmware.grace`.
     let mut artifacts = Vec::new();
     for artifact in named.iter().flat_map(BTreeMap::values) {
@@ -86,8 +90,26 @@ async fn write(
         groups,
         artifacts,
     };
+    manifest.check().map_err(Failure::Failed)?;
     manifest::write(target, &manifest).await?;
     Ok(manifest)
+}
+
+/// Copies a group, and the groups that have split from it, up to the shard `end`.
+async fn walk<F: Future<Output = Result<(Group, Named), Failure>>>(
+    mut first: Option<u32>,
+    end: u32,
+    copy: impl Fn(Option<u32>) -> F,
+) -> Result<Vec<(Group, Named)>, Failure> {
+    let mut copies = Vec::new();
+    loop {
+        let (group, named) = copy(first).await?;
+        first = group.after().filter(|next| *next < end);
+        copies.push((group, named));
+        if first.is_none() {
+            return Ok(copies);
+        }
+    }
 }
 
 async fn copy_until_done(
@@ -123,17 +145,19 @@ async fn copy(
 ) -> Result<(Group, Named), Failure> {
     let mut parts = client.stream(CopyGroupRequest { shard }).await?;
     let mut writer = Writer::new(target, shard, progress);
-    let (mut term, mut index, mut named) = (0, 0, Named::new());
+    let (mut moment, mut named) = (GroupMoment::default(), Named::new());
     while let Some(response) = parts.message().await? {
         match response.part {
-            Some(Part::Moment(moment)) => (term, index) = (moment.term, moment.index),
+            Some(Part::Moment(sent)) => moment = sent,
             Some(Part::Records(records)) => writer.add(&records).await?,
             Some(Part::Artifact(artifact)) => drop(named.insert(artifact.sha256.clone(), artifact)),
             None => {}
         }
     }
-    let records = writer.records;
-    Ok((Group { shard, term, index, records, objects: writer.finish().await? }, named))
+    let GroupMoment { term, index, shard_count } = moment;
+    let (further_shards, records) = (shard_count.saturating_sub(1), writer.records);
+    let objects = writer.finish().await?;
+    Ok((Group { shard, further_shards, term, index, records, objects }, named))
 }
 
 fn unfinished(target: &Target, failure: Failure) -> Failure {
@@ -145,4 +169,25 @@ fn unfinished(target: &Target, failure: Failure) -> Failure {
 
 fn now() -> String {
     json::time_text(&timestamp(LogTime::new(clock::unix_ms())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn groups_that_have_split_off_since_the_status_are_copied_too() {
+        let copy = |shard: Option<u32>| {
+            let objects = Vec::new();
+            let group = Group { shard, further_shards: 3, term: 1, index: 1, records: 0, objects };
+            std::future::ready(Ok((group, Named::new())))
+        };
+        for (first, end, expected) in
+            [(None, 0, vec![None]), (Some(4), 16, vec![Some(4), Some(8), Some(12)])]
+        {
+            let copies = walk(first, end, copy).await.expect("copies");
+            let firsts: Vec<_> = copies.iter().map(|(group, _)| group.shard).collect();
+            assert_eq!(firsts, expected);
+        }
+    }
 }

@@ -3,8 +3,6 @@
 //! It is written last, just after its own checksum. A backup without a manifest was not finished; if the manifest does
 //! not match its checksum, the backup is refused. Both are text files, and `sha256sum --check` can read the checksum.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -33,7 +31,7 @@ pub struct Manifest {
     pub(super) began: String,
     pub(super) ended: String,
     pub(super) shards: u32,
-    /// The meta group, then each shard.
+    /// The meta group, then the groups of shards. Each shard is in one of them.
     pub(super) groups: Vec<Group>,
     /// The images and deltas that the meta group names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -49,8 +47,11 @@ pub(super) struct Artifact {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Group {
-    /// `None` for the meta group.
+    /// Its first shard; `None` for the meta group.
     pub(super) shard: Option<u32>,
+    /// How many further shards it holds.
+    #[serde(default)]
+    pub(super) further_shards: u32,
     /// The last log entry that the copy contains.
     pub(super) term: u64,
     pub(super) index: u64,
@@ -63,6 +64,13 @@ pub(super) struct Object {
     pub(super) name: String,
     pub(super) bytes: u64,
     pub(super) sha256: String,
+}
+
+impl Group {
+    /// The shard behind its last one.
+    pub(super) fn after(&self) -> Option<u32> {
+        self.shard?.checked_add(self.further_shards)?.checked_add(1)
+    }
 }
 
 impl Manifest {
@@ -86,8 +94,25 @@ impl Manifest {
         self.artifacts.iter().flat_map(|artifact| &artifact.objects)
     }
 
+    /// The first shard of each group, ascending.
+    pub(super) fn first_shards(&self) -> Vec<u32> {
+        let mut firsts: Vec<u32> = self.groups.iter().filter_map(|group| group.shard).collect();
+        firsts.sort_unstable();
+        firsts
+    }
+
+    /// Whether the meta group is there once, and each shard in exactly one group.
+    fn is_complete(&self) -> bool {
+        let mut groups: Vec<&Group> = self.groups.iter().collect();
+        groups.sort_by_key(|group| group.shard);
+        let Some((meta, groups)) = groups.split_first() else { return false };
+        let follows =
+            |next: u32, group: &&Group| group.after().filter(|_| group.shard == Some(next));
+        meta.shard.is_none() && groups.iter().try_fold(0, follows) == Some(self.shards)
+    }
+
     /// Checks that all groups are there, and that every object has the name that [`object_name`] gives it.
-    fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), String> {
         if self.format > FORMAT {
             let (format, drover) = (self.format, &self.drover);
             return Err(format!(
@@ -104,10 +129,7 @@ impl Manifest {
         if !SHARDS.contains(&self.shards) {
             return Err(format!("it has an impossible number of shards: {}", self.shards));
         }
-        let named: BTreeSet<_> = self.groups.iter().map(|group| group.shard).collect();
-        let expected: BTreeSet<_> =
-            std::iter::once(None).chain((0..self.shards).map(Some)).collect();
-        if named != expected || self.groups.len() != expected.len() {
+        if !self.is_complete() {
             return Err(format!("its groups are not the meta group and {} shards", self.shards));
         }
         for group in &self.groups {
@@ -176,6 +198,7 @@ mod tests {
     fn manifest(shards: u32) -> Manifest {
         let group = |shard| Group {
             shard,
+            further_shards: 0,
             term: 1,
             index: 7,
             records: 2,
@@ -203,6 +226,10 @@ mod tests {
         let mut short = manifest(4);
         short.groups.pop();
         assert!(short.check().is_err());
+        short.groups[3].further_shards = 1;
+        assert_eq!((short.check(), short.first_shards()), (Ok(()), vec![0, 1, 2]));
+        short.groups[1].further_shards = 1;
+        assert!(short.check().is_err(), "shard 1 is in two groups");
         let mut outside = manifest(4);
         outside.groups[1].objects[0].name = "../../etc/passwd".to_owned();
         assert!(outside.check().is_err());

@@ -147,7 +147,8 @@ mod tests {
         let records = writer.records;
         let objects = writer.finish().await.expect("room");
         assert_eq!(objects.len(), 2, "two messages make an object, the third another one");
-        let group = Group { shard: Some(5), term: 1, index: 1, records, objects };
+        let group =
+            Group { shard: Some(5), further_shards: 0, term: 1, index: 1, records, objects };
         assert_eq!(read_all(&target, &group).await.as_deref(), Ok(&messages[..]));
 
         let second = folder.path().join("shard-0005/000001");

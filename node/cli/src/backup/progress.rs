@@ -37,6 +37,7 @@ impl Progress {
         let mib = self.bytes.load(Ordering::Relaxed) >> 20;
         let (done, groups) = (&self.groups_done, &self.groups);
         let [done, groups] = [done, groups].map(|count| count.load(Ordering::Relaxed));
-        format!("{done} of {groups} groups, {mib} MiB")
+        // Groups may split during a backup.
+        format!("{done} of {} groups, {mib} MiB", groups.max(done))
     }
 }

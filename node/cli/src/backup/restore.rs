@@ -20,7 +20,7 @@ use super::target::Target;
 use crate::Failure;
 use crate::client::Client;
 
-/// Shards that are restored at the same time. Each keeps an object in memory.
+/// Groups that are restored at the same time. Each keeps an object in memory.
 const TOGETHER: usize = 4;
 /// Messages that may wait for the connection.
 const AHEAD: usize = 4;
@@ -47,6 +47,7 @@ pub(super) async fn restore(
         backup: manifest.backup.clone(),
         members: plan.members,
         replication_factor: plan.replicas,
+        groups: manifest.first_shards(),
         meta: read_all(target, meta, progress).await?,
     };
     let begun = client.call(request).await?;
@@ -56,7 +57,7 @@ pub(super) async fn restore(
     Ok(begun.cluster_id)
 }
 
-/// Restores all shards and artifacts, then lets the cluster serve.
+/// Restores all groups and artifacts, then lets the cluster serve.
 async fn fill(
     client: &Client,
     target: &Target,
@@ -100,7 +101,7 @@ async fn read_all(
 }
 
 /// The answer comes when the records are durable. If the backup cannot be read to its end, the call is cancelled before
-/// the end marker is sent, and the shard takes over none of the records.
+/// the end marker is sent, and the group takes over none of the records.
 async fn restore_shard(client: &Client, shard: u32, reader: Reader<'_>) -> Result<(), Failure> {
     let (sender, requests) = mpsc::channel(AHEAD);
     let mut backups = client.backups();
@@ -113,7 +114,7 @@ async fn restore_shard(client: &Client, shard: u32, reader: Reader<'_>) -> Resul
     let answered = std::pin::pin!(answered);
     let sent = std::pin::pin!(send(shard, reader, sender));
     match futures::future::select(answered, sent).await {
-        // The shard may answer before all was sent: it is restored already, or it refuses.
+        // The group may answer before all was sent: it is restored already, or it refuses.
         futures::future::Either::Left((answer, _)) => answer,
         futures::future::Either::Right((sent, answered)) => {
             sent?;

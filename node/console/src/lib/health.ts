@@ -15,14 +15,30 @@ export const number = (node: NodeStatus): number => node.member?.number ?? 0;
 /** The shards of devices; the meta group has no number. */
 export const shardsOf = (status: ClusterStatus): ShardStatus[] => status.shards.filter(({ shard }) => shard !== undefined);
 
+/** The row that stands for a shard's Raft group: it has the load, and moves name it. Older nodes have a group for each shard. */
+export const firstOf = ({ group, shard }: ShardStatus): number | undefined => group ?? shard;
+
+/** One row for each Raft group, the meta group included. */
+const groupsOf = (status: ClusterStatus): ShardStatus[] => status.shards.filter((row) => firstOf(row) === row.shard);
+
+/** The shards of a row's group, such as "0 to 31". */
+export function spanOf(row: ShardStatus, all: ShardStatus[]): string {
+  const first = firstOf(row), last = all.filter((other) => firstOf(other) === first).at(-1)?.shard;
+  return first === undefined ? 'meta' : last === first ? String(first) : `${first} to ${last}`;
+}
+const groupName = (row: ShardStatus, status: ClusterStatus): string => {
+  const span = spanOf(row, status.shards);
+  return `${span.includes(' ') ? 'shards' : 'shard'} ${span}`;
+};
+
 export function health(status: ClusterStatus): Health {
   const silent = status.nodes.filter(({ reachable }) => !reachable).map(number);
   const headless = status.shards.filter(({ leader }) => leader === undefined);
-  const broken = status.shards.flatMap(({ shard, replicas }) => replicas.filter(({ problem }) => problem).map(({ node, problem }) => `Node ${node}, shard ${shard ?? 'meta'}: ${problem}`));
+  const broken = groupsOf(status).flatMap((row) => row.replicas.filter(({ problem }) => problem).map(({ node, problem }) => `Node ${node}, ${groupName(row, status)}: ${problem}`));
   const problems = [...status.nodes.flatMap((node) => node.problems.map((problem) => `Node ${number(node)}: ${problem}`)), ...broken];
   if (status.restoring) return { answer: 'The cluster is being restored from a backup.', detail: 'It serves no devices until every shard is restored.', isWell: false };
   if (headless.length) {
-    const which = list(headless.map(({ shard }) => (shard === undefined ? 'meta' : String(shard))), 6);
+    const which = list([...new Set(headless.map((row) => spanOf(row, status.shards)))], 6);
     const answer = `${headless.length === 1 ? 'Shard' : 'Shards'} ${which} cannot accept writes without a leader.`;
     return { answer, detail: silent.length ? `${names(silent)} ${verb(silent.length, 'is', 'are')} unreachable.` : 'An election takes about a second.', isWell: false };
   }
@@ -50,9 +66,10 @@ function tolerance(status: ClusterStatus): string {
 /** What the cluster is doing: moves, drains, replicas that are behind. */
 function activity(status: ClusterStatus): string {
   const leaving = status.nodes.filter(({ state }) => state === MemberState.DRAINED || state === MemberState.REMOVED).map(number);
-  const behind = status.shards.flatMap(({ shard, replicas }) => replicas.filter(({ lag }) => Number(lag ?? 0) > 1_000).map(({ node, lag }) => `Node ${node} is ${count(lag ?? 0)} entries behind in shard ${shard ?? 'meta'}.`));
+  const behind = groupsOf(status).flatMap((row) => row.replicas.filter(({ lag }) => Number(lag ?? 0) > 1_000).map(({ node, lag }) => `Node ${node} is ${count(lag ?? 0)} entries behind in ${groupName(row, status)}.`));
   const said = [
     status.moves.length && `${counted(status.moves.length, 'replica')} ${verb(status.moves.length, 'is', 'are')} moving to another node.`,
+    status.splits.length && 'A group of shards is being split.',
     status.movesPaused && 'Moves are paused.',
     leaving.length && `${names(leaving)} ${verb(leaving.length, 'is', 'are')} draining.`,
     behind[0],

@@ -1,7 +1,7 @@
 <!-- For whoever is on call: nodes as rows, shards as columns, leaders filled. -->
 <script lang="ts">
   import { MemberState, type ClusterStatus, type RetentionStatus } from '../gen/drover/admin/v1/cluster_pb';
-  import { health, number, shardsOf } from '../lib/health';
+  import { firstOf, health, number, shardsOf } from '../lib/health';
   import { hub, reason } from '../lib/hub.svelte';
   import { live } from '../lib/live.svelte';
   import { loaded } from '../lib/loaded.svelte';
@@ -63,7 +63,7 @@
 </script>
 
 <Head answer={well?.answer ?? (asked.error ? 'The hub is unreachable.' : '')}>
-  {#snippet detail()}{well?.detail || (status ? `${counted(nodes.length, 'node')}, ${counted(shards.length, 'shard')}, ${counted(Number(status.deviceCount), 'device')}.` : '')}{/snippet}
+  {#snippet detail()}{well?.detail || (status ? `${counted(nodes.length, 'node')}, ${counted(shards.length, 'shard')} in ${counted(new Set(shards.map(firstOf)).size, 'group')}, ${counted(Number(status.deviceCount), 'device')}.` : '')}{/snippet}
   {#snippet actions()}
     <Act needs="cluster-admin" press={() => act(() => (status?.movesPaused ? hub.members.resumeMoves({}) : hub.members.pauseMoves({})))}>{status?.movesPaused ? 'Resume moves' : 'Pause moves'}</Act>
     <Act needs="cluster-admin" press={() => (isAdding = !isAdding)}>Add a node</Act>
@@ -100,7 +100,7 @@
         {/each}</tbody>
       </table></div>
     </section>
-    {#if shard}<Shard {shard} moves={status.moves} act={act} />{/if}
+    {#if shard}<Shard {shard} {shards} moves={status.moves} act={act} />{/if}
   </div>
   <p class="dim foot">{status.name && `${status.name}, `}cluster {status.clusterId}. Feature level {status.activeLevel}{status.upgradeHeld ? ', upgrade on hold' : ''}. The fullest disk has {bytes(Math.min(...nodes.filter(({ reachable }) => reachable).map(({ diskFreeBytes }) => Number(diskFreeBytes))))} free.</p>
 {/if}

@@ -1,17 +1,20 @@
-<!-- One shard in detail: its replicas, and a replica on its way to another node. -->
+<!-- One shard in detail: the replicas of its group, and a replica on its way to another node. -->
 <script lang="ts">
   import type { MoveStatus, ShardStatus } from '../gen/drover/admin/v1/cluster_pb';
+  import { firstOf, spanOf } from '../lib/health';
   import { hub } from '../lib/hub.svelte';
   import { bytes, count, counted } from '../lib/text';
   import Act from './Act.svelte';
 
-  let { shard, moves, act }: { shard: ShardStatus; moves: MoveStatus[]; act: (run: () => Promise<unknown>) => Promise<void> } = $props();
-  const mine = $derived(moves.filter((move) => move.shard === shard.shard));
+  let { shard, shards, moves, act }: { shard: ShardStatus; shards: ShardStatus[]; moves: MoveStatus[]; act: (run: () => Promise<unknown>) => Promise<void> } = $props();
+  const mine = $derived(moves.filter((move) => move.shard === firstOf(shard)));
+  const group = $derived(shards.filter((other) => firstOf(other) === firstOf(shard)));
   const part = ({ matchedIndex, lastIndex }: MoveStatus) => Math.min(1, Number(matchedIndex ?? 0) / Math.max(1, Number(lastIndex ?? 0)));
 </script>
 
 <section>
-  <div class="row"><h2 class="grow">Shard {shard.shard}</h2><span class="dim">{counted(Number(shard.deviceCount), 'device')}, {bytes(shard.load)}/s</span></div>
+  <div class="row"><h2 class="grow">Shard {shard.shard}</h2><span class="dim">{counted(Number(shard.deviceCount), 'device')}</span></div>
+  <div class="row dim"><span class="grow">{group.length > 1 ? `Shards ${spanOf(shard, shards)} share these replicas` : 'It has its own replicas'}</span><span>{bytes(group[0]?.load ?? 0)}/s</span></div>
   <table>
     <thead><tr><th>Replica</th><th><span class="hide">Role</span></th><th class="num">Log index</th><th class="num">Lag</th></tr></thead>
     <tbody>{#each shard.replicas as { node, matchedIndex, lag, problem } (node)}

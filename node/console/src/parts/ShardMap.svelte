@@ -1,7 +1,7 @@
-<!-- Which node holds and leads which shard. With many shards, columns become thin, and those with trouble stay wide. -->
+<!-- Which node holds and leads which shard. A bar of writes spans the shards of one Raft group. With many shards, columns become thin, and those with trouble stay wide. -->
 <script lang="ts">
   import type { MoveStatus, NodeStatus, ShardStatus } from '../gen/drover/admin/v1/cluster_pb';
-  import { number } from '../lib/health';
+  import { firstOf, number } from '../lib/health';
   import { bytes, count } from '../lib/text';
 
   interface Props {
@@ -33,6 +33,11 @@
     });
   });
   const total = $derived(columns.reduce((sum, { size }) => sum + size, 0));
+  /** The left edge and the width of each group's columns. */
+  const groups = $derived(columns.filter(({ shard }) => firstOf(shard) === shard.shard).map(({ shard, x, size, id }, i, all) => {
+    const left = x - size / 2, next = all[i + 1];
+    return { id, left, size: (next ? next.x - next.size / 2 : total) - left, tall: Math.max(2, (Number(shard.load) / most) * 44) };
+  }));
   const behind = (lag: bigint | undefined) => Number(lag ?? 0) > BEHIND;
 </script>
 
@@ -61,21 +66,24 @@
         {@const held = shard.replicas.map(({ node }) => y(node))}
         <g role="button" tabindex={size > 10 ? 0 : -1} class:chosen={id === chosen} aria-pressed={id === chosen} aria-label="Shard {id}, {shard.leader === undefined ? 'no leader' : `led by node ${shard.leader}`}"
           onclick={() => choose(id)} onkeydown={(event) => (event.key === 'Enter' || event.key === ' ') && (event.preventDefault(), choose(id))}>
-          <title>Shard {id}: {shard.leader === undefined ? 'no leader' : `node ${shard.leader} leads`}, {bytes(shard.load)}/s</title>
+          <title>Shard {id}: {shard.leader === undefined ? 'no leader' : `node ${shard.leader} leads`}</title>
           <rect class="hit" x={x - size / 2} width={size} height={height - 2} rx="5" />
-          <rect class="writes" x={x - Math.min(5, size / 2 - 0.5)} width={Math.min(10, size - 1)} y={52 - (Number(shard.load) / most) * 44} height={Math.max(1, (Number(shard.load) / most) * 44)} />
           {#if held.length}<path class="link" d="M{x} {Math.min(...held)}V{Math.max(...held)}" />{/if}
           {#if size > 10}
             {#each shard.replicas as { node, lag, problem } (node)}
               <circle cx={x} cy={y(node)} r={node === shard.leader ? 7 : behind(lag) || problem || !isUp.get(node) ? 7 : 4.5} class={node === shard.leader ? 'leads' : behind(lag) || problem || !isUp.get(node) ? 'behind' : 'follows'} />
             {/each}
-            {#each moves.filter((move) => move.shard === id) as move (move.to)}
+            {#each moves.filter((move) => move.shard === firstOf(shard)) as move (move.to)}
               {#if move.from !== undefined}<path class="move" d="M{x} {y(move.from)}V{y(move.to)}" />{/if}
               <circle cx={x} cy={y(move.to)} r="6" class="copying" />
             {/each}
             <text {x} y={height - 10} text-anchor="middle">{id}</text>
           {:else if shard.leader !== undefined}<rect class="dot" x={x - 1} width="2" y={y(shard.leader) - 5} height="10" />{/if}
         </g>
+      {/each}
+      {#each groups as { id, left, size, tall } (id)}
+        {@const gap = Math.min(6, size / 6)}
+        <rect class="writes" x={left + gap} width={size - 2 * gap} y={52 - tall} height={tall} />
       {/each}
     </svg>
   </div>
@@ -105,8 +113,8 @@
   .behind { fill: var(--panel); stroke: var(--ink); stroke-dasharray: 2.5 2; }
   .copying { fill: var(--panel); stroke: var(--accent); }
   .move { stroke: var(--accent); stroke-dasharray: 2 3; }
-  .writes { fill: var(--heard); }
-  .chosen .writes, .dot { fill: var(--accent); }
+  .writes { fill: var(--heard); pointer-events: none; }
+  .dot { fill: var(--accent); }
   text { fill: var(--ink3); }
   .chosen text { fill: var(--ink); }
   @media (max-width: 900px) { .map { grid-template-columns: minmax(0, 1fr); } .nodes { padding-top: 48px; } .node { grid-template-columns: 56px minmax(0, 1fr) 44px 56px 60px; } }

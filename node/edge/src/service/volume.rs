@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 /// The volume is estimated from this many shards if there are more: devices are spread evenly over them.
 const SHARDS_MAX: usize = 64;
 /// Shards that are asked at the same time.
-const CONCURRENCY: usize = 8;
+const CONCURRENCY: usize = 32;
 /// A bucket counts as over this long after its end, so that log times of all shards have passed it.
 const SETTLED_MS: u64 = 10_000;
 /// Buckets that are kept: one needs about 50 bytes.

@@ -40,6 +40,7 @@ pub(crate) fn restoration(request: BeginRestoreRequest) -> Result<Restoration, I
         backup: request.backup,
         members: cluster::members(request.members)?,
         replication_factor: (factor > 0).then_some(factor),
+        groups: request.groups,
         meta: request.meta.into_iter().map(chunk).collect::<Result<_, _>>()?,
     })
 }

@@ -1,6 +1,6 @@
 //! Converts members, policies and the cluster's status between protobuf and typed values.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drover_base::credentials::keys::key_text;
 use drover_cluster::hub::initial::Initialization;
@@ -15,9 +15,6 @@ use drover_proto::admin;
 use super::devices::key;
 use crate::status::Invalid;
 
-/// One shard keeps a core busy, and a second lets leaders be spread evenly. More shards would only make the batches
-/// that share an fsync smaller.
-const SHARDS_PER_NODE: u32 = 2;
 /// With three replicas, any one node can be lost.
 const REPLICATION_FACTOR_DEFAULT: u8 = 3;
 const MEMBERS_MAX: usize = 1_000;
@@ -26,17 +23,21 @@ const DAY_MS: f64 = 86_400_000.0;
 pub(crate) fn initialization(request: admin::InitializeRequest) -> Result<Initialization, Invalid> {
     let members = members(request.members)?;
     let shard_count = match request.shard_count {
-        0 => (members.len() as u32 * SHARDS_PER_NODE).min(ShardCount::MAX),
+        0 => ShardCount::DEFAULT.get(),
         count => ShardCount::new(count)
             .map(ShardCount::get)
             .ok_or_else(|| Invalid::new("shard_count", "1 to 4096 shards are possible"))?,
     };
+    if request.groups > shard_count {
+        return Err(Invalid::new("groups", "there cannot be more groups than shards"));
+    }
+    let groups = Some(request.groups).filter(|groups| *groups > 0);
     let replication_factor = replication_factor(request.replication_factor)?;
     let owner_key = match request.owner_key.as_str() {
         "" => None,
         given => Some(key("owner_key", given, None)?),
     };
-    Ok(Initialization { members, shard_count, replication_factor, owner_key })
+    Ok(Initialization { members, shard_count, groups, replication_factor, owner_key })
 }
 
 /// Checks the members of a new cluster.
@@ -154,15 +155,24 @@ pub(crate) fn status(status: &ClusterStatus) -> admin::ClusterStatus {
         upgrade_held: status.meta.levels.is_held,
         replication_factor: status.meta.replication_factor.into(),
         retention: retention(&status.shards),
+        splits: status.meta.planned_splits().map(ShardId::number).collect(),
     }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the numbers of days are estimates")]
 fn retention(shards: &[ShardStatus]) -> Option<admin::RetentionStatus> {
     let all = || shards.iter().filter_map(|shard| shard.occupancy);
-    let days_that_fit = all().filter_map(|shard| {
-        Some(shard.bytes_max? as f64 / shard.bytes_per_day.filter(|bytes| *bytes > 0)? as f64)
-    });
+    // Shards that use each other's room fill it together.
+    let mut pools = BTreeMap::<_, (f64, f64)>::new();
+    for (row, it) in shards.iter().filter_map(|row| Some((row, row.occupancy?))) {
+        let Some(bytes_max) = it.bytes_max else { continue };
+        let pool = if it.pooled_bytes_max.is_some() { row.group } else { row.shard };
+        let (room, per_day) = pools.entry(pool).or_default();
+        *room += bytes_max as f64;
+        *per_day += it.bytes_per_day.unwrap_or(0) as f64;
+    }
+    let growing = pools.into_values().filter(|(_, per_day)| *per_day > 0.0);
+    let days_that_fit = growing.map(|(room, per_day)| room / per_day);
     all().next().map(|_| admin::RetentionStatus {
         days_max: all().filter_map(|shard| shard.age_ms_max).min().map(|ms| ms as f64 / DAY_MS),
         days_that_fit: days_that_fit.min_by(f64::total_cmp),
@@ -244,6 +254,7 @@ fn shard_status(shard: &ShardStatus) -> admin::ShardStatus {
         next_offset: shard.next_offset.get(),
         device_count: shard.device_count,
         load: shard.load,
+        group: shard.group.map(ShardId::number),
     }
 }
 
@@ -266,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_wants_three_replicas_however_many_nodes_it_begins_with_and_two_shards_for_each() {
+    fn a_cluster_wants_three_replicas_and_32_shards_however_many_nodes_it_begins_with() {
         let factor =
             |members, given| initialization(request(members, given)).map(|i| i.replication_factor);
         assert_eq!(factor(1, 0), Ok(3));
@@ -275,7 +286,12 @@ mod tests {
         assert_eq!(factor(3, 5), Ok(5));
         assert!(factor(5, 2).is_err());
         let shards = |members| initialization(request(members, 0)).map(|i| i.shard_count);
-        assert_eq!((shards(1), shards(3), shards(5)), (Ok(2), Ok(6), Ok(10)));
+        assert_eq!((shards(1), shards(3), shards(5)), (Ok(32), Ok(32), Ok(32)));
+        let groups = |groups| {
+            initialization(admin::InitializeRequest { groups, ..request(3, 0) }).map(|i| i.groups)
+        };
+        assert_eq!((groups(0), groups(32)), (Ok(None), Ok(Some(32))));
+        assert!(groups(33).is_err());
     }
 
     #[test]

@@ -58,7 +58,7 @@ pub(super) struct NewHub {
 
 impl NewHub {
     /// Makes the cluster and the administrator, if they are missing.
-    pub(super) async fn set_up(layout: &Layout, shard_count: u32) -> Result<Self> {
+    pub(super) async fn set_up(layout: &Layout, shard_count: u32, groups: u32) -> Result<Self> {
         let first = layout.nodes.first().context("a hub has at least one node")?;
         let host = format!("localhost:{}", first.config.listen.grpc.port());
         let channel = channel(&host, &layout.trusted()?)?;
@@ -69,7 +69,7 @@ impl NewHub {
         };
         // Saved before the cluster gets the key: a start that breaks off in between must not lose it.
         save(&layout.connection_file("admin"), &admin)?;
-        initialize(layout, &channel, &admin.key, shard_count).await?;
+        initialize(layout, &channel, &admin.key, shard_count, groups).await?;
         Ok(Self { channel, admin })
     }
 
@@ -151,12 +151,14 @@ async fn initialize(
     channel: &Channel,
     owner_key: &Key,
     shard_count: u32,
+    groups: u32,
 ) -> Result<()> {
     let first = &layout.nodes.first().context("a hub has at least one node")?.config;
     let token = format!("Bearer {}", bootstrap_token(first).await?);
     let request = InitializeRequest {
         members: members(first),
         shard_count,
+        groups,
         // For development, one or two nodes are a complete hub with a single copy of each shard.
         replication_factor: if layout.nodes.len() < 3 { 1 } else { 3 },
         owner_key: key_text(owner_key),

@@ -57,9 +57,12 @@ pub(super) struct Arguments {
     /// Write certificates and configurations, but start no node.
     #[arg(long)]
     prepare: bool,
-    /// How many shards a new hub gets [default: two for each node].
-    #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
+    /// How many shards a new hub gets.
+    #[arg(long, value_name = "COUNT", default_value_t = drover_core::ids::ShardCount::DEFAULT.get())]
     shards: u32,
+    /// How many Raft groups hold them at first [default: 1, or more if there are more nodes than replicas].
+    #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
+    groups: u32,
     /// The log filter, such as info (log.filter) [default: warnings and errors].
     #[arg(long, value_name = "FILTER")]
     log_filter: Option<String>,
@@ -100,7 +103,7 @@ pub(crate) async fn embed(
     let layout = Layout::open(folder, 1, Ports::From(ports), overrides)?;
     let running = run_here(layout.nodes[0].config.clone(), stop);
     let node = tokio::spawn(async { running.await.expect("the node does not fail") });
-    NewHub::set_up(&layout, 1).await?;
+    NewHub::set_up(&layout, 1, 0).await?;
     Ok((node, files::read(&layout.connection_file("admin"))?))
 }
 
@@ -194,7 +197,7 @@ async fn greet(
     stop: CancellationToken,
 ) -> Result<(), Failure> {
     let set_up = async {
-        let hub = NewHub::set_up(&layout, arguments.shards).await?;
+        let hub = NewHub::set_up(&layout, arguments.shards, arguments.groups).await?;
         let device = hub.device(&layout, DEVICE).await?;
         // The first device stays free: the lines that a user pastes connect as it.
         let devices = if arguments.demo {

@@ -8,7 +8,7 @@ use time::UtcOffset;
 use super::*;
 use crate::json::render_value;
 use crate::query::Path;
-use crate::readings::clock::{Zone, late_since};
+use crate::readings::clock::{Zone, candidates, late_since};
 use crate::readings::{number, visit};
 
 /// 2026-10-25T03:00:00Z. Summer time ended in Europe two hours before.
@@ -145,5 +145,17 @@ proptest! {
     fn any_text_is_answered(body in r#"[\[\]{}:,"\\ a1é]{0,24}"#) {
         of(body.as_bytes(), &envelope());
         late_since(body.as_bytes(), LogTime::new(NOW));
+    }
+
+    /// Replicas of all builds must find the same times.
+    #[test]
+    fn the_scan_for_times_finds_the_long_words_and_those_with_an_exponent(
+        body in "[0-9.:+TZeE x-]{0,60}",
+    ) {
+        let words = body.split([' ', 'x']);
+        let words = words.map(|word| word.trim_start_matches(|it: char| !it.is_ascii_digit()));
+        let has_exponent = |word: &str| word.find(['e', 'E']).is_some_and(|at| at + 1 < word.len());
+        let expected = words.filter(|word| word.len() >= 10 || has_exponent(word));
+        prop_assert!(candidates(body.as_bytes()).eq(expected.map(str::as_bytes)));
     }
 }

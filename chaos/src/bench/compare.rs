@@ -1,0 +1,241 @@
+//! Puts the same loads on Drover, NATS, etcd and mosquitto, and on Drover with other numbers of shards and groups.
+//!
+//! The speed of a machine drifts, so the systems take turns, and the order reverses in each round. Every turn has a new cluster, and
+//! only that one runs: no system pays for the compactions or the idle work of another.
+
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use tokio::time::sleep;
+
+use super::figures::System;
+use super::hub::{DEVICES, SHARDS, until_spread};
+use super::{Row, Sitting};
+use crate::fleet::Fleet;
+use crate::load::{Kind, Payload, Report, closed, idle, open};
+use crate::nodes::{Nodes, Shape};
+use crate::peers::nats::Sync;
+use crate::peers::{Peer, etcd, mosquitto, nats};
+use crate::process::own_cpu;
+
+pub(super) const RATE: &str = "a second";
+pub(super) const P50: &str = "p50 ms";
+const P99: &str = "p99 ms";
+pub(super) const CPU: &str = "CPU us a message, all nodes";
+const GENERATOR: &str = "CPU us a message, load generator";
+pub(super) const LOST: &str = "connections lost, all runs";
+pub(super) const UNANSWERED: &str = "requests without an answer, all runs";
+/// The loads of the row `groups`, each with its metric.
+pub(super) const GROUPED: [(&str, Load); 3] = [
+    ("a second, 2,000 connections", FLEET),
+    ("a second, 100 connections", TURNS),
+    ("a second, 100 connections with 16 in flight", BURSTS),
+];
+
+const PAYLOAD: Payload = Payload::Random(200);
+const WARM_UP: Duration = Duration::from_secs(1);
+/// Leaves the number of shards to the hub.
+const DEFAULT: u32 = 0;
+
+const TURNS: Load = Load { kind: Kind::Telemetry, connections: 100, window: 1, rate: None };
+const FLEET: Load = Load { connections: 2_000, ..TURNS };
+const BURSTS: Load = Load { window: 16, ..TURNS };
+
+/// What the clients do.
+#[derive(Clone, Copy)]
+pub(super) struct Load {
+    kind: Kind,
+    connections: usize,
+    /// Requests in flight on each connection of a closed loop.
+    window: u16,
+    /// Requests a second of an open loop.
+    rate: Option<u32>,
+}
+
+pub(super) async fn all(sitting: &mut Sitting) {
+    use System::{Drover1, Drover3, Etcd, ManyInThree, Mosquitto, Nats, NatsSync, ThreeInThree};
+    // The systems of a claim are neighbours, so that their turns are close in time.
+    let all = &[Mosquitto, NatsSync, Nats, Drover3, Etcd, Drover1][..];
+    for (row, load, systems) in [
+        (Row::Fleet, FLEET, all),
+        (Row::Turns, TURNS, all),
+        (Row::Telemetry, BURSTS, all),
+        (Row::Single, Load { connections: 1, ..TURNS }, all),
+        (
+            Row::Latency,
+            Load { rate: Some(1_000), ..TURNS },
+            &[Mosquitto, NatsSync, Nats, Drover3][..],
+        ),
+        (Row::Reported, Load { kind: Kind::Reported, ..TURNS }, &[Drover3, Etcd][..]),
+    ] {
+        for (system, turns) in take_turns(sitting, row, load, systems).await {
+            let runs = |value: fn(&Turn) -> f64| -> Vec<f64> { turns.iter().map(value).collect() };
+            sitting.add(row, system, RATE, runs(|turn| turn.report.per_second));
+            sitting.add(row, system, P50, runs(|turn| turn.report.p50_ms));
+            sitting.add(row, system, P99, runs(|turn| turn.report.p99_ms));
+            sitting.add(row, system, CPU, runs(|turn| turn.cpu_us[0]));
+            sitting.add(row, system, GENERATOR, runs(|turn| turn.cpu_us[1]));
+            add_losses(sitting, row, system, &turns);
+        }
+    }
+    let mut grouped = [ThreeInThree, ManyInThree, Drover3].map(|system| (system, Vec::new()));
+    let systems = grouped.each_ref().map(|(system, _)| *system);
+    for (metric, load) in GROUPED {
+        for (system, turns) in take_turns(sitting, Row::Groups, load, &systems).await {
+            let rates = turns.iter().map(|turn| turn.report.per_second).collect();
+            sitting.add(Row::Groups, system, metric, rates);
+            if let Some((_, earlier)) = grouped.iter_mut().find(|(other, _)| *other == system) {
+                earlier.extend(turns);
+            }
+        }
+    }
+    for (system, turns) in grouped {
+        add_losses(sitting, Row::Groups, system, &turns);
+    }
+}
+
+pub(super) fn is_ours(system: System) -> bool {
+    shape(system).is_some()
+}
+
+fn shape(system: System) -> Option<Shape> {
+    let shapes = [
+        (System::Drover3, 3, DEFAULT, None),
+        (System::Drover1, 1, DEFAULT, None),
+        (System::ThreeInThree, 3, 3, Some(3)),
+        (System::ManyInThree, 3, SHARDS, Some(3)),
+    ];
+    let (_, nodes, shards, groups) = shapes.into_iter().find(|shape| shape.0 == system)?;
+    Some(Shape { nodes, shards, groups })
+}
+
+/// Adds sums, because a median would hide one bad run.
+fn add_losses(sitting: &mut Sitting, row: Row, system: System, turns: &[Turn]) {
+    if turns.is_empty() {
+        return;
+    }
+    let lost: usize = turns.iter().map(|turn| turn.report.failed_connections).sum();
+    let unanswered: u64 = turns.iter().map(|turn| turn.report.unanswered).sum();
+    sitting.add(row, system, LOST, vec![lost as f64]);
+    sitting.add(row, system, UNANSWERED, vec![unanswered as f64]);
+}
+
+/// The turns of each system that the options select. A system that fails takes no further turns.
+async fn take_turns(
+    sitting: &mut Sitting,
+    row: Row,
+    load: Load,
+    systems: &[System],
+) -> Vec<(System, Vec<Turn>)> {
+    let options = sitting.options.clone();
+    let is_wanted = |system: &&System| {
+        options.wants(row)
+            && (!options.alone || is_ours(**system))
+            && (options.systems.is_empty() || options.systems.contains(system))
+    };
+    let mut taken: Vec<_> =
+        systems.iter().filter(is_wanted).map(|system| (*system, Vec::new())).collect();
+    for round in 0..options.repeats() {
+        for (system, turns) in taken.iter_mut().filter(|(_, turns)| turns.len() == round) {
+            match turn(*system, load, options.duration()).await {
+                Ok(turn) => {
+                    tracing::info!(?row, system = system.name(), report = %turn.report, "a turn has ended");
+                    turns.push(turn);
+                }
+                Err(error) => {
+                    sitting.figures.failed(&format!("{row:?}, {}", system.name()), &error);
+                }
+            }
+        }
+        taken.reverse();
+    }
+    taken
+}
+
+struct Turn {
+    report: Report,
+    /// For each acknowledged request: the CPU time of the system, and that of the load generator.
+    cpu_us: [f64; 2],
+}
+
+async fn turn(system: System, load: Load, duration: Duration) -> anyhow::Result<Turn> {
+    let Load { kind, connections, window, rate } = load;
+    let (mut target, fleet) = Target::start(system, connections).await?;
+    let plan = closed::Plan::new(kind, connections, window, duration);
+    let plan = closed::Plan { payload: PAYLOAD, warm_up: WARM_UP, ..plan };
+    let turn = if let (System::Etcd, Target::Other(peer)) = (system, &target) {
+        target.meter(duration, etcd::puts(peer, &plan)).await?
+    } else if let Some(rate) = rate {
+        let plan =
+            open::Plan { kind, connections, rate, payload: PAYLOAD, warm_up: WARM_UP, duration };
+        let (links, _) = idle::connect(&fleet, 0..connections).await?;
+        target.meter(duration, open::run_on(links, &fleet, &plan)).await?
+    } else {
+        let mut connected = closed::Connections::open(&fleet, &plan).await?;
+        target.meter(duration, connected.run(&plan)).await?
+    };
+    if let Target::Drover(nodes) = &mut target {
+        nodes.check_alive()?;
+        if let Some(failure) = &turn.report.first_failure {
+            tracing::warn!("a connection was lost: {failure}\n{}", nodes.logs());
+        }
+    }
+    Ok(turn)
+}
+
+/// A running system.
+enum Target {
+    Drover(Box<Nodes>),
+    Other(Peer),
+}
+
+impl Target {
+    /// Starts a system that is ready for this many devices.
+    async fn start(system: System, devices: usize) -> anyhow::Result<(Self, Fleet)> {
+        if let Some(shape) = shape(system) {
+            let nodes = Nodes::start(&shape).await?;
+            let fleet = nodes.fleet(DEVICES);
+            nodes.admin().create_devices(&fleet, 0..devices).await?;
+            until_spread(&nodes).await?;
+            return Ok((Self::Drover(Box::new(nodes)), fleet));
+        }
+        #[expect(clippy::wildcard_enum_match_arm, reason = "other systems have rows of their own")]
+        let peer = match system {
+            System::Mosquitto => mosquitto::start().await?,
+            System::Nats => nats::start(Sync::Default).await?,
+            System::NatsSync => nats::start(Sync::Always).await?,
+            System::Etcd => etcd::start().await?,
+            other => bail!("{} takes no messages", other.name()),
+        };
+        let fleet = Fleet::broker(peer.addresses.clone());
+        Ok((Self::Other(peer), fleet))
+    }
+
+    /// Runs a load whose connections are open, and measures CPU time after its warm-up.
+    async fn meter(
+        &self,
+        duration: Duration,
+        load: impl Future<Output = anyhow::Result<Report>>,
+    ) -> anyhow::Result<Turn> {
+        let used = async {
+            sleep(WARM_UP).await;
+            let before = self.cpu()?;
+            sleep(duration).await;
+            let after = self.cpu()?;
+            anyhow::Ok([0, 1].map(|whose| after[whose].saturating_sub(before[whose])))
+        };
+        let (report, used) = tokio::try_join!(load, used)?;
+        ensure!(report.acked > 0, "{report}");
+        let cpu_us = used.map(|cpu| cpu.as_secs_f64() * 1e6 / report.acked as f64);
+        Ok(Turn { report, cpu_us })
+    }
+
+    /// The CPU time of the system so far, and that of the load generator.
+    fn cpu(&self) -> anyhow::Result<[Duration; 2]> {
+        let usage = match self {
+            Self::Drover(nodes) => nodes.usage()?,
+            Self::Other(peer) => peer.usage()?,
+        };
+        Ok([usage.cpu, own_cpu()?])
+    }
+}

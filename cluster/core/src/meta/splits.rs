@@ -1,0 +1,188 @@
+//! Which shards share a Raft group, and when a group is split (`docs/decisions/0062`).
+//!
+//! The keys of the placement are the groups: each holds the shards up to the next key. A split is planned here, carried out by an
+//! entry in the group's own log, and ended here once the new group has a leader. A group that splits does not move.
+
+use std::collections::BTreeSet;
+
+use minicbor::{Decode, Encode};
+
+use crate::ids::{NodeId, ShardCount, ShardId, Span};
+use crate::level::FeatureLevel;
+use crate::meta::Meta;
+
+/// Groups of several shards need this level.
+pub const LEVEL: FeatureLevel = FeatureLevel::new(6);
+/// No split makes more groups than this: clusters with more have slower timers, and all groups must agree on those.
+pub const GROUPS_MAX: usize = 128;
+/// Load alone makes no more groups for each node than this. More would only make entries smaller.
+const BUSY_GROUPS_PER_NODE: usize = 4;
+
+/// The state of the split that makes a group. It is kept for ever, because such a group must never be founded empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Split {
+    #[n(0)]
+    Planned,
+    #[n(1)]
+    Ended,
+}
+
+impl Meta {
+    /// The first shard of the group that holds this shard.
+    pub fn group_of(&self, shard: ShardId) -> ShardId {
+        self.placement.range(..=shard).next_back().map_or(shard, |(first, _)| *first)
+    }
+
+    /// The shards from `first` up to the next group.
+    pub fn span(&self, first: ShardId) -> Span {
+        let next = self.placement.range(first..).map(|(next, _)| *next).find(|next| *next > first);
+        let end = next.map_or(self.shard_count.get(), ShardId::number);
+        let span = Span::new(first, end.saturating_sub(first.number()).max(1));
+        span.expect("no shard is beyond the last possible one")
+    }
+
+    /// All groups but the meta group.
+    pub fn spans(&self) -> impl Iterator<Item = Span> {
+        self.placement.keys().map(|first| self.span(*first))
+    }
+
+    /// The nodes with a replica of the shard. The first is where the leader should be.
+    pub fn placed(&self, shard: ShardId) -> &[NodeId] {
+        self.placement.get(&self.group_of(shard)).map_or(&[], Vec::as_slice)
+    }
+
+    /// How many shards have a replica on the node.
+    pub fn shards_at(&self, node: NodeId) -> usize {
+        let here = self.placement.iter().filter(|(_, placed)| placed.contains(&node));
+        here.map(|(first, _)| self.span(*first).width() as usize).sum()
+    }
+
+    /// The first shards of the groups that planned splits will make.
+    pub fn planned_splits(&self) -> impl Iterator<Item = ShardId> {
+        let splits = self.membership.splits.iter().flatten();
+        splits.filter(|(_, split)| **split == Split::Planned).map(|(at, _)| *at)
+    }
+
+    pub fn is_splitting(&self) -> bool {
+        self.planned_splits().next().is_some()
+    }
+
+    /// Where the group is being split.
+    pub fn splitting(&self, first: ShardId) -> Option<ShardId> {
+        self.planned_splits().find(|at| self.group_of(*at) == first)
+    }
+
+    /// The state of the split that makes this group. `None`: the group is as old as the cluster.
+    pub fn split_at(&self, first: ShardId) -> Option<Split> {
+        self.membership.splits.as_ref()?.get(&first).copied()
+    }
+
+    /// Whether the cluster may have one more group.
+    pub(crate) fn has_room_for_group(&self) -> bool {
+        self.placement.len() + self.planned_splits().count() < GROUPS_MAX
+    }
+}
+
+/// The first shards of so many groups of about equal size. There is at least one, and at most one for each shard.
+pub fn even(count: ShardCount, groups: u32) -> Vec<ShardId> {
+    let groups = groups.clamp(1, count.get());
+    (0..groups).filter_map(|group| ShardId::new(group * count.get() / groups, count)).collect()
+}
+
+/// How many groups these nodes need. If every node holds everything, one group is the fastest. Otherwise there must be enough, so
+/// that no node leads more than 1.5 times the mean.
+pub fn needed(nodes: usize, replicas: usize) -> u32 {
+    let is_enough = |groups: usize| 2 * groups.div_ceil(nodes) * nodes <= 3 * groups;
+    let mut groups = 1;
+    while nodes > replicas && groups < GROUPS_MAX && (groups < nodes || !is_enough(groups)) {
+        groups *= 2;
+    }
+    groups as u32
+}
+
+/// Where to split next, if anywhere. `busy`: groups that have been writing more than one group should.
+pub fn next(meta: &Meta, busy: &BTreeSet<ShardId>) -> Option<ShardId> {
+    let membership = &meta.membership;
+    // Replicas that must leave a node move first: the node may be dead.
+    let is_calm = membership.moves.is_empty()
+        && !membership.is_paused
+        && !membership.departures.keys().any(|node| membership.is_leaving(*node))
+        && meta.restoring.is_none();
+    if !is_calm || meta.is_splitting() || meta.allows(LEVEL).is_err() || !meta.has_room_for_group()
+    {
+        return None;
+    }
+    let nodes = meta.members.keys().filter(|node| meta.keeps_replicas(**node)).count();
+    let groups = meta.placement.len();
+    let is_needed = groups < needed(nodes, meta.replication_factor.into()) as usize;
+    let has_room = groups < nodes * BUSY_GROUPS_PER_NODE;
+    let due = meta.placement.keys().filter(|first| is_needed || has_room && busy.contains(first));
+    due.map(|first| meta.span(*first)).max_by_key(|span| span.width())?.middle()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::{LogTime, ReplicaId};
+    use crate::membership::{self, MembershipChange, MembershipRefusal, PlannedMove};
+    use crate::moves;
+    use crate::testing::cluster;
+
+    /// Sixteen shards in one group, on the first three nodes.
+    fn whole(nodes: u32) -> Meta {
+        let mut meta = cluster(nodes);
+        meta.placement.retain(|first, _| *first == ShardId::FIRST);
+        meta.levels.active = LEVEL;
+        meta
+    }
+
+    fn change(meta: &mut Meta, change: MembershipChange) -> Result<(), MembershipRefusal> {
+        membership::apply(meta, &change, LogTime::new(1))
+    }
+
+    /// Carries out all splits that are due, and answers the widths of the groups.
+    fn settle(meta: &mut Meta, busy: &BTreeSet<ShardId>) -> Vec<u32> {
+        while let Some(at) = next(meta, busy) {
+            change(meta, MembershipChange::PlanSplit { at }).expect("it is due");
+            assert_eq!(moves::next(meta), [], "nothing moves meanwhile");
+            change(meta, MembershipChange::EndSplit { at }).expect("it is planned");
+        }
+        meta.spans().map(Span::width).collect()
+    }
+
+    #[test]
+    fn groups_split_when_nodes_outnumber_replicas_or_when_they_are_busy() {
+        let (none, first) = (BTreeSet::new(), BTreeSet::from([ShardId::FIRST]));
+        assert_eq!(settle(&mut whole(3), &none), [16]);
+        assert_eq!(settle(&mut whole(4), &none), [4; 4]);
+        assert_eq!(settle(&mut whole(50), &none), [1; 16]);
+        assert_eq!(settle(&mut whole(3), &first), [1, 1, 2, 4, 8]);
+        assert_eq!([5, 6, 7, 9, 50, 999].map(|nodes| needed(nodes, 3)), [8, 8, 16, 16, 128, 128]);
+        let mut old = whole(4);
+        old.levels.active = FeatureLevel::new(5);
+        assert_eq!(settle(&mut old, &first), [16]);
+    }
+
+    #[test]
+    fn a_group_either_splits_or_moves() {
+        let mut meta = whole(4);
+        let (shard, at) = (ShardId::FIRST, meta.span(ShardId::FIRST).middle().expect("16 shards"));
+        let (from, to) = (meta.placed(shard)[0], NodeId::new(4, 0));
+        let moves = vec![PlannedMove { shard, from: Some(from), to }];
+        let plan_move = MembershipChange::PlanMoves { expected_version: 0, moves };
+        let mut moving = meta.clone();
+        change(&mut moving, plan_move.clone()).expect("it is at rest");
+        change(&mut moving, MembershipChange::PlanSplit { at }).expect_err("it moves");
+
+        change(&mut meta, MembershipChange::PlanSplit { at: shard }).expect_err("it begins there");
+        change(&mut meta, MembershipChange::PlanSplit { at }).expect("it is at rest");
+        assert!(meta.hosts(at, from) && !meta.hosts(at, to));
+        change(&mut meta, plan_move).expect_err("it splits");
+        let replica = ReplicaId::first(from);
+        change(&mut meta, MembershipChange::Rebuild { shard, replica }).expect_err("it splits");
+        change(&mut meta, MembershipChange::EndSplit { at }).expect("it is planned");
+        change(&mut meta, MembershipChange::EndSplit { at }).expect_err("it has ended");
+        assert_eq!((meta.group_of(at), meta.placed(at)), (at, meta.placed(shard)));
+    }
+}

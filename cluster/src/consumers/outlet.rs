@@ -1,0 +1,102 @@
+//! What the consumers of one route share at a node, so that its connections and its memory do not grow with the number of shards.
+
+use std::fmt;
+
+use drover_core::definitions::Route;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use super::twins::Twins;
+use super::{Batch, MakeSink, Routed, Sink, SinkError};
+
+/// Batches that a receiver gets from one node at the same time. Each needs a connection.
+const SINKS_MAX: usize = 8;
+/// The batches that the consumers have read and not delivered.
+const BATCH_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+pub(crate) struct Outlet {
+    pub(super) route: Route,
+    pub(super) batch: Batch,
+    /// A consumer takes a permit before it reads a batch.
+    pub(super) batches: Semaphore,
+    pub(super) twins: Twins,
+    make: MakeSink,
+    /// The last one is used first, so that a quiet route needs one connection.
+    idle: Mutex<Vec<Box<dyn Sink>>>,
+    sinks: Semaphore,
+}
+
+impl fmt::Debug for Outlet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Outlet").field("batch", &self.batch).finish_non_exhaustive()
+    }
+}
+
+impl Outlet {
+    /// Fails if the route has no sink. It does not connect yet.
+    pub(crate) fn new(route: Route, make: MakeSink) -> Result<Self, String> {
+        let sink = make(&route)?;
+        let batch = sink.batch();
+        Ok(Self {
+            route,
+            batch,
+            batches: Semaphore::new(BATCH_BYTES_MAX.div_ceil(batch.bytes)),
+            twins: Twins::default(),
+            make,
+            idle: Mutex::new(vec![sink]),
+            sinks: Semaphore::new(SINKS_MAX),
+        })
+    }
+
+    /// [`Sink::take`], as soon as a sink is free.
+    pub(super) async fn take(&self, messages: &[Routed]) -> Result<(), SinkError> {
+        let _permit = self.sinks.acquire().await;
+        let idle = self.idle.lock().pop();
+        let sink = idle.map_or_else(|| (self.make)(&self.route), Ok)?;
+        let taken = sink.take(messages).await;
+        self.idle.lock().push(sink);
+        taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use drover_core::definitions::{Content, Kind, Spec};
+    use drover_core::documents::{members, text};
+    use futures::future::{BoxFuture, join_all};
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[derive(Debug)]
+    struct Slow;
+
+    impl Sink for Slow {
+        fn take<'a>(&'a self, _: &'a [Routed]) -> BoxFuture<'a, Result<(), SinkError>> {
+            Box::pin(async {
+                sleep(Duration::from_secs(1)).await;
+                Ok(())
+            })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn consumers_take_turns_at_a_few_sinks_and_a_quiet_route_has_one() {
+        let document = members([("url", text("https://receiver.example"))]);
+        let content = Content::read(Kind::Route, document).expect("a route");
+        let Spec::Route(route) = content.spec() else { panic!("{content:?}") };
+        let make: MakeSink = Arc::new(|_: &Route| Ok(Box::new(Slow) as Box<dyn Sink>));
+        let outlet = Outlet::new(Route::clone(route), make).expect("a sink");
+        for _ in 0..3 {
+            outlet.take(&[]).await.expect("accepted");
+        }
+        assert_eq!(outlet.idle.lock().len(), 1);
+        let began = Instant::now();
+        let taken = join_all((0..4 * SINKS_MAX).map(|_| outlet.take(&[]))).await;
+        assert!(taken.iter().all(Result::is_ok));
+        assert_eq!((outlet.idle.lock().len(), began.elapsed().as_secs()), (SINKS_MAX, 4));
+    }
+}

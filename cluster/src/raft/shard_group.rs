@@ -1,0 +1,108 @@
+//! A group as one of its shards sees it. Code above Raft holds this, so that a split looks to it like the loss of a replica.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use drover_core::ids::{Offset, ShardId};
+use drover_core::mutants::{Mutation, is_planted};
+use tokio::sync::watch;
+
+use super::group::Group;
+use super::{Error, Leadership};
+use crate::apply::held::Held;
+use crate::apply::stream_tail::StreamTail;
+use crate::apply::view::ShardView;
+use crate::storage::segments::seal::Step;
+
+/// The replica of a shard on this node. Cheap to clone. It outlives a split that takes the shard away, but serves no more then.
+#[derive(Debug, Clone)]
+pub struct ShardGroup(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    group: Group,
+    shard: ShardId,
+    view: Arc<ShardView>,
+    leadership: watch::Receiver<Leadership>,
+}
+
+impl Group {
+    /// `None`: the group does not hold the shard.
+    pub fn shard(&self, shard: ShardId) -> Option<ShardGroup> {
+        let (view, leadership) = self.part(shard).filter(|_| self.span().contains(shard))?;
+        Some(ShardGroup(Arc::new(Inner { group: self.clone(), shard, view, leadership })))
+    }
+
+    /// The shards that the group holds now.
+    pub fn shards(&self) -> Vec<ShardGroup> {
+        self.span().shards().filter_map(|shard| self.shard(shard)).collect()
+    }
+}
+
+impl Deref for ShardGroup {
+    type Target = Group;
+
+    fn deref(&self) -> &Group {
+        &self.0.group
+    }
+}
+
+impl ShardGroup {
+    pub fn shard(&self) -> ShardId {
+        self.0.shard
+    }
+
+    /// Who leads the group. When the shard leaves it, nobody does, and the channel is closed.
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.0.leadership.clone()
+    }
+
+    /// [`Group::read_barrier`]. It fails if a split was committed before: then another leader may have changed the shard.
+    pub async fn read_barrier(&self) -> Result<(), Error> {
+        self.0.group.read_barrier().await?;
+        if self.is_held() || is_planted(Mutation::ReadOutsideSpan) {
+            return Ok(());
+        }
+        Err(Error::NotLeader { leader: None })
+    }
+
+    /// The offset of the stream's next message.
+    pub fn stream_end(&self) -> watch::Receiver<Offset> {
+        self.0.view.stream_end.clone()
+    }
+
+    /// The chunks that are appended from now on.
+    pub(crate) fn stream_tail(&self) -> StreamTail {
+        self.0.view.tail.subscribe()
+    }
+
+    /// The records that the actors of devices hold.
+    pub(crate) fn held(&self) -> &Held {
+        &self.0.view.held
+    }
+
+    /// Runs a read at a follower. `None`: a snapshot is replacing or has removed the records, and the read would take their absence
+    /// for corruption.
+    pub(crate) fn unless_installing<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+        let _intact = self.0.group.view().records.try_read()?;
+        self.is_held().then(read)
+    }
+
+    /// Writes a batch of a segment, on this replica alone. `false`: the stream has changed since it was made.
+    pub async fn seal(&self, step: Step) -> Result<bool, Error> {
+        let shard = self.0.shard;
+        let sealed = self.raft().with_state_machine(move |machine| {
+            let sealed = machine.seal(shard, step);
+            Box::pin(async move { sealed })
+        });
+        let sealed = sealed.await.map_err(|fatal| self.stopped(&fatal))?;
+        sealed.map_err(|error| {
+            self.condemn(error.to_string());
+            Error::Unknown
+        })
+    }
+
+    fn is_held(&self) -> bool {
+        self.span().contains(self.0.shard)
+    }
+}
