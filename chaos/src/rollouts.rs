@@ -17,8 +17,9 @@ pub const PHASES: u8 = 3;
 pub const PRODUCT: &str = "pump";
 /// Enough rounds for one campaign that is completed and one that is rolled back.
 pub const ROUNDS_MIN: usize = 2;
-/// A device fails to install every action whose id is a multiple of this.
-const FAILING: u64 = 5;
+/// A device fails to install every action whose id is a multiple of this. The ids of a shard differ by the number of shards, so
+/// this must not divide it: otherwise all actions of one shard would fail.
+const FAILING: u64 = 7;
 
 pub fn pumps() -> impl Iterator<Item = DeviceId> {
     (0..PUMPS).map(|number| format!("{PUMP}{number}").parse().expect("a legal id"))

@@ -90,7 +90,7 @@ impl Cluster {
         let message = if offset < first { None } else { self.message_at(shard, offset).await? };
         let message = message.ok_or(Refusal::MessageNotKept { shard, offset })?;
         let meta = self.meta().ok_or(Error::NotInitialized)?;
-        let replicas = meta.placement.get(&shard).into_iter().flatten().copied().collect();
+        let replicas = meta.placed(shard).to_vec();
         let connected = match message.epoch {
             Some(epoch) => self.connection_of(&message.device, epoch, message.at).await?,
             None => None,

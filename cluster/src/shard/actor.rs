@@ -45,6 +45,9 @@ use crate::wire::request::Failure;
 
 /// A read starts no actor in a shard that has this many, so that an export of all twins takes little memory.
 const STARTED_BY_READS_MAX: usize = 128;
+/// An actor takes about 9 KB, and an import starts thousands a second. A shard with this many keeps idle ones only briefly.
+pub(crate) const CROWD: usize = 512;
+const CROWDED_IDLE: Duration = Duration::from_secs(2);
 
 /// Arguments for starting a shard actor.
 pub(crate) struct ShardArguments {
@@ -63,6 +66,7 @@ pub(crate) struct ShardState {
     context: Arc<DeviceContext>,
     leadership: Leadership,
     active: BTreeMap<DeviceId, Active>,
+    swept: Instant,
     addresses: Addresses,
     moments: Arc<Moments>,
     liveness: Arc<Liveness>,
@@ -181,6 +185,7 @@ impl ShardState {
             context: Arc::new(context),
             leadership: Leadership::default(),
             active: BTreeMap::new(),
+            swept: Instant::now(),
             addresses: Addresses::default(),
             moments: Arc::clone(&shared.moments),
             liveness: Arc::clone(&shared.liveness),
@@ -219,6 +224,9 @@ impl ShardState {
     fn activate(&mut self, myself: &ActorRef<ShardMsg>, device: &DeviceId) -> Option<&Active> {
         let now = Instant::now();
         if !self.active.contains_key(device) {
+            if self.active.len() >= CROWD && now >= self.swept + CROWDED_IDLE / 2 {
+                self.sweep(now);
+            }
             let arguments = (device.clone(), Arc::clone(&self.context));
             let cell = myself.get_cell();
             let started =
@@ -481,7 +489,8 @@ impl ShardState {
     }
 
     fn sweep(&mut self, now: Instant) {
-        let idle = self.limits.idle;
+        let idle = if self.active.len() < CROWD { self.limits.idle } else { CROWDED_IDLE };
+        self.swept = now;
         self.active.retain(|_, active| {
             let stays =
                 now.saturating_duration_since(active.used) < idle || !active.limiter.is_empty();

@@ -99,8 +99,9 @@ async fn publications_arrive_once_and_in_order_across_a_change_of_leader() {
     publish(&session, sent[..3].to_vec()).await.expect("published");
     assert_eq!(publications(cluster, &key).await, messages(&sent[..3]), "it is at home already");
     let former = nodes.iter().find(|node| node.cluster.shared.config.node == leader);
-    former.expect("the leader").cluster.stop(5_000).await;
-    let stream = state::stream(&*cluster.shared.storage, shard(cluster, &sender));
+    let former = &former.expect("the leader").cluster;
+    former.stop(5_000).await;
+    let stream = state::stream(&*former.shared.storage, shard(cluster, &sender));
     let outboxes = stream.expect("readable").broker.expect("it is used").outboxes;
     assert!(outboxes.values().all(|outbox| outbox.trimmed < outbox.last), "{outboxes:?}");
     until("there is a new leader", async || cluster.twin(&sender).await.is_ok()).await;

@@ -12,6 +12,7 @@ use drover_core::twin::{Configured, Twin};
 
 use super::commands::command;
 use super::*;
+use crate::shard::actor::CROWD;
 use crate::storage::{Table, keys};
 
 /// How often the store was asked for the twin since the last call.
@@ -126,6 +127,23 @@ async fn the_twins_of_a_deleted_device_and_its_module_do_not_come_back_with_thei
         create(cluster, identity).await;
         assert_eq!(held(&node, identity).await.desired.properties, Object::new());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowded_shard_passivates_its_idle_actors_early() {
+    let (node, device) = with_a_device().await;
+    let (cluster, pause) = (&node.cluster, Duration::from_secs(3));
+    let is_beside = |other: &DeviceId| shard(cluster, other) == shard(cluster, &device);
+    let others = (0..).map(|number| id(&format!("other-{number}"))).filter(is_beside);
+    let others: Vec<_> = others.take(CROWD).collect();
+    sleep(pause).await;
+    futures::future::join_all(others[1..].iter().map(|other| create(cluster, other))).await;
+    held(&node, &device).await;
+    sleep(pause).await;
+    create(cluster, &others[0]).await;
+    gets(&node, &device);
+    cluster.twin(&device).await.expect("a twin");
+    assert_eq!(gets(&node, &device), 1, "the actor has stayed");
 }
 
 #[tokio::test(start_paused = true)]

@@ -37,13 +37,17 @@ impl Workload {
     }
 
     /// Rebuilds a replica when it is seen stopped for the second time. Until then, the observer checks that it does not change.
+    ///
+    /// A group that was split off also shows as stopped while it waits for its stopped parent. It has not failed, and starts when the
+    /// parent is rebuilt. So the observer leaves it alone.
     async fn rebuild(&self, node: NodeId, shard: ShardId) {
         let Some(meta) = self.cluster.meta() else { return };
         if meta.membership.moves.get(&shard).is_some_and(|underway| underway.to == node) {
             return;
         }
         let stopped = (meta.replica(shard, node), GroupId::Shard(shard));
-        if self.history.lock().stopped.insert(stopped) {
+        let has_failed = self.cluster.raft_groups().problems().contains_key(&stopped.1);
+        if has_failed && self.history.lock().stopped.insert(stopped) {
             self.history
                 .note(format_args!("node {}: its replica of {shard} is stopped", self.node));
             return;
