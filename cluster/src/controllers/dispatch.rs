@@ -30,26 +30,29 @@ use crate::wire::record::{self, Record};
 use crate::wire::request::{Failure, Reported, Request, decode_request};
 use crate::wire::selection::Deal;
 
-/// A reader of the whole hub keeps one of these waiting in each shard.
-const LONG_POLLS: [u32; 3] = [ReadStream::NUMBER, ReadFeedback::NUMBER, HoldLease::NUMBER];
+/// Reads that wait as long as clients want. Each kind has its own limit, so that other reads go on (P6).
+const LONG_POLLS: [u32; 5] = [
+    ReadStream::NUMBER,
+    ReadFeedback::NUMBER,
+    HoldLease::NUMBER,
+    Deal::NUMBER,
+    AwaitParcel::NUMBER,
+];
+/// A reader of the whole hub keeps a long poll waiting in each shard, and one node may lead all shards. So their limit is this many
+/// times that of other reads.
+const LONG_POLLS_FACTOR: usize = 16;
 
 /// Handles messages of peers until their connections are closed.
 pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
-    // Clients decide how many deals, parcels and long polls wait. Each kind has its own limit, so that other reads go on (P6).
-    let [tasks, deals, parcels, polls] =
-        [(); 4].map(|()| Arc::new(Semaphore::new(shared.config.limits.waiting_reads_max)));
+    let limit = |times| Arc::new(Semaphore::new(times * shared.config.limits.waiting_reads_max));
+    let (tasks, polls) = (limit(1), LONG_POLLS.map(|number| (number, limit(LONG_POLLS_FACTOR))));
     while let Some(incoming) = incoming.recv().await {
         shared.liveness.note_contact(incoming.from());
         match incoming {
             Incoming::Request { from, group, request, reply } => match decode_request(request) {
-                Ok(request @ Request::Read { number: Deal::NUMBER, .. }) => {
-                    take(&shared, &deals, from, group, request, reply);
-                }
-                Ok(request @ Request::Read { number: AwaitParcel::NUMBER, .. }) => {
-                    take(&shared, &parcels, from, group, request, reply);
-                }
-                Ok(request @ Request::Read { number, .. }) if LONG_POLLS.contains(&number) => {
-                    take(&shared, &polls, from, group, request, reply);
+                Ok(request @ Request::Read { number, .. }) => {
+                    let own = polls.iter().find(|(kind, _)| *kind == number);
+                    take(&shared, own.map_or(&tasks, |(_, own)| own), from, group, request, reply);
                 }
                 Ok(request) => take(&shared, &tasks, from, group, request, reply),
                 Err(failure) => reply.send(failed(failure)),

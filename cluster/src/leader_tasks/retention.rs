@@ -17,6 +17,7 @@ use super::supervisor::{LeaderTask, Plan};
 use crate::clock::Clock as _;
 use crate::config::CommandSettings;
 use crate::hub::cluster::Cluster;
+use crate::hub::status;
 use crate::leader_tasks::device_shares::DeviceShares;
 use crate::leader_tasks::source_limits;
 use crate::shard::leader::ShardLeader;
@@ -79,9 +80,10 @@ async fn retain(
     device_shares: &mut Option<DeviceShares>,
 ) -> Result<(), storage::Error> {
     let ShardLeader { shared, shard, .. } = leader;
-    let mut chunks = CHUNKS_AT_FIRST;
+    let (mut chunks, pooled) = (CHUNKS_AT_FIRST, pooled(shared, *shard).await);
     for _ in 0..STEPS_MAX {
-        let Some(cut) = plan(shared, *shard, meter, device_shares, chunks).await? else { break };
+        let planned = plan(shared, *shard, pooled, meter, device_shares, chunks);
+        let Some(cut) = planned.await? else { break };
         if let Err(error) = leader.commit(cut.change.clone()).await {
             debug!(%shard, %error, "old messages cannot be deleted yet");
             break;
@@ -121,13 +123,13 @@ async fn retain_feedback(leader: &ShardLeader) -> Result<(), storage::Error> {
 async fn plan(
     shared: &Shared,
     shard: ShardId,
+    pooled_bytes_max: Option<u64>,
     meter: &mut Meter,
     device_shares: &mut Option<DeviceShares>,
     chunks: usize,
 ) -> Result<Option<Cut>, storage::Error> {
     let storage = &*shared.storage;
     let Retention { age_ms_max, bytes_max } = shared.retention();
-    let pooled_bytes_max = bytes_max.and_then(|share| pooled(shared, shard, share));
     let policy = Retention { age_ms_max, bytes_max: pooled_bytes_max.or(bytes_max) };
     let Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day } =
         at_length(|| meter.measure(storage, shard, shared.clock.now()))?;
@@ -162,17 +164,27 @@ async fn plan(
     Ok(policy.plan_thinning(&stream, stored_bytes, heavy, &theirs))
 }
 
-/// The limit of a shard that may use the room which the others of its group leave free. They always have the same disks.
-/// `None`: its size is fixed.
-fn pooled(shared: &Shared, shard: ShardId, share: u64) -> Option<u64> {
-    if shared.config.retention.bytes_max.is_some() {
-        return None;
+/// The limit of a shard that may use the room which others leave free. `None`: its size is fixed.
+///
+/// The shards of a group always have the same disks, so they pool their shares. A split makes that pool smaller, and must not delete
+/// messages. So a shard may also keep what it could if all shards were on this disk.
+async fn pooled(shared: &Shared, shard: ShardId) -> Option<u64> {
+    let share =
+        shared.retention().bytes_max.filter(|_| shared.config.retention.bytes_max.is_none())?;
+    let (meta, span) = (shared.meta()?, shared.groups.shard(shard)?.span());
+    let measured = |shard| shared.occupancy.lock().get(&shard).map(|it| it.stored_bytes);
+    // A shard that is not measured yet counts as empty, so that a new leader deletes nothing by mistake.
+    let others = span.shards().filter(|other| *other != shard);
+    let in_group = fair_limit(share, others.map(|other| measured(other).unwrap_or(0)).collect());
+    let is_far_below = measured(shard).is_some_and(|stored| stored < in_group / 2);
+    if is_far_below || span.width() == meta.shard_count.get() {
+        return Some(in_group);
     }
-    let others = shared.groups.shard(shard)?.span().shards().filter(|other| *other != shard);
-    let measured = shared.occupancy.lock();
-    // A shard that this node has not measured yet counts as empty, so that a new leader deletes nothing by mistake.
-    let size = |other| measured.get(&other).map_or(0, |it| it.stored_bytes);
-    Some(fair_limit(share, others.map(size).collect()))
+    let rows = status::cluster(shared).await.ok()?.shards.into_iter();
+    let others = rows.filter(|row| row.shard.is_some_and(|other| other != shard));
+    let sizes = others.map(|row| row.occupancy.map_or(0, |it| it.stored_bytes)).collect();
+    let room = share.saturating_mul(meta.shards_at(shared.config.node) as u64);
+    Some(in_group.max(fair_limit(room / u64::from(meta.shard_count.get()), sizes)))
 }
 
 /// Shards that are smaller than the limit keep all they have. The rest of the room goes to the others, in equal parts.

@@ -36,7 +36,7 @@ use crate::storage::Storage;
 use crate::timer_delay::TimerDelay;
 use crate::wire::request::{Failure, Occupancy, Response};
 
-/// However small the disk is, a shard may keep this much, unless the shards of the node would then have more than the second.
+/// A shard may keep this much, unless the shards of the node would then have more than the second, or than half of the disk.
 const DISK_SHARE_BYTES_MIN: u64 = 256 << 20;
 const DISK_BYTES_MIN: u64 = 2 << 30;
 
@@ -100,8 +100,9 @@ impl Shared {
         let share = || {
             let percent = u64::from(disk_percent?);
             let shards = self.meta()?.shards_at(node).max(1) as u64;
-            let bytes = self.storage.usage().ok()?.total_bytes / 100 * percent;
-            Some((bytes / shards).max(DISK_SHARE_BYTES_MIN.min(DISK_BYTES_MIN / shards)))
+            let disk = self.storage.usage().ok()?.total_bytes;
+            let least = DISK_SHARE_BYTES_MIN.min(DISK_BYTES_MIN.min(disk / 2) / shards);
+            Some((disk / 100 * percent / shards).max(least))
         };
         Retention { bytes_max: retention.bytes_max.or_else(share), ..retention }
     }

@@ -434,7 +434,7 @@ impl Storage for SimulatedStorage {
 
     fn usage(&self) -> Result<Usage, Error> {
         let free_bytes = self.working()?.free_bytes;
-        Ok(Usage { total_bytes: u64::MAX, free_bytes, reserve_bytes: 1 })
+        Ok(Usage { total_bytes: free_bytes, free_bytes, reserve_bytes: 1 })
     }
 
     fn read_ahead(&self) -> &ReadAhead {

@@ -52,6 +52,34 @@ fn stored(node: &Node, shard: ShardId) -> Vec<Record> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_split_deletes_nothing_while_the_disk_has_room() {
+    const DISK_BYTES: u64 = 400_000;
+    let (_pipes, nodes) = start_whole(1, |config| config.disk_percent = Some(50)).await;
+    let Node { cluster, disk, .. } = &nodes[0];
+    disk.set_free_bytes(DISK_BYTES);
+    let mut cameras = (0..100).map(|number| id(&format!("camera-{number}")));
+    let camera = cameras.find(|it| shard(cluster, it).number() == SHARDS - 1).expect("one of 100");
+    create(cluster, &camera).await;
+    let (shard, picture) = (shard(cluster, &camera), message(&"x".repeat(1_000)));
+    let stream = || state::stream(&*cluster.shared.storage, shard).expect("readable");
+    let rounds = 3 * cluster.shared.config.limits.retention_interval;
+    let (session, _queue) = open(cluster, &camera).await;
+    // More than twice the share of its shard.
+    for _ in 0..12 {
+        session.append(vec![picture.clone(); 10]).await.expect("stored");
+    }
+    let before = stream().bytes;
+    cluster.split_group(shard).await.expect("split");
+    sleep(rounds).await;
+    assert!(stream().bytes >= before && before > DISK_BYTES / 4, "{} of {before}", stream().bytes);
+    for _ in 0..24 {
+        session.append(vec![picture.clone(); 10]).await.expect("stored");
+    }
+    sleep(rounds).await;
+    assert!(stream().bytes < DISK_BYTES * 6 / 10, "the limit still holds: {}", stream().bytes);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_device_that_fills_its_shard_loses_its_own_oldest_messages() {
     let nodes = start_in_memory_with(3, |config| {
         config.retention = Retention { age_ms_max: None, bytes_max: Some(BYTES_MAX) };
