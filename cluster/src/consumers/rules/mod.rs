@@ -12,9 +12,11 @@ use std::sync::Arc;
 
 use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::Etag;
+use tokio::sync::Semaphore;
 
 use crate::apply::definitions::Definitions;
 use crate::consumers::twins::Twins;
+use crate::storage::at_length;
 
 /// The rules of the cluster, as a runner uses them.
 #[derive(Debug, Clone, Default)]
@@ -24,6 +26,27 @@ pub(crate) struct Rules {
     is_halted: bool,
     /// The runners of all shards share them.
     twins: Arc<Twins>,
+    turns: Turns,
+}
+
+/// Limits the runners of a node that work at length. A thread for each shard would starve the heartbeats, and each election would
+/// start the same work at another node.
+#[derive(Debug, Clone)]
+struct Turns(Arc<Semaphore>);
+
+impl Default for Turns {
+    /// One for each core, and at least two, so that one slow shard does not stop the others.
+    fn default() -> Self {
+        let cores = std::thread::available_parallelism().map_or(0, usize::from);
+        Self(Arc::new(Semaphore::new(cores.max(2))))
+    }
+}
+
+impl Turns {
+    async fn take<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _turn = self.0.acquire().await;
+        at_length(work)
+    }
 }
 
 impl Rules {

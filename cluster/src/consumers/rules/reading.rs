@@ -64,6 +64,26 @@ pub(super) struct Reading<'s> {
     in_vain: usize,
     passed: Passed,
     decisions: Vec<Decision>,
+    unmet: Option<Unmet>,
+}
+
+/// Where [`Reading::meet`] continues.
+#[derive(Debug)]
+struct Unmet {
+    among: Among,
+    after: Option<DeviceId>,
+    /// The time from which the rules concern these devices.
+    at: LogTime,
+}
+
+/// The devices that the rules must know from the beginning, in the order in which they meet them.
+#[derive(Debug, Clone, Copy)]
+enum Among {
+    Remembered,
+    /// Their rules may be gone.
+    Alarmed,
+    /// Only if a rule notices silence.
+    All,
 }
 
 /// Decisions to commit, and the position after them.
@@ -90,7 +110,7 @@ impl From<Offset> for Passed {
 }
 
 impl<'s> Reading<'s> {
-    /// Begins where the last run ended, `progress`. What the rules look back at is read again before.
+    /// Begins where the last run ended, `progress`. What the rules look back at is read again before. Call [`Self::meet`] first.
     pub(super) fn begin(
         storage: &'s dyn Storage,
         tail: StreamTail,
@@ -115,7 +135,7 @@ impl<'s> Reading<'s> {
                 known_until.min(reached)
             }
         };
-        let mut reading = Self {
+        Ok(Self {
             storage,
             tail,
             shard,
@@ -134,53 +154,56 @@ impl<'s> Reading<'s> {
             in_vain: 0,
             passed: Passed::from(live_from),
             decisions: Vec::new(),
-        };
-        reading.meet_devices(looks_back_to)?;
-        Ok(reading)
+            unmet: Some(Unmet { among: Among::Remembered, after: None, at: looks_back_to }),
+        })
     }
 
-    /// Looks at the devices of which the rules remember something, and at those with alarms, whose rules may be gone. If a rule
-    /// notices silence, looks at all devices.
-    fn meet_devices(&mut self, at: LogTime) -> Result<(), Error> {
-        let Self { storage, shard, .. } = *self;
-        self.meet(at, |after| rules::remembered_after(storage, shard, after, DEVICES_AT_ONCE))?;
-        self.meet(at, |after| {
-            let page = rules::alarms_after(storage, shard, after, DEVICES_AT_ONCE)?;
-            Ok(page.into_iter().map(|(device, _)| device).collect())
-        })?;
-        let mut after = None;
-        while self.engine.notices_silence() {
-            let page = state::identities_after(storage, shard, after.as_ref(), DEVICES_AT_ONCE)?;
-            let Some(last) = page.last() else { break };
-            after = Some(last.id.clone());
-            for device in &page {
-                if !self.engine.knows(&device.id) {
-                    // A device that was disabled could not send.
-                    let at = at.max(device.status_updated);
-                    self.choose(&device.id, at, self.live_from)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Looks at the devices of all pages.
-    fn meet(
-        &mut self,
-        at: LogTime,
-        page: impl Fn(Option<&DeviceId>) -> Result<Vec<DeviceId>, Error>,
-    ) -> Result<(), Error> {
-        let mut after = None;
-        loop {
-            let devices = page(after.as_ref())?;
-            let Some(last) = devices.last() else { return Ok(()) };
-            after = Some(last.clone());
-            for device in &devices {
+    /// Looks at the next page of the devices that the rules must know before they read. `false`: there are no more.
+    pub(super) fn meet(&mut self) -> Result<bool, Error> {
+        while let Some(Unmet { among, after, at }) = self.unmet.take() {
+            let page = self.page(among, after.as_ref())?;
+            let Some((last, _)) = page.last() else {
+                let next = match among {
+                    Among::Remembered => Some(Among::Alarmed),
+                    Among::Alarmed => self.engine.notices_silence().then_some(Among::All),
+                    Among::All => None,
+                };
+                self.unmet = next.map(|among| Unmet { among, after: None, at });
+                continue;
+            };
+            self.unmet = Some(Unmet { among, after: Some(last.clone()), at });
+            for (device, since) in &page {
                 if !self.engine.knows(device) {
-                    self.choose(device, at, self.live_from)?;
+                    self.choose(device, at.max(*since), self.live_from)?;
                 }
             }
+            return Ok(true);
         }
+        Ok(false)
+    }
+
+    /// Devices, each with the time before which its silence does not count.
+    fn page(
+        &self,
+        among: Among,
+        after: Option<&DeviceId>,
+    ) -> Result<Vec<(DeviceId, LogTime)>, Error> {
+        let (Self { storage, shard, .. }, ever) = (self, LogTime::default());
+        Ok(match among {
+            Among::Remembered => {
+                let page = rules::remembered_after(*storage, *shard, after, DEVICES_AT_ONCE)?;
+                page.into_iter().map(|device| (device, ever)).collect()
+            }
+            Among::Alarmed => {
+                let page = rules::alarms_after(*storage, *shard, after, DEVICES_AT_ONCE)?;
+                page.into_iter().map(|(device, _)| (device, ever)).collect()
+            }
+            // A device that was disabled could not send.
+            Among::All => {
+                let page = state::identities_after(*storage, *shard, after, DEVICES_AT_ONCE)?;
+                page.into_iter().map(|device| (device.id, device.status_updated)).collect()
+            }
+        })
     }
 
     /// Passes the next chunks, as long as they are in memory and nothing follows from them. This takes one look for each run.

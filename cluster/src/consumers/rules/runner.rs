@@ -7,7 +7,7 @@ use drover_core::definitions::Kind;
 use drover_core::ids::LogTime;
 use drover_core::readings;
 use drover_core::run::Run;
-use drover_core::stream::Stream;
+use drover_core::stream::{RulesProgress, Stream};
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
@@ -19,7 +19,7 @@ use crate::consumers::metrics;
 use crate::error::Error;
 use crate::shard::consumer_states::RULES;
 use crate::shard::leader::ShardLeader;
-use crate::storage::{self, at_length, state};
+use crate::storage::{self, state};
 
 /// How often to read a stream whose last items concerned no rule.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -83,11 +83,8 @@ impl Runner {
             self.propose(Run { next: Some(next), until, ..run(progress.runs) }).await;
             return Ok(Ended::Overtaken);
         }
-        let (mut end, tail) = (self.leader.stream_end(), self.leader.stream_tail());
-        let now = self.leader.shared.clock.now();
-        let mut reading = at_length(|| {
-            Reading::begin(store, tail, self.leader.shard, &self.rules, progress, now)
-        })?;
+        let (mut end, turns) = (self.leader.stream_end(), &self.rules.turns);
+        let mut reading = self.begin(progress).await?;
         // The first position is noted at once. Otherwise, each of many changes of rules would read the same items again.
         let (mut note_at, mut saved_at) = (Instant::now(), Instant::now());
         loop {
@@ -97,8 +94,11 @@ impl Runner {
             let is_busy = reading.left(*end.borrow_and_update()) >= BUSY_ITEMS;
             let is_due = reading.due().is_some_and(|due| due <= self.leader.shared.clock.now());
             // Handing this thread's other tasks over takes longer than a few items do.
-            let has_more =
-                if is_busy || is_due { at_length(|| reading.step()) } else { reading.step() }?;
+            let has_more = if is_busy || is_due {
+                turns.take(|| reading.step()).await
+            } else {
+                reading.step()
+            }?;
             let is_old = reading.is_ahead() && note_at <= Instant::now();
             while reading.has_decided() || is_old && reading.is_ahead() {
                 if !self.commit(&mut reading).await? {
@@ -141,6 +141,19 @@ impl Runner {
                 return Ok(Ended::Overtaken);
             }
         }
+    }
+
+    async fn begin(&self, progress: RulesProgress) -> Result<Reading<'_>, storage::Error> {
+        let Self { leader, rules } = self;
+        let (store, tail, now) =
+            (leader.storage(), leader.stream_tail(), leader.shared.clock.now());
+        let begin = || Reading::begin(store, tail, leader.shard, rules, progress, now);
+        let mut reading = rules.turns.take(begin).await?;
+        while rules.turns.take(|| reading.meet()).await? {
+            // A runner whose term has ended stops here.
+            tokio::task::yield_now().await;
+        }
+        Ok(reading)
     }
 
     /// Tells operators how far the rules are. Their decisions are committed.
