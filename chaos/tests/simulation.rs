@@ -14,10 +14,8 @@ use futures::{StreamExt as _, stream};
 
 /// CI machines have two cores.
 const JOBS: usize = 2;
-/// Each seed takes some seconds of CPU.
+/// Each seed takes some seconds of CPU. Planted mistakes must be found within the same seeds.
 const SEEDS: u64 = 24;
-/// Any change of the product changes the runs, so the search for a planted mistake may need more seeds.
-const SEARCHED: u64 = 96;
 
 fn runner() -> Runner {
     Runner::new(Path::new(env!("CARGO_BIN_EXE_chaos")), JOBS)
@@ -63,18 +61,13 @@ async fn find(mutation: Mutation) {
     let name = mutation.name();
     let line = include_str!("../mutants.txt").lines().find_map(|line| line.strip_prefix(name));
     let likely: Vec<_> = line.unwrap_or_default().split_whitespace().map(str::parse).collect();
-    let mut seeds: Vec<u64> = (0..SEARCHED).collect();
+    let mut seeds: Vec<u64> = (0..SEEDS).collect();
     seeds.sort_by_key(|seed| likely.iter().position(|it| *it == Ok(*seed)).unwrap_or(usize::MAX));
     let planted = Runner { mutant: Some(mutation), jobs: 1, ..runner() };
     let verdicts = planted.run(seeds, Verdict::is_valid).await.expect("every seed ends");
     let found = verdicts.iter().find(|verdict| !verdict.is_valid());
-    let found = found.unwrap_or_else(|| panic!("{name} survives {SEARCHED} seeds"));
+    let found = found.unwrap_or_else(|| panic!("{name} survives {SEEDS} seeds"));
     let (seed, tried, problem) = (found.seed, verdicts.len(), &found.problems[0]);
-    // The first test shows that the other seeds pass without the mistake.
-    if seed >= SEEDS {
-        let sound = runner().one(seed).await.expect("every seed ends");
-        assert!(sound.is_valid(), "seed {seed} also fails without {name}\n{}", shown(&sound));
-    }
     println!("{name} {seed} (run {tried}): {problem}");
 }
 
