@@ -139,6 +139,12 @@ impl Groups {
         peers: Peers,
         unreachable: watch::Receiver<Arc<Unreachable>>,
     ) -> Self {
+        // Idle groups would not notice the failure. Their leaders would keep their terms, and could answer nothing.
+        let fatal = watch::channel(None).0;
+        let report = fatal.clone();
+        storage.on_failure(Box::new(move |error| {
+            report.send_replace(Some(error.to_string()));
+        }));
         let inner = Inner {
             config,
             storage,
@@ -150,7 +156,7 @@ impl Groups {
             left: Mutex::new(BTreeSet::new()),
             meta: OnceLock::new(),
             definitions: OnceLock::new(),
-            fatal: watch::channel(None).0,
+            fatal,
             unsupported: watch::channel(None).0,
             unreachable,
             stopping: CancellationToken::new(),

@@ -24,8 +24,8 @@ use super::fence::{FenceFile, check_format, sync_folder};
 use super::tuning::{self, Settings};
 use super::usage::FreeSpace;
 use super::{
-    Batch, Error, Export, Fence, Import, OnDurable, Order, ReadAhead, Record, ScanLimit, Storage,
-    Table, Usage, Write, export, import, scrub,
+    Batch, Error, Export, Fence, Import, OnDurable, OnFailure, Order, ReadAhead, Record, ScanLimit,
+    Storage, Table, Usage, Write, export, import, scrub,
 };
 
 /// A node's store.
@@ -166,6 +166,10 @@ impl Storage for RocksStorage {
         scrub::start(Arc::clone(&self.database), range, done);
     }
 
+    fn on_failure(&self, listener: OnFailure) {
+        self.database.failure.listen(listener);
+    }
+
     fn read_ahead(&self) -> &ReadAhead {
         &self.read_ahead
     }
@@ -288,5 +292,34 @@ fn create_folder(folder: &Path) -> Result<(), Error> {
     match parent {
         Some(parent) => sync_folder(parent).map_err(|error| of_file(parent, &error)),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_failure_that_no_caller_waits_for_is_reported() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let store = RocksStorage::open(Settings::new(folder.path().to_owned())).expect("a store");
+        let listen = || {
+            let (sender, reported) = mpsc::channel();
+            store.on_failure(Box::new(move |error| drop(sender.send(error.to_string()))));
+            reported
+        };
+        let early = listen();
+        // A file cannot replace a folder.
+        let fence = folder.path().join("fence");
+        fs::remove_file(&fence).and_then(|()| fs::create_dir(&fence)).expect("replaced");
+        assert!(early.try_recv().is_err());
+
+        store.write_fence(GroupId::Meta, Fence::default());
+        let problem = early.recv_timeout(Duration::from_mins(1)).expect("a report");
+        assert!(problem.contains("the fence file"), "{problem}");
+        assert_eq!(listen().try_recv(), Ok(problem));
     }
 }

@@ -146,6 +146,9 @@ pub type Record = (Bytes, Bytes);
 /// Called once, from the store's own thread or task: when all earlier writes are durable, or when the store has failed.
 pub type OnDurable = Box<dyn FnOnce(Result<(), Error>) + Send>;
 
+/// Called on any thread when a store has failed. It must not block.
+pub type OnFailure = Box<dyn FnOnce(&Error) + Send>;
+
 /// Completes when all writes before this call are durable, or when the store has failed.
 pub async fn synced(storage: &dyn Storage) -> Result<(), Error> {
     let (done, synced) = oneshot::channel();
@@ -253,6 +256,10 @@ pub trait Storage: fmt::Debug + Send + Sync + 'static {
     fn scrub(&self, _range: Range<Vec<u8>>, done: OnDurable) {
         done(Ok(()));
     }
+
+    /// Calls `listener` when the store has failed. A thread of the store may cause that while no caller waits for it. The default is
+    /// for a store without threads.
+    fn on_failure(&self, _listener: OnFailure) {}
 
     /// Messages of segments that readers will ask for next.
     fn read_ahead(&self) -> &ReadAhead;
