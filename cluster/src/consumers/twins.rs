@@ -44,10 +44,19 @@ impl Twins {
         shard: ShardId,
         device: &DeviceId,
     ) -> Result<Option<Records>, Error> {
-        let record = storage.get(Table::Twin, &keys::device(shard, device))?;
-        let twin = record.map(|record| self.decode(record)).transpose()?;
+        let twin = self.twin(storage, shard, device)?;
         let both = state::device(storage, shard, device)?.zip(twin);
         Ok(both.map(|(device, twin)| Records(device, twin)))
+    }
+
+    pub(crate) fn twin(
+        &self,
+        storage: &dyn Storage,
+        shard: ShardId,
+        device: &DeviceId,
+    ) -> Result<Option<Arc<Twin>>, Error> {
+        let record = storage.get(Table::Twin, &keys::device(shard, device))?;
+        record.map(|record| self.decode(record)).transpose()
     }
 
     fn decode(&self, record: Bytes) -> Result<Arc<Twin>, Error> {

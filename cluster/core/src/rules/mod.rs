@@ -45,6 +45,8 @@ const CHOOSING: Sources = Sources::of(Source::TwinChanges)
 #[derive(Debug)]
 pub struct Engine {
     rules: Vec<Active>,
+    /// By the index of a rule: the first rule with the same condition `devices`.
+    selectors: Vec<usize>,
     sources: Sources,
     devices: BTreeMap<DeviceId, Watched>,
     /// When to evaluate a device again, even if no message comes.
@@ -59,6 +61,8 @@ pub struct Engine {
     spare_bytes: usize,
     /// The last device whose ended alarms had no room, and how many there were.
     omitted: Option<(DeviceId, u64)>,
+    /// The device after which [`Engine::take_unsaved`] continues.
+    saved_to: Option<DeviceId>,
 }
 
 /// The state of one device.
@@ -169,8 +173,13 @@ impl Engine {
         // A timer and a message of one device may share an entry.
         let spare_bytes = ACTIONS_BYTES_MAX.saturating_sub(actions) / 2;
         let sources = rules.iter().map(|active| Sources::of(active.rule().source));
+        let mut firsts = BTreeMap::new();
+        let selectors = (0..rules.len())
+            .map(|place| *firsts.entry(rules[place].rule().devices.clone()).or_insert(place))
+            .collect();
         Self {
             sources: sources.fold(CHOOSING, Sources::and),
+            selectors,
             rules,
             devices: BTreeMap::new(),
             timers: BTreeSet::new(),
@@ -179,6 +188,7 @@ impl Engine {
             over_budget: BTreeMap::new(),
             spare_bytes: spare_bytes.clamp(SPARE_BYTES.0, SPARE_BYTES.1),
             omitted: None,
+            saved_to: None,
         }
     }
 
@@ -295,11 +305,13 @@ impl Engine {
             .map(|alarm| ((alarm.rule.as_str(), alarm.origin), None))
             .chain(former.map(|instance| (self.rules[instance.place()].key(), Some(instance))))
             .collect();
-        let mut instances = Vec::new();
+        let (mut instances, mut selected) = (Vec::new(), vec![None; self.rules.len()]);
         watched.sources = Sources::NONE;
         for (place, active) in self.rules.iter().enumerate() {
-            let concerns = active.version.concerns(row);
-            self.over_budget.extend(concerns.is_err().then(|| (place, device.clone())));
+            let concerns = active.version.concerns_with(row, &mut selected[self.selectors[place]]);
+            if concerns.is_err() {
+                self.over_budget.insert(place, device.clone());
+            }
             if concerns != Ok(true) {
                 continue;
             }

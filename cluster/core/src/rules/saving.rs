@@ -4,6 +4,7 @@
 //! so it causes no writes. The time of that device's latest sample is recalled from the stream, once a late sample needs it.
 
 use std::mem;
+use std::ops::Bound::{Excluded, Unbounded};
 
 use super::decision::spend;
 use super::timeline::is_late;
@@ -51,12 +52,17 @@ impl Engine {
     /// that reaches the size of this many states.
     pub fn take_unsaved(&mut self, weight_max: usize) -> (Vec<(DeviceId, Vec<Remembered>)>, bool) {
         let (mut page, mut total) = (Vec::new(), 0);
-        for (device, watched) in self.devices.iter_mut().filter(|(_, it)| it.has_unsaved) {
-            let saved = watched.save(&self.rules, self.now);
-            total += saved.iter().map(weight).sum::<usize>().max(1);
-            page.push((device.clone(), saved));
-            if total >= weight_max {
-                return (page, false);
+        // Each page continues the last one, or the pages of a large fleet would take quadratic time.
+        for from in self.saved_to.take().map(Excluded).into_iter().chain([Unbounded]) {
+            let devices = self.devices.range_mut::<DeviceId, _>((from, Unbounded));
+            for (device, watched) in devices.filter(|(_, it)| it.has_unsaved) {
+                let saved = watched.save(&self.rules, self.now);
+                total += saved.iter().map(weight).sum::<usize>().max(1);
+                page.push((device.clone(), saved));
+                if total >= weight_max {
+                    self.saved_to = Some(device.clone());
+                    return (page, false);
+                }
             }
         }
         (page, true)

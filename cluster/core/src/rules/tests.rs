@@ -421,3 +421,44 @@ fn the_actions_of_all_rules_fit_into_one_entry() {
     let refused = (1..100).find(|number| define(*number, text(32_000)).is_err());
     assert_eq!(refused, Some(29), "28 commands fit into 900 KiB");
 }
+
+/// An engine with these rules, by name and condition `devices`, that knows these devices, by id and tags.
+fn engine_of(when: &str, rules: &[(&str, &str)], devices: &[(&str, &str)]) -> Engine {
+    let rules = rules.iter().map(|(name, devices)| {
+        let rule = rule(&[("when", when), ("devices", *devices), ("alarm", "medium")]);
+        Arc::new(Definition { name: (*name).to_owned(), ..Arc::unwrap_or_clone(rule) })
+    });
+    let mut engine = Engine::new(rules, false, |_, _| None);
+    for (id, tags) in devices {
+        let (device, twin) = records(id, tags);
+        let row = Row { device: &device, twin: &twin };
+        engine.choose(&device.id, Some(row), &Known::default(), LogTime::new(0), Offset::new(0));
+    }
+    engine
+}
+
+#[test]
+fn only_rules_with_the_same_condition_share_their_choice_of_devices() {
+    let (north, south) = ("tags.site = 'north'", "tags.site = 'south'");
+    let rules = [("a", north), ("b", south), ("c", north), ("d", south)];
+    let devices = [("lift", "{site:south}"), ("pump", "{site:north}"), ("truck", "{}")];
+    let engine = engine_of("heat > 1", &rules, &devices);
+    let places = |it: &Watched| it.instances.iter().map(Instance::place).collect::<Vec<_>>();
+    let chosen: Vec<_> = engine.devices.values().map(places).collect();
+    assert_eq!(chosen, [vec![1, 3], vec![0, 2], vec![]]);
+}
+
+#[test]
+fn a_page_of_unsaved_states_continues_the_last_and_leaves_none_behind() {
+    let devices = ["a", "b", "c"].map(|id| (id, "{site:north}"));
+    let mut engine = engine_of("heat > 1", &[("warm", "tags.site = 'north'")], &devices);
+    let change = |engine: &mut Engine, count| {
+        engine.devices.values_mut().take(count).for_each(|it| it.has_unsaved = true);
+    };
+    let next = |engine: &mut Engine| Some(engine.take_unsaved(1).0.first()?.0.to_string());
+    change(&mut engine, 3);
+    assert_eq!(next(&mut engine).as_deref(), Some("a"));
+    change(&mut engine, 1);
+    let rest: Vec<_> = std::iter::from_fn(|| next(&mut engine)).collect();
+    assert_eq!(rest, ["b", "c", "a"]);
+}

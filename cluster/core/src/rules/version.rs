@@ -52,12 +52,24 @@ impl Version {
         }
     }
 
-    /// Disabled devices cannot connect, so no rule concerns them. The name of a group is reserved for the group's alarm.
     pub(super) fn concerns(&self, row: Row<'_>) -> Result<bool, OverBudget> {
-        Ok(row.device.status == Status::Enabled
+        self.concerns_with(row, &mut None)
+    }
+
+    /// `selected`: the result of the condition `devices` for this row. Rules with the same condition share it.
+    ///
+    /// Disabled devices cannot connect, so no rule concerns them. The name of a group is reserved for the group's alarm.
+    #[inline]
+    pub(super) fn concerns_with(
+        &self,
+        row: Row<'_>,
+        selected: &mut Option<Result<bool, OverBudget>>,
+    ) -> Result<bool, OverBudget> {
+        Ok(*selected != Some(Ok(false))
+            && row.device.status == Status::Enabled
             && self.share.has(&row.device.id)
             && self.rule.group.as_ref().is_none_or(|group| !group.names(&row.device.id))
-            && self.devices.holds(&row)?)
+            && (*selected.get_or_insert_with(|| self.devices.holds(&row)))?)
     }
 
     pub(super) fn has_any_reading(&self, sample: &dyn Scope<Signal>) -> bool {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use drover_core::definitions::Definition;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::StoredMessage;
+use drover_core::query::fleet::Row;
 use drover_core::rules::review::Review;
 use drover_core::rules::{Decision, Engine, Known, Transition};
 use drover_core::run::{Remembered, Saved};
@@ -161,49 +162,64 @@ impl<'s> Reading<'s> {
     /// Looks at the next page of the devices that the rules must know before they read. `false`: there are no more.
     pub(super) fn meet(&mut self) -> Result<bool, Error> {
         while let Some(Unmet { among, after, at }) = self.unmet.take() {
-            let page = self.page(among, after.as_ref())?;
-            let Some((last, _)) = page.last() else {
-                let next = match among {
-                    Among::Remembered => Some(Among::Alarmed),
-                    Among::Alarmed => self.engine.notices_silence().then_some(Among::All),
-                    Among::All => None,
-                };
-                self.unmet = next.map(|among| Unmet { among, after: None, at });
-                continue;
-            };
-            self.unmet = Some(Unmet { among, after: Some(last.clone()), at });
-            for (device, since) in &page {
-                if !self.engine.knows(device) {
-                    self.choose(device, at.max(*since), self.live_from)?;
+            let (Self { storage, shard, .. }, after) = (&*self, after.as_ref());
+            let (last, next) = match among {
+                Among::Remembered => {
+                    let page = rules::remembered_after(*storage, *shard, after, DEVICES_AT_ONCE)?;
+                    (self.meet_stored(page, at)?, Some(Among::Alarmed))
                 }
+                Among::Alarmed => {
+                    let page = rules::alarms_after(*storage, *shard, after, DEVICES_AT_ONCE)?;
+                    let last = self.meet_stored(page.into_iter().map(|(device, _)| device), at)?;
+                    (last, self.engine.notices_silence().then_some(Among::All))
+                }
+                Among::All => (self.meet_others(after, at)?, None),
+            };
+            if last.is_some() {
+                self.unmet = Some(Unmet { among, after: last, at });
+                return Ok(true);
             }
-            return Ok(true);
+            self.unmet = next.map(|among| Unmet { among, after: None, at });
         }
         Ok(false)
     }
 
-    /// Devices, each with the time before which its silence does not count.
-    fn page(
-        &self,
-        among: Among,
+    /// Meets devices that have alarms or memories, and returns the last.
+    fn meet_stored(
+        &mut self,
+        devices: impl IntoIterator<Item = DeviceId>,
+        at: LogTime,
+    ) -> Result<Option<DeviceId>, Error> {
+        let mut last = None;
+        for device in devices {
+            if !self.engine.knows(&device) {
+                self.choose(&device, at, self.live_from)?;
+            }
+            last = Some(device);
+        }
+        Ok(last)
+    }
+
+    /// Meets a page of all devices, and returns the last. Those that are still unknown have neither alarms nor memories.
+    fn meet_others(
+        &mut self,
         after: Option<&DeviceId>,
-    ) -> Result<Vec<(DeviceId, LogTime)>, Error> {
-        let (Self { storage, shard, .. }, ever) = (self, LogTime::default());
-        Ok(match among {
-            Among::Remembered => {
-                let page = rules::remembered_after(*storage, *shard, after, DEVICES_AT_ONCE)?;
-                page.into_iter().map(|device| (device, ever)).collect()
+        at: LogTime,
+    ) -> Result<Option<DeviceId>, Error> {
+        let page = state::identities_after(self.storage, self.shard, after, DEVICES_AT_ONCE)?;
+        let nothing = Known::default();
+        for device in &page {
+            if self.engine.knows(&device.id) {
+                continue;
             }
-            Among::Alarmed => {
-                let page = rules::alarms_after(*storage, *shard, after, DEVICES_AT_ONCE)?;
-                page.into_iter().map(|(device, _)| (device, ever)).collect()
-            }
+            let twin = self.twins.twin(self.storage, self.shard, &device.id)?;
+            let row = twin.as_deref().map(|twin| Row { device, twin });
             // A device that was disabled could not send.
-            Among::All => {
-                let page = state::identities_after(*storage, *shard, after, DEVICES_AT_ONCE)?;
-                page.into_iter().map(|device| (device.id, device.status_updated)).collect()
-            }
-        })
+            let since = at.max(device.status_updated);
+            let decided = self.engine.choose(&device.id, row, &nothing, since, self.live_from);
+            self.decisions.extend(decided);
+        }
+        Ok(page.last().map(|device| device.id.clone()))
     }
 
     /// Passes the next chunks, as long as they are in memory and nothing follows from them. This takes one look for each run.
