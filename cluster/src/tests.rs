@@ -319,6 +319,28 @@ async fn a_reader_at_the_end_of_a_stream_is_woken_by_the_next_message() {
     assert_eq!(page.expect("a page").messages.len(), 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn long_polls_leave_room_for_other_reads_at_their_leader() {
+    const READS_MAX: usize = 16;
+    let nodes = start_in_memory_with(3, |config| config.limits.waiting_reads_max = READS_MAX).await;
+    let home = &nodes[0].cluster;
+    let (device, _) = led_elsewhere(home, &[home.shared.config.node]).await;
+    let (session, _queue) = open(home, &device).await;
+    let from = session.append(vec![message("a")]).await.expect("stored").next();
+    let limits = ReadLimits { wait_ms: 30_000, ..PAGE };
+    let polls = (0..2 * READS_MAX).map(|_| home.read_stream(shard(home, &device), from, limits));
+    let others = Box::pin(async {
+        // Paused time advances only when all tasks wait, so the polls have reached the leader by then.
+        sleep(Duration::from_millis(100)).await;
+        home.device(&device).await.expect("the leader has room for a read");
+        session.append(vec![message("b")]).await.expect("stored");
+    });
+    let (pages, ()) = tokio::join!(futures::future::join_all(polls), others);
+    for page in pages {
+        assert_eq!(page.expect("the leader has room for each poll").messages.len(), 1);
+    }
+}
+
 /// A reader is ahead of the leader if a follower has applied an entry first.
 #[tokio::test(start_paused = true)]
 async fn a_reader_beyond_the_end_of_a_stream_gets_no_earlier_message() {

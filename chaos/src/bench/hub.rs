@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use drover_core::ids::ShardCount;
-use drover_proto::admin::{ClusterStatus, ShardStatus};
 use tokio::time::sleep;
 
 use super::figures::System;
@@ -12,6 +11,7 @@ use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::kill::plan::Plan;
 use crate::load::{Kind, closed, idle, open};
+pub(super) use crate::nodes::status::groups;
 use crate::nodes::{Nodes, Shape};
 use crate::peers::until_ok;
 use crate::process::disk_bytes;
@@ -67,12 +67,6 @@ pub(super) async fn start(nodes: usize, shards: u32) -> anyhow::Result<(Nodes, F
     let nodes = Nodes::start(&Shape { nodes, shards, groups: None }).await?;
     let fleet = nodes.fleet(DEVICES);
     Ok((nodes, fleet))
-}
-
-/// The first shard of each Raft group but the meta group. The other shards of a group repeat its leader, term and replicas.
-pub(super) fn groups(status: &ClusterStatus) -> impl Iterator<Item = &ShardStatus> {
-    let shards = status.shards.iter().filter(|row| row.shard.is_some());
-    shards.filter(|row| row.group.is_none() || row.group == row.shard)
 }
 
 /// Waits until the nodes lead about equally many groups. A new cluster moves its leaders first, which would disturb a measurement.

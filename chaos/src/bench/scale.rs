@@ -9,13 +9,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use super::figures::System;
-use super::hub::{SETTLE, SHARDS, groups, start, until_spread};
+use super::hub::{SETTLE, SHARDS, start, until_spread};
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::report::Tally;
 use crate::load::{Kind, Report, closed, herd, idle};
 use crate::mqtt::link::Link;
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, status};
 use crate::process::{file_limit, raise_file_limit};
 
 const DEVICES: &str = "bench-{n}";
@@ -60,11 +60,7 @@ async fn overload(sitting: &mut Sitting) -> anyhow::Result<()> {
     let count = sitting.options.scaled(CROWD).min(files);
     let (mut nodes, fleet) = start(3, SHARDS).await?;
     nodes.admin().create_devices(&fleet, 0..count).await?;
-    let terms = async || {
-        let status = nodes.admin().status().await?;
-        let meta = status.shards.iter().filter(|row| row.shard.is_none());
-        anyhow::Ok(meta.chain(groups(&status)).map(|group| group.term).sum())
-    };
+    let terms = async || anyhow::Ok(status::terms(&nodes.admin().status().await?));
     let duration = sitting.options.duration() * CROWD_TIMES;
     let plan = closed::Plan::new(Kind::Telemetry, count, 1, duration);
     until_spread(&nodes).await?;

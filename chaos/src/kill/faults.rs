@@ -83,8 +83,3 @@ fn led_by(status: &ClusterStatus, node: u32) -> Vec<u32> {
     let led = status.shards.iter().filter(|group| group.leader == Some(node));
     led.filter_map(|group| group.shard).collect()
 }
-
-/// The sum of all Raft groups' terms. It grows with each election.
-pub(super) fn terms(status: &ClusterStatus) -> u64 {
-    status.shards.iter().filter(|row| row.group == row.shard).map(|group| group.term).sum()
-}

@@ -39,7 +39,7 @@ use tokio::time::Instant;
 
 use crate::fleet::Fleet;
 use crate::history::DeviceHistory;
-use crate::nodes::{NodeSetup, Nodes};
+use crate::nodes::{NodeSetup, Nodes, status};
 use crate::promises::amqp::Amqp;
 use crate::promises::p1_telemetry::Streams;
 use crate::promises::p3_commands::{self, Terms};
@@ -112,11 +112,11 @@ pub async fn drive<F>(
     let readers = Readers { consumers, routed: Routed::start(nodes).await? };
     ruled::start(nodes).await?;
     let devices = Devices::start(plan, nodes, clock).await?;
-    let before = faults::terms(&nodes.admin().status().await?);
+    let before = status::terms(&nodes.admin().status().await?);
     let faults = faults(nodes, clock.begin()).await;
     let mut driven = devices.finish(plan, nodes, &readers).await;
     if let Some(after) = driven.note(nodes.admin().status().await) {
-        driven.terms = faults::terms(&after).saturating_sub(before);
+        driven.terms = status::terms(&after).saturating_sub(before);
     }
     Ok((faults, driven))
 }

@@ -13,6 +13,7 @@ mod files;
 pub mod firmware;
 pub(crate) mod program;
 pub mod spare;
+pub(crate) mod status;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};

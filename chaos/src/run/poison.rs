@@ -20,8 +20,8 @@ use crate::nodes::Nodes;
 use crate::nodes::admin::Admin;
 use crate::nodes::commands::Failure;
 
-/// The hub's own deadline (`limits.request_timeout`). An overloaded host can make a healthy hub miss any shorter one.
-pub(super) const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// Longer than any answer of a healthy hub takes.
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Pause between the bystander's messages. It sends one at a time, so that a stall cannot hide between them.
 const PACE: Duration = Duration::from_millis(100);
 /// The largest message, including its properties, and the largest command (Azure IoT Hub: MQTT support, `commands.bytes`).

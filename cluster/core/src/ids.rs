@@ -172,7 +172,7 @@ encoded_as!(ShardCount, u32, |count| count.get(), Self::new);
 
 impl ShardCount {
     pub const MAX: u32 = 4096;
-    /// Enough for about 30 nodes, and as many partitions as Azure IoT Hub has at the most.
+    /// Enough for about 20 nodes, and as many partitions as Azure IoT Hub has at the most.
     pub const DEFAULT: Self = Self(NonZeroU32::new(32).expect("not zero"));
 
     pub fn new(count: u32) -> Option<Self> {

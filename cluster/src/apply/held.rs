@@ -2,7 +2,7 @@
 //!
 //! Effects reach an actor late, or never, so they cannot keep its records current. Apply does that itself: it shows each batch of
 //! writes to the [`Feed`] before it stores the batch, and so before the entry counts as applied. A held record is therefore never
-//! older than the stored one, whoever has changed it.
+//! older than the stored one, regardless of which request changed it.
 //!
 //! Any record may be missing, and is then read from the store. Records stay encoded, so their size is known.
 

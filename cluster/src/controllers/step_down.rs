@@ -43,7 +43,7 @@ async fn pass_on(shared: &Shared, group: &Group) -> bool {
         return false;
     }
     // The order of the placement spreads this node's groups over the others.
-    if let Some((first, meta)) = group.span().shards().next().zip(shared.meta()) {
+    if let Some((first, meta)) = group.span().first().zip(shared.meta()) {
         heirs.sort_by_key(|heir| meta.placed(first).iter().position(|node| *node == heir.node()));
     }
     let passed = hand_over(group, heirs).await;

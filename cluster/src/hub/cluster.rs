@@ -166,7 +166,11 @@ impl Cluster {
             return Err(problem.to_owned());
         }
         if let Some((group, problem)) = self.shared.groups.problems().into_iter().next() {
-            return Err(format!("{group} is stopped: {problem}"));
+            let span = match (group, self.meta()) {
+                (GroupId::Shard(first), Some(meta)) => meta.span(first),
+                _ => group.into(),
+            };
+            return Err(format!("the replica of {span} is stopped: {problem}"));
         }
         let meta = self.meta().ok_or_else(|| Error::NotInitialized.to_string())?;
         if meta.restoring.is_some() {

@@ -38,9 +38,6 @@ pub(crate) fn meta(
         initialization;
     let shard_count = ShardCount::new(shard_count)
         .ok_or_else(|| invalid("shard_count", "use 1 to 4096 shards"))?;
-    if groups.is_some_and(|groups| !(1..=shard_count.get()).contains(&groups)) {
-        return Err(invalid("groups", "use at least one group, and no more groups than shards"));
-    }
     let groups = groups.unwrap_or_else(|| splits::needed(members.len(), replication_factor.into()));
     let (members, placement) =
         placed(members, splits::even(shard_count, groups), replication_factor)?;

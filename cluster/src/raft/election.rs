@@ -85,10 +85,7 @@ fn turn(groups: &Groups, group: &Group, lost: NodeId) -> Option<u32> {
         GroupId::Meta => voters.clone(),
         GroupId::Shard(shard) => {
             let meta = groups.meta();
-            let placement = meta
-                .borrow()
-                .as_ref()
-                .and_then(|meta| meta.placement.get(&meta.group_of(shard)).cloned());
+            let placement = meta.borrow().as_ref().map(|meta| meta.placed(shard).to_vec());
             placement.unwrap_or_else(|| voters.clone())
         }
     };

@@ -51,10 +51,7 @@ impl Position {
         let membership = membership_from_record(applied.membership.unwrap_or_default())
             .map_err(|error| corrupt(error.to_string()))?;
         let at = applied.membership_at.map(log_id_from_record);
-        let span = match group {
-            GroupId::Meta => Some(group.into()),
-            GroupId::Shard(first) => Span::new(first, applied.shards.max(1)),
-        };
+        let span = Span::of(group, applied.shards.max(1));
         Ok(Self {
             span: Some(span.ok_or_else(|| corrupt("too many shards".to_owned()))?),
             split: applied.split.map(log_id_from_record),

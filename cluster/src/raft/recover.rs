@@ -120,7 +120,7 @@ pub async fn recover(
     for Survivor { span, found } in &survey.groups {
         if found.is_ok() {
             replicas.extend(catch_up(storage, survey.node, *span).await?);
-        } else if let Some(first) = span.shards().next() {
+        } else if let Some(first) = span.first() {
             // A new incarnation removes what is left of the replica, such as a vote: only an empty one can found a group.
             groups.insert(
                 first,
@@ -129,7 +129,7 @@ pub async fn recover(
         }
     }
     for (span, replica) in &replicas {
-        groups.extend(span.shards().next().map(|first| (first, replica.id.incarnation())));
+        groups.extend(span.first().map(|first| (first, replica.id.incarnation())));
     }
     let mut changes = vec![MembershipChange::Recover { survivor: survey.node }];
     // Below this level each shard is a group for ever.

@@ -52,7 +52,7 @@ impl ShardGroup {
         self.0.shard
     }
 
-    /// Who leads the group. When the shard leaves it, nobody does, and the channel is closed.
+    /// The group's leader. When the shard leaves the group, the channel reports no leader and is closed.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
     }

@@ -32,9 +32,8 @@ const WRITES_MAX: usize = 4096;
 
 /// A group's applied state, and its position in the log.
 pub struct StateMachine {
-    /// As of the last applied entry, stored or not.
-    span: Span,
     storage: Arc<dyn Storage>,
+    /// As of the last applied entry, stored or not.
     position: Position,
     state: State,
     answers: Vec<(ApplyResponder<TypeConfig>, Response)>,
@@ -49,10 +48,7 @@ enum State {
 
 impl fmt::Debug for StateMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StateMachine")
-            .field("span", &self.span)
-            .field("position", &self.position)
-            .finish_non_exhaustive()
+        f.debug_struct("StateMachine").field("position", &self.position).finish_non_exhaustive()
     }
 }
 
@@ -76,9 +72,13 @@ impl StateMachine {
         };
         let (unsupported, records) = (Arc::clone(&view.unsupported), Arc::clone(&view.records));
         let answers = Vec::new();
-        let mut machine = Self { span, storage, position, state, answers, unsupported, records };
+        let mut machine = Self { storage, position, state, answers, unsupported, records };
         machine.load()?;
         Ok((machine, view))
+    }
+
+    fn span(&self) -> Span {
+        self.position.span.expect("it is set whenever the position is loaded")
     }
 
     /// The error that makes openraft stop the group. Nothing of the failed entry is stored, so it is never skipped.
@@ -98,7 +98,8 @@ impl StateMachine {
     }
 
     fn apply_proposal(&mut self, id: LogId, proposal: Bytes) -> Result<Response, Error> {
-        let group = self.span.group();
+        let span = self.span();
+        let group = span.group();
         // The store has verified the entry's checksum, so the entry is not damaged.
         let unknown = |invalid| {
             Error::newer(format!("the log of {group} has an entry that cannot be read ({invalid})"))
@@ -114,11 +115,10 @@ impl StateMachine {
                 let entry: GroupEntry = record::decode_exact(proposal).map_err(unknown)?;
                 if let Some(at) = entry.split {
                     // A repeat is outside of the span. So is a split that had ended before this replica was started.
-                    if let Some((kept, child)) = self.span.split(at) {
+                    if let Some((kept, child)) = span.split(at) {
                         shards.narrow(kept, self.position.found(child, id)?);
-                        self.span = kept;
                         (self.position.span, self.position.split) = (Some(kept), Some(id));
-                    } else if self.span.after() == Some(at) {
+                    } else if span.after() == Some(at) {
                         self.position.split.get_or_insert(id);
                     }
                     return Ok(Response::None);
@@ -133,12 +133,12 @@ impl StateMachine {
 
     /// Replaces the records. Those of shards that the snapshot does not have any more are removed.
     fn install(&mut self, incoming: Incoming) -> Result<(), Error> {
-        let (before, span) = (self.span, incoming.span());
+        let (before, span) = (self.span(), incoming.span());
         {
             let _replacing = self.records.write();
             incoming.install(before)?;
             self.position = Position::load(&*self.storage, span.group())?;
-            (self.span, self.position.span) = (span, Some(span));
+            self.position.span = Some(span);
             if is_planted(Mutation::ChildFoundedEmpty)
                 && let Some((_, child)) = span.after().and_then(|at| before.split(at))
                 && let Some(split) = self.position.split
@@ -170,7 +170,7 @@ impl StateMachine {
 
     /// Stores the collected writes, then answers the callers.
     fn flush(&mut self) -> Result<(), Error> {
-        let position = self.position.write(self.span.group());
+        let position = self.position.write(self.span().group());
         match &mut self.state {
             State::Meta(meta) => meta.commit(position)?,
             State::Shards(shards) => shards.commit(position)?,
@@ -248,7 +248,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: SnapshotData,
     ) -> io::Result<()> {
         let incoming =
-            snapshot.receive(&*self.storage, self.span).await.map_err(io::Error::other)?;
+            snapshot.receive(&*self.storage, self.span()).await.map_err(io::Error::other)?;
         if self.position.split.is_some() {
             // The installation is durable by itself, and must not outlast the founding of a group that it leaves out.
             synced(&*self.storage).await.map_err(io::Error::other)?;
@@ -267,7 +267,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if self.position.last.is_none() {
             return Ok(None);
         }
-        let export = self.storage.export(self.span, CHUNK_BYTES).map_err(io::Error::other)?;
+        let export = self.storage.export(self.span(), CHUNK_BYTES).map_err(io::Error::other)?;
         let data = SnapshotData::Outgoing(Outgoing { chunks: export.chunks });
         Ok(Some(Snapshot { meta: self.snapshot_meta(), snapshot: data }))
     }

@@ -255,10 +255,7 @@ fn replaced_by(folder: &Path) -> Result<Span, Error> {
     let number = name.split('-').next().and_then(|number| number.parse().ok());
     let width = fs::read(folder.join(COMPLETE)).map_err(|error| of_file(folder, &error))?;
     let width = width.try_into().map_or(1, u32::from_be_bytes);
-    let span = |group| match group {
-        GroupId::Meta => Some(group.into()),
-        GroupId::Shard(first) => Span::new(first, width),
-    };
+    let span = |group| Span::of(group, width);
     number.and_then(GroupId::from_number).and_then(span).ok_or_else(|| Error::Corrupt {
         what: format!("{} is not the folder of an import", folder.display()),
     })

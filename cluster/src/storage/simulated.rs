@@ -181,13 +181,13 @@ impl SimulatedDisk {
         rotting.len()
     }
 
-    /// Changes the free space.
     /// How often a key was read since the last call.
     #[cfg(test)]
     pub(crate) fn take_gets(&self, table: Table, key: Vec<u8>) -> usize {
         self.lock().gets.remove(&(table, key)).unwrap_or(0)
     }
 
+    /// Changes the free space.
     pub fn set_free_bytes(&self, free_bytes: u64) {
         self.lock().free_bytes = free_bytes;
     }

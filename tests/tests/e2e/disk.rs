@@ -248,7 +248,8 @@ async fn flip_a_stored_bit(mut nodes: Nodes, is_sealed: bool) -> Result<()> {
     let metrics = nodes.get(0, "/metrics").await?;
     assert!(metrics.contains("drover_raft_groups_stopped_total 1"), "{metrics}");
     let not_ready = nodes.get(0, "/readyz").await.expect_err("it cannot serve all that it should");
-    assert!(not_ready.to_string().contains(&format!("shard {shard} is stopped")), "{not_ready}");
+    let reason = format!("the replica of shards {shard} to {} is stopped", shard + 1);
+    assert!(not_ready.to_string().contains(&reason), "{not_ready}");
 
     // The stopped replica may have led. MQTT cannot refuse a message, so a node closes the connection if an election takes long.
     let patch = async || admin.patch_desired("logger", &json!({ "level": 1 })).await;

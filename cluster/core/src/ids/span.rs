@@ -25,8 +25,21 @@ impl Span {
         fits.then_some(Self { group: GroupId::Shard(first), width })
     }
 
+    /// Like [`Self::new`], for any group. The meta group ignores `width`.
+    pub fn of(group: GroupId, width: u32) -> Option<Self> {
+        match group {
+            GroupId::Meta => Some(group.into()),
+            GroupId::Shard(first) => Self::new(first, width),
+        }
+    }
+
     pub fn group(self) -> GroupId {
         self.group
+    }
+
+    /// `None` for the meta group.
+    pub fn first(self) -> Option<ShardId> {
+        self.shards().next()
     }
 
     /// The number of its shards; 1 for the meta group.

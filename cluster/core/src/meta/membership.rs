@@ -663,8 +663,9 @@ fn rebuild(
     at: LogTime,
 ) -> Result<(), MembershipRefusal> {
     let node = replica.node();
-    let placed = meta.placement.get(&shard).map_or(&[][..], Vec::as_slice);
-    let begins = meta.is_at_rest(shard)
+    let placed = meta.placed(shard);
+    let begins = meta.group_of(shard) == shard
+        && meta.is_at_rest(shard)
         && meta.replica(shard, node) == replica
         && placed.contains(&node)
         && placed.len() >= REPLICAS_TO_REBUILD_MIN;

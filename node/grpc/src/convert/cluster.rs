@@ -9,7 +9,7 @@ use drover_core::access::Permission;
 use drover_core::definitions::Policy;
 use drover_core::ids::{GroupId, NodeId, ShardCount, ShardId};
 use drover_core::membership::{Departure, Move};
-use drover_core::meta::Member;
+use drover_core::meta::{Member, Meta};
 use drover_proto::admin;
 
 use super::devices::key;
@@ -154,25 +154,30 @@ pub(crate) fn status(status: &ClusterStatus) -> admin::ClusterStatus {
         restoring: status.meta.restoring.clone().unwrap_or_default(),
         upgrade_held: status.meta.levels.is_held,
         replication_factor: status.meta.replication_factor.into(),
-        retention: retention(&status.shards),
+        retention: retention(&status.shards, &status.meta),
         splits: status.meta.planned_splits().map(ShardId::number).collect(),
     }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the numbers of days are estimates")]
-fn retention(shards: &[ShardStatus]) -> Option<admin::RetentionStatus> {
+fn retention(shards: &[ShardStatus], meta: &Meta) -> Option<admin::RetentionStatus> {
     let all = || shards.iter().filter_map(|shard| shard.occupancy);
-    // Shards that use each other's room fill it together.
-    let mut pools = BTreeMap::<_, (f64, f64)>::new();
+    // The shards of a group fill their room together. They may also keep what would fit if their leader's disk held all shards.
+    let mut pools = BTreeMap::<_, (f64, f64, f64)>::new();
     for (row, it) in shards.iter().filter_map(|row| Some((row, row.occupancy?))) {
         let Some(bytes_max) = it.bytes_max else { continue };
         let pool = if it.pooled_bytes_max.is_some() { row.group } else { row.shard };
-        let (room, per_day) = pools.entry(pool).or_default();
+        let (room, per_day, disk) = pools.entry(pool).or_default();
         *room += bytes_max as f64;
         *per_day += it.bytes_per_day.unwrap_or(0) as f64;
+        if let Some(leader) = row.leader.filter(|_| it.pooled_bytes_max.is_some()) {
+            *disk = bytes_max as f64 * meta.shards_at(leader) as f64;
+        }
     }
-    let growing = pools.into_values().filter(|(_, per_day)| *per_day > 0.0);
-    let days_that_fit = growing.map(|(room, per_day)| room / per_day);
+    let all_per_day: f64 = pools.values().map(|(_, per_day, _)| per_day).sum();
+    let growing = pools.into_values().filter(|(_, per_day, _)| *per_day > 0.0);
+    let days_that_fit =
+        growing.map(|(room, per_day, disk)| (room / per_day).max(disk / all_per_day));
     all().next().map(|_| admin::RetentionStatus {
         days_max: all().filter_map(|shard| shard.age_ms_max).min().map(|ms| ms as f64 / DAY_MS),
         days_that_fit: days_that_fit.min_by(f64::total_cmp),
