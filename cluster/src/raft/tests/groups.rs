@@ -45,17 +45,19 @@ fn nodes_that_prove_who_they_are_form_a_cluster() {
 #[test]
 fn a_follower_proposes_nothing_and_names_the_leader() {
     let cluster = Cluster::start(1, None);
-    let leader = cluster.leader_of(shard(0)).id;
-    let follower = cluster.nodes.values().find(|node| node.id != leader).expect("there are three");
-    let group = follower.group(shard(0));
-    until("the follower has heard of the leader", || {
-        let known = group.leadership().borrow().leader;
-        known.map(drop).ok_or_else(|| cluster.describe(shard(0)))
+    // A follower of a new group may know no leader for a moment.
+    until("a follower refuses a proposal and a read, and names the leader", || {
+        let leader = cluster.leader_of(shard(0)).id;
+        let follower = cluster.nodes.values().find(|it| it.id != leader).expect("there are three");
+        let group = follower.group(shard(0));
+        let proposed = follower.run(group.propose(entry())).expect_err("only the leader proposes");
+        let read = follower.run(group.read_barrier()).expect_err("only the leader reads");
+        let named = Error::NotLeader { leader: Some(leader) };
+        if proposed == named && read == named {
+            return Ok(());
+        }
+        Err(format!("{proposed:?}, {read:?}\n{}", cluster.describe(shard(0))))
     });
-    let refused = follower.run(group.propose(entry())).expect_err("only the leader proposes");
-    assert_eq!(refused, Error::NotLeader { leader: Some(leader) });
-    let refused = follower.run(group.read_barrier()).expect_err("only the leader reads");
-    assert_eq!(refused, Error::NotLeader { leader: Some(leader) });
 }
 
 #[test]
