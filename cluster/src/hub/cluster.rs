@@ -166,10 +166,8 @@ impl Cluster {
             return Err(problem.to_owned());
         }
         if let Some((group, problem)) = self.shared.groups.problems().into_iter().next() {
-            let span = match (group, self.meta()) {
-                (GroupId::Shard(first), Some(meta)) => meta.span(first),
-                _ => group.into(),
-            };
+            let span = self.meta().and_then(|meta| meta.spans().find(|it| it.group() == group));
+            let span = span.unwrap_or_else(|| group.into());
             return Err(format!("the replica of {span} is stopped: {problem}"));
         }
         let meta = self.meta().ok_or_else(|| Error::NotInitialized.to_string())?;
