@@ -141,9 +141,11 @@ impl ClusterClock {
             state.readings.values().map(|(reading, _)| *reading).collect();
         let look = Clocks { steady_ms, own, others: &others, members, is_urgent };
         let jump = state.estimate.look(look);
-        let offset_ms = own.ahead_of(state.estimate.time());
+        // Until the time is settled, the estimate still lacks the time that this node was down.
+        let is_settled = state.estimate.is_settled();
+        let offset_ms = if is_settled { own.ahead_of(state.estimate.time()) } else { 0 };
         let before_ms = std::mem::replace(&mut state.offset_ms, offset_ms);
-        if state.estimate.is_settled() {
+        if is_settled {
             self.is_settled.send_if_modified(|known| !std::mem::replace(known, true));
         }
         self.save(state, steady_ms);

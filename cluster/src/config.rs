@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_core::audit;
 use drover_core::ids::NodeId;
 use drover_core::mailbox;
 use drover_core::shard::retention::Retention;
@@ -33,6 +34,8 @@ pub struct Config {
     pub disk_percent: Option<u32>,
     /// Stricter limits for single sources.
     pub source_limits: Vec<SourceLimit>,
+    /// Retention limits of the audit log.
+    pub audit: audit::Limits,
     /// When old messages become segments.
     pub sealing: Sealing,
     /// Threads of low priority, for work that can wait. `None`: it runs on the cluster's own.
@@ -58,6 +61,7 @@ impl Config {
             retention: Retention { age_ms_max: Some(400 * 24 * 3_600_000), bytes_max: None },
             disk_percent: None,
             source_limits: Vec::new(),
+            audit: audit::Limits::default(),
             sealing: Sealing::default(),
             background: None,
             commands: CommandSettings::default(),

@@ -17,8 +17,8 @@ use crate::artifacts::Artifacts;
 use crate::clock::{Clock, ClusterClock};
 use crate::config::Config;
 use crate::controllers::{
-    announce, dispatch, drain, heartbeat, leader_balance, replica_moves, scrub, seal, splits,
-    upgrade, zones,
+    announce, audit, dispatch, drain, heartbeat, leader_balance, replica_moves, scrub, seal,
+    splits, upgrade, zones,
 };
 use crate::error::Error;
 use crate::hub::Cluster;
@@ -36,6 +36,8 @@ use crate::sessions::problems::DeviceProblems;
 use crate::sessions::rate_limit::RateLimits;
 use crate::sessions::shares::Shares;
 use crate::sessions::table::Sessions;
+use crate::shard::audit::AuditQueue;
+use crate::sessions::trays::Trays;
 use crate::shard::consumer_states::ConsumerStates;
 use crate::shard::router::Router;
 use crate::shard::shared::Shared;
@@ -108,6 +110,7 @@ impl Cluster {
             groups,
             live,
             consumer_states: ConsumerStates::default(),
+            trays: Trays::default(),
             leases: Leases::default(),
             shares: Shares::default(),
             layouts: Layouts::default(),
@@ -117,6 +120,7 @@ impl Cluster {
             flow_control: FlowControl::default(),
             closing,
             defining: tokio::sync::RwLock::default(),
+            audit: AuditQueue::default(),
         });
         let name = actor_name(node, "supervisor");
         let (supervisor, _) = NodeActor::spawn(Some(name), NodeActor, Arc::clone(&shared))
@@ -149,6 +153,7 @@ fn start_tasks(cluster: &Cluster) {
     cluster.spawn(upgrade::run(cluster.detached()));
     leader_tasks::start(cluster);
     cluster.spawn(zones::run(cluster.detached()));
+    cluster.spawn(audit::run(cluster.detached()));
 }
 
 /// The clock, begun from stored data, before there is any contact with another node.

@@ -2,6 +2,7 @@
 //! memory.
 
 mod artifacts;
+mod audit;
 mod broker;
 mod clock;
 mod commands;
@@ -20,6 +21,7 @@ mod old_segments;
 mod partition;
 mod past;
 mod planned;
+mod positions;
 mod presence;
 mod queries;
 mod requests;

@@ -11,6 +11,8 @@ hostNames: []
 
 # A Secret whose key `secret` holds 32 or more random characters. If empty, the chart creates one.
 existingSecret: ""
+# A Secret whose key `encryption.key` holds the key file that encrypts secrets. If empty, the chart creates one.
+existingKeySecret: ""
 # A Secret of type kubernetes.io/tls with the certificate for devices. If empty, the cluster's CA signs one.
 tlsSecret: ""
 # More variables, such as {name: DROVER_RETENTION__AGE, value: 30days}.

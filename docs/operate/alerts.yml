@@ -79,6 +79,14 @@ groups:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           action: "Replace the files, then systemctl reload drover. Clients cannot connect once it has expired."
 
+      - alert: DroverEncryptionKeyProblem
+        expr: drover_storage_key_problem > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot read its encryption key, or cannot encrypt its store"
+          action: "Do not restart the node. Read its log, and put the key file back."
+
       - alert: DroverAcmeFails
         expr: drover_acme_failures > 0
         for: 30m

@@ -5,6 +5,7 @@ import { runnerImport } from 'vite';
 
 const load = async (name) => (await runnerImport(`./src/lib/${name}.ts`)).module;
 const [{ drawable, fit, grid }, { digits, display, indented, number }, { difference, notTaken }, { matching }, { increase, latest }, { limits, namesIn }] = await Promise.all(['scale', 'text', 'twin', 'query', 'readings', 'condition'].map(load));
+const [{ csv }, { setting, standing }] = await Promise.all(['csv', '../boards/control'].map(load));
 
 const CASES = 5_000;
 const EDGES = [0, -0, 0.3, 1, 2 ** 53, 1e21, Number.MIN_VALUE, Number.MAX_VALUE, Infinity];
@@ -63,4 +64,18 @@ test('every name that the hub lists is found in a condition, with its limit', ()
 test('a counter that is reset keeps growing', () => {
   const buckets = [[10, 10, 14, 14], [15, 1, 20, 3], [2, 2, 2, 2]].map(([first, least, greatest, last]) => ({ first, least, greatest, last }));
   assert.equal(increase(buckets), 15);
+});
+
+test('no text of a CSV file becomes a formula, a row or a column', () => {
+  const texts = ['=1+1', '+a', '-a', '@a', '\t=a', '\r\n=a', 'a;=b', 'a,"=b', '＝a', 'a-b'];
+  const cells = [`"'=1+1"`, `"'+a"`, `"'-a"`, `"'@a"`, `"' =a"`, `"'  =a"`, `"a;'=b"`, `"a,'""=b"`, `"'＝a"`, '"a-b"'];
+  assert.equal(csv([texts, [-1.5, Infinity, undefined, new Date(0)]]), `\ufeff${cells}\r\n-1.5,,,1970-01-01T00:00:00.000Z\r\n`);
+});
+
+test('a control is confirmed only by an answer to the present desired value', () => {
+  const desired = { properties: setting('fan.speed', 5), metadata: '{"fan":{"speed":{"$lastUpdatedVersion":7}}}' };
+  const state = (answer) => standing({ desired, reported: { properties: JSON.stringify({ actual: answer }) } }, ['fan.speed', 'actual']).state;
+  const acknowledged = [[200, 7], [202, 7], [400, 7], [400, 6]].map(([ac, av]) => ({ value: 5, ac, av }));
+  assert.deepEqual([5, '5', undefined, ...acknowledged].map(state), ['confirmed', 'pending', 'pending', 'confirmed', 'pending', 'refused', 'pending']);
+  assert.equal(standing({}, ['constructor', 'constructor']).state, 'unset');
 });

@@ -9,6 +9,10 @@ drover_cluster::declare_metrics! {
     pub const PROCESS_RESIDENT_BYTES: Gauge = "drover_process_resident_bytes";
     /// Address space that was given back and is kept for later; it costs no RAM.
     pub const PROCESS_RETAINED_BYTES: Gauge = "drover_process_retained_bytes";
+    /// 1 if this node encrypts the secrets in its store.
+    pub const STORAGE_ENCRYPTED: Gauge = "drover_storage_encrypted";
+    /// 1 while the node cannot read its key file, or cannot encrypt its store with it.
+    pub const STORAGE_KEY_PROBLEM: Gauge = "drover_storage_key_problem";
     /// Time until the certificate for devices (server, acme) or for other nodes (peer) expires; negative once it has.
     pub const TLS_EXPIRY_SECONDS: Measured = "drover_tls_expiry_seconds";
 }

@@ -1,20 +1,35 @@
 //! Opens the store in the data folder of a node.
 
+mod key;
+
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use drover_base::config::Config;
-use drover_cluster::storage::{self, RocksStorage, Storage};
+use drover_cluster::storage::{self, RocksStorage};
 use rustix::fs::{FlockOperation, fcntl_lock};
 use tokio::task::spawn_blocking;
 
+pub(crate) use key::keep_encrypted;
+
 use crate::error::Error;
 
-/// Refuses a data folder of another format. Call it before anything writes into the folder.
-pub(crate) fn check_format(config: &Config) -> Result<(), Error> {
-    let checked = storage::check_format(&config.node.data.join("store"));
-    checked.map_err(|error| Error::Unsupported(error.to_string()))
+fn folder(config: &Config) -> PathBuf {
+    config.node.data.join("store")
+}
+
+/// Refuses a data folder of another format, or one that the key file does not open. Call it before anything writes into the folder.
+pub(crate) fn check(config: &Config) -> Result<(), Error> {
+    let checked = storage::check_format(&folder(config));
+    checked.map_err(|error| Error::Unsupported(error.to_string()))?;
+    key::read(config).map(drop)
+}
+
+/// The same before a start. It also creates the key file if the node should have one.
+pub(crate) fn prepare(config: &Config) -> Result<(), Error> {
+    check(config)?;
+    key::create_if_missing(&config.storage.key_file)
 }
 
 /// Whether another process has the store of this data folder open. RocksDB then holds a lock on this file.
@@ -24,12 +39,13 @@ pub(crate) fn is_in_use(data: &Path) -> bool {
 }
 
 /// Opening replays the log, which can take long, so it runs on a blocking thread.
-pub(crate) async fn open(config: &Config) -> Result<Arc<dyn Storage>, Error> {
+pub(crate) async fn open(config: &Config) -> Result<Arc<RocksStorage>, Error> {
     let settings = storage::Settings {
+        folder: folder(config),
         block_cache_bytes: config.storage.cache.bytes() as usize,
         memtable_bytes: config.storage.memtables.bytes() as usize,
         reserve_bytes: Some(config.storage.reserve.bytes()),
-        ..storage::Settings::new(config.node.data.join("store"))
+        keys: key::for_opening(config)?,
     };
     let opened = spawn_blocking(|| RocksStorage::open(settings)).await;
     match opened {

@@ -10,14 +10,21 @@ const { drover, launch, person, say, signIn } = require('./console/person');
 
 const scenarios = {
   ...require('./console/any-device'),
+  ...require('./console/audit'),
   ...require('./console/bench'),
+  ...require('./console/boards'),
+  ...require('./console/data'),
   ...require('./console/jobs'),
   ...require('./console/enrollments'),
   ...require('./console/firmware'),
   ...require('./console/managing'),
+  ...require('./console/maps'),
   ...require('./console/pages'),
   ...require('./console/past'),
+  ...require('./console/notifications'),
+  ...require('./console/scopes'),
   ...require('./console/times'),
+  ...require('./console/users'),
 
   /** From the click to the device and back: a command, a method, a twin. */
   async acts(browser, given) {
@@ -270,7 +277,7 @@ const scenarios = {
     await page.answer('Temperature is 21.5');
     const button = page.getByRole('button', { name: 'Send command' });
     assert.equal(await button.getAttribute('aria-disabled'), 'true');
-    assert.match(await button.getAttribute('title'), /Requires the permission service-connect/);
+    assert.match(await button.getAttribute('title'), /Requires the permission service-operate/);
     await button.click({ force: true });
     assert.equal(await page.getByLabel('Command (text or JSON)').count(), 0);
     await page.at('/devices/pump-1/keys');
@@ -279,7 +286,7 @@ const scenarios = {
     await page.at('/alarms');
     await page.answer('^1 alarm needs attention');
     for (const name of ['Acknowledge', 'Shelve', 'Assign', 'Add a note', 'Clear']) {
-      assert.match(await page.getByRole('button', { name, exact: true }).last().getAttribute('title'), /Requires the permission service-connect/, name);
+      assert.match(await page.getByRole('button', { name, exact: true }).last().getAttribute('title'), /Requires the permission service-operate/, name);
     }
     await page.keyboard.press('a');
     await page.answer('^1 alarm needs attention');

@@ -9,8 +9,10 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 
 use anyhow::{Context, Result, bail, ensure};
+use drover_base::encryption::DEV_FILE;
 use drover_chaos::faketime::{self, WallClock};
 use drover_chaos::mqtt::link::Tls;
+use drover_chaos::nodes::ENCRYPTION_KEY;
 use drover_chaos::ports::{self, loopback};
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -280,6 +282,7 @@ impl Nodes {
     /// Runs `drover` against one node, as an operator does, and returns its output.
     pub async fn drover(&self, index: usize, arguments: &[&str]) -> Result<String> {
         let mut command = tokio::process::Command::new(program()?);
+        command.env("DROVER_KEY_FILE", self.key_file());
         programs::run(command.args(arguments).args(self.cli_arguments(index)?)).await
     }
 
@@ -347,6 +350,7 @@ impl Nodes {
     }
 
     pub fn restart(&mut self, index: usize) -> Result<()> {
+        let key_file = self.key_file();
         let node = &mut self.members[index];
         ensure!(node.process.is_none(), "node {} runs already", index + 1);
         let log = File::options().create(true).append(true).open(node.home.join("log"))?;
@@ -377,6 +381,7 @@ impl Nodes {
                 "--config",
             ])
             .arg(node.home.join("node.toml"))
+            .env("DROVER_KEY_FILE", key_file)
             .envs(node.settings.iter().cloned())
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
@@ -487,6 +492,11 @@ impl Nodes {
         self.folder().join("ca.pem")
     }
 
+    /// The key file of all nodes and their backups. Every cluster begins with the same key, so it can restore the backups of others.
+    pub fn key_file(&self) -> PathBuf {
+        self.folder().join(DEV_FILE)
+    }
+
     pub fn mqtt(&self, index: usize) -> SocketAddr {
         loopback(self.ports(index))
     }
@@ -577,6 +587,7 @@ fn variable(key: &str, value: &str) -> (String, String) {
 /// Lets `drover dev` write certificates and configurations. Returns the first port.
 fn prepare_folder(folder: &Path, count: usize, build: Build) -> Result<u16> {
     let base = ports::consecutive((PORTS_A_NODE + 1) * count as u16)?;
+    fs::write(folder.join(DEV_FILE), hex::encode(ENCRYPTION_KEY))?;
     let made = Command::new(build.program()?)
         .args(["dev", "--prepare", "--nodes", &count.to_string(), "--ports", &base.to_string()])
         .arg("--data")

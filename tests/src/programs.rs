@@ -53,9 +53,9 @@ pub fn is_installed(program: &str) -> bool {
     match program {
         "libfaketime" => drover_chaos::faketime::library().is_some(),
         "postgres" => drover_chaos::peers::postgres::program(program).is_ok(),
-        "qpid-proton" => {
-            let import =
-                std::process::Command::new(DEBIAN_PYTHON).args(["-c", "import proton"]).output();
+        "qpid-proton" | "aiosmtpd" => {
+            let import = format!("import {}", program.trim_start_matches("qpid-"));
+            let import = std::process::Command::new(DEBIAN_PYTHON).args(["-c", &import]).output();
             import.is_ok_and(|import| import.status.success())
         }
         _ => std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())

@@ -21,6 +21,10 @@ pub(super) const PAINT: &str = "ms until the Overview shows the fleet";
 pub(super) const LONG_TASKS: &str = "tasks over 50 ms";
 pub(super) const PIXEL: &str = "ms from acknowledgement to pixel, p95";
 pub(super) const REST: &str = "% of a core for 50 consoles at rest";
+pub(super) const MAP_TASKS: &str = "tasks over 50 ms on a map";
+const MAP_SHOWN: &str = "ms until a map shows all devices";
+const MAP_CALLS: &str = "calls until a map shows all devices";
+const MAPPED: usize = 10_000;
 const CHARTS: usize = 20;
 const CONSOLES: usize = 50;
 /// Devices that send a message each second while the Overview opens.
@@ -31,6 +35,34 @@ pub(super) async fn all(sitting: &mut Sitting) {
         let result = measure(sitting).await;
         sitting.note("console", result);
     }
+    if sitting.options.wants(Row::Map) {
+        let result = map(sitting).await;
+        sitting.note("map", result);
+    }
+}
+
+/// The positions are tags, spread evenly over a thousand kilometres. So few markers cover each other.
+async fn map(sitting: &mut Sitting) -> anyhow::Result<()> {
+    let (mut nodes, fleet) = start(3, SHARDS).await?;
+    let count = sitting.options.scaled(MAPPED);
+    let twin = |number: usize| {
+        let spread = |step: f64| (number as f64 * step).fract() * 10.0;
+        let place =
+            json!({ "lat": 44.0 + spread(0.754_877_666), "lon": 2.0 * spread(0.569_840_291) });
+        (json!({ "location": place }).to_string(), String::new())
+    };
+    nodes.admin().create_with_twins(&fleet, 0..count, twin).await?;
+    let board = json!({ "tiles": [{ "show": "map", "width": 12, "height": 6 }] });
+    nodes.admin().define("board", "map", &board.to_string()).await?;
+    let given = json!({
+        "url": url(&nodes)?,
+        "key": nodes.admin().connection_string(),
+        "devices": count,
+        "repeats": sitting.options.repeats(),
+    });
+    let metrics = [("longTasks", MAP_TASKS), ("shown", MAP_SHOWN), ("calls", MAP_CALLS)];
+    record(sitting, Row::Map, "map", &given, &metrics).await?;
+    nodes.check_alive()
 }
 
 async fn measure(sitting: &mut Sitting) -> anyhow::Result<()> {
@@ -60,17 +92,19 @@ async fn measure(sitting: &mut Sitting) -> anyhow::Result<()> {
     nodes.check_alive()
 }
 
-/// Opens the Overview of an existing fleet.
+/// Opens the Overview of an existing fleet of `count` devices.
 pub(super) async fn overview(
     sitting: &mut Sitting,
     nodes: &Nodes,
     fleet: &Fleet,
+    count: usize,
 ) -> anyhow::Result<()> {
     let _load = Steady::start(fleet, SENDERS, Duration::from_secs(1));
     sleep(SETTLE).await;
     let given = json!({
         "url": url(nodes)?,
         "key": nodes.admin().connection_string(),
+        "devices": count,
         "repeats": sitting.options.repeats(),
     });
     record(sitting, Row::Overview, "opens", &given, &[("load", LOAD), ("paint", PAINT)]).await

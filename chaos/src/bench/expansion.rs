@@ -11,7 +11,8 @@ use drover_proto::admin::ClusterStatus;
 use tokio::time::{Instant, sleep};
 
 use super::figures::System;
-use super::hub::{SHARDS, groups, start};
+use super::hub::{SHARDS, start};
+use crate::nodes::status::groups;
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::paced::{Paced, fingerprint};

@@ -18,6 +18,10 @@ pub enum System {
     ThreeInThree,
     /// Three nodes with the default shards in three Raft groups.
     ManyInThree,
+    /// Three nodes without users, scopes and notifications.
+    Unused,
+    /// Three nodes of the build that `--baseline` names.
+    Baseline,
     Mosquitto,
     /// Three nodes, its default: no fsync before an acknowledgement.
     Nats,
@@ -40,6 +44,8 @@ impl System {
             Self::Drover5 => "Drover, 5 nodes",
             Self::ThreeInThree => "Drover, 3 shards in 3 groups",
             Self::ManyInThree => "Drover, 32 shards in 3 groups",
+            Self::Unused => "Drover, control room unused",
+            Self::Baseline => "Drover, earlier build",
             Self::Mosquitto => "mosquitto",
             Self::Nats => "NATS, 3 replicas, default sync",
             Self::NatsSync => "NATS, 3 replicas, sync always",

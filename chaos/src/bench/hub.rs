@@ -11,7 +11,7 @@ use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::kill::plan::Plan;
 use crate::load::{Kind, closed, idle, open};
-pub(super) use crate::nodes::status::groups;
+use crate::nodes::status::groups;
 use crate::nodes::{Nodes, Shape};
 use crate::peers::until_ok;
 use crate::process::disk_bytes;

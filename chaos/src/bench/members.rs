@@ -10,7 +10,8 @@ use drover_proto::admin::ClusterStatus;
 use tokio::time::{Instant, sleep};
 
 use super::figures::System;
-use super::hub::{DEVICES as DEVICE_IDS, SETTLE, SHARDS, fill, groups};
+use super::hub::{DEVICES as DEVICE_IDS, SETTLE, SHARDS, fill};
+use crate::nodes::status::groups;
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::http;

@@ -11,6 +11,7 @@ mod broker;
 mod commands;
 mod compare;
 mod console;
+mod control_room;
 mod definitions;
 mod expansion;
 pub mod figures;
@@ -119,6 +120,10 @@ pub enum Row {
     Overview,
     /// The console in Chromium: 20 live charts, 50 consoles at rest.
     Console,
+    /// A map of 10,000 devices in Chromium: its longest task while it loads, pans and zooms.
+    Map,
+    /// Telemetry and logins with users, scopes and notifications: beside a cluster without them, and beside `--baseline`.
+    ControlRoom,
     /// 10,000 devices register by keys over MQTT with TLS and then connect, beside connects alone.
     Registrations,
     /// Planned moves of leaders: latency of the messages that wait for one.
@@ -195,6 +200,9 @@ pub struct Options {
     /// In the row `soak`, apply all 100 rules to each connected device, instead of the ten of its site.
     #[arg(long)]
     all_rules: bool,
+    /// An earlier release build of `drover`, which takes turns with this one in the row `control-room`.
+    #[arg(long, value_name = "PROGRAM")]
+    baseline: Option<PathBuf>,
     /// Folder for the samples, the plot and the logs of the row `soak`.
     #[arg(long, default_value = "target/soak")]
     samples: PathBuf,
@@ -261,6 +269,7 @@ impl Sitting {
         analysis::device_time::all(&mut sitting).await;
         rules::all(&mut sitting).await;
         console::all(&mut sitting).await;
+        control_room::all(&mut sitting).await;
         definitions::all(&mut sitting).await;
         scale::all(&mut sitting).await;
         members::all(&mut sitting).await;

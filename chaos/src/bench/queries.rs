@@ -34,7 +34,7 @@ async fn fleet(sitting: &mut Sitting) -> anyhow::Result<()> {
     let count = sitting.options.scaled(DEVICES);
     nodes.admin().create_with_twins(&fleet, 0..count, input::twin).await?;
     if sitting.options.wants(Row::Overview) {
-        let result = console::overview(sitting, &nodes, &fleet).await;
+        let result = console::overview(sitting, &nodes, &fleet, count).await;
         sitting.note("overview", result);
     }
     if sitting.options.wants(Row::Queries) {

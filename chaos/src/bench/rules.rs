@@ -11,7 +11,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at, sleep, timeout};
 
 use super::figures::System;
-use super::hub::{self, SHARDS, groups, start, until_spread};
+use super::hub::{self, SHARDS, start, until_spread};
+use crate::nodes::status::groups;
 use super::{Row, Sitting, input};
 use crate::fleet::Fleet;
 use crate::http::{self, metric};

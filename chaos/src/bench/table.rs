@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use super::broker::{publishing, retained, subscribing};
 use super::figures::{Figure, Figures, System};
 use super::{
-    Row, amqp, analysis, compare, console, expansion, firmware, https, hub, jobs, registrations,
-    rules, sealing, soak,
+    Row, amqp, analysis, compare, console, control_room, expansion, firmware, https, hub, jobs,
+    registrations, rules, sealing, soak,
 };
 
 /// A claim about a measured value, with its bound.
@@ -62,6 +62,7 @@ pub fn markdown(figures: &Figures) -> String {
         .chain(device_time_claims(figures))
         .chain(rules_claims(figures))
         .chain(console_claims(figures))
+        .chain(control_room_claims(figures))
         .chain(firmware_claims(figures))
         .chain(crowd_claims(figures))
         .chain(members_claims(figures));
@@ -280,16 +281,33 @@ fn subscribing_claims(figures: &Figures) -> [Claim; 7] {
     ]
 }
 
-fn console_claims(figures: &Figures) -> [Claim; 5] {
+/// Claims that devices do not pay for the features of a control room.
+fn control_room_claims(figures: &Figures) -> [Claim; 4] {
+    use System::{Baseline, Drover3, Unused};
+    use control_room::{LOGINS, TELEMETRY};
+    let claim = |what, metric, other| {
+        let value = figures.ratio(Row::ControlRoom, metric, Drover3, other);
+        Claim { what, bar: Bar::AtLeast(0.97), value, unit: " ×" }
+    };
+    [
+        claim("telemetry with a control room, to without", TELEMETRY, Unused),
+        claim("logins with a control room, to without", LOGINS, Unused),
+        claim("telemetry with a control room, to the earlier build", TELEMETRY, Baseline),
+        claim("logins with a control room, to the earlier build", LOGINS, Baseline),
+    ]
+}
+
+fn console_claims(figures: &Figures) -> [Claim; 6] {
     let claim = |what, metric, bound, unit| {
         let get = |row| figures.get(row, System::Drover3, metric);
-        let value = get(Row::Console).or(get(Row::Overview));
+        let value = get(Row::Console).or(get(Row::Overview)).or(get(Row::Map));
         Claim { what, bar: Bar::AtMost(bound), value, unit }
     };
     [
         claim("console: first load", console::LOAD, 150.0, " KB"),
         claim("console: fleet shown, 100,000 devices, slow CPU", console::PAINT, 1500.0, " ms"),
         claim("console: long tasks in a minute of 20 charts", console::LONG_TASKS, 0.0, ""),
+        claim("console: long tasks of a map of 10,000 devices", console::MAP_TASKS, 0.0, ""),
         claim("console: acknowledgement to pixel, p95", console::PIXEL, 250.0, " ms"),
         claim("console: 50 at rest, of a core", console::REST, 5.0, " %"),
     ]

@@ -21,6 +21,7 @@ const TIMEOUT: Duration = Duration::from_mins(3);
 pub struct Operator {
     program: PathBuf,
     connection: Vec<String>,
+    key_file: PathBuf,
 }
 
 impl Nodes {
@@ -65,7 +66,7 @@ impl Operator {
         let endpoint = format!("https://{}", address.context("there is no such node")?);
         let ca = layout.write_ca()?.to_string_lossy().into_owned();
         let connection = ["--endpoint", &endpoint, "--ca", &ca].map(str::to_owned).into();
-        Ok(Self { program: program.to_owned(), connection })
+        Ok(Self { program: program.to_owned(), connection, key_file: layout.key_file() })
     }
 
     /// Runs `create`, `verify` or `restore`. `Err` is the output of a failed command.
@@ -86,7 +87,7 @@ impl Operator {
         arguments: &[&str],
     ) -> anyhow::Result<Result<(), String>> {
         let mut drover = Command::new(&self.program);
-        drover.args(command).arg(path).args(arguments);
+        drover.args(command).arg(path).args(arguments).env("DROVER_KEY_FILE", &self.key_file);
         let command = command.join(" ");
         drover.args(&self.connection).stdin(Stdio::null()).kill_on_drop(true);
         let output = timeout(TIMEOUT, drover.output()).await;

@@ -20,6 +20,7 @@ pub(super) struct Layout {
     nodes: Vec<Addresses>,
 }
 
+const KEY_FILE: &str = "encryption.key";
 /// Number of ports for each node.
 const PORTS: usize = 7;
 
@@ -54,6 +55,7 @@ impl Layout {
         let names: Vec<&str> = names.chain(addresses.iter().map(String::as_str)).collect();
         hub.sign(folder, "server", &names)?;
         fs::write(folder.join("peer-ca.pem"), &members.pem)?;
+        fs::write(folder.join(KEY_FILE), super::ENCRYPTION_KEY.map(|byte| format!("{byte:02x}")).concat())?;
         let layout =
             Self { folder: folder.to_owned(), ca_pem: hub.pem.clone(), nodes: nodes.collect() };
         for node in 0..count {
@@ -82,6 +84,11 @@ impl Layout {
         extend(&mut table, "node", addresses);
         fs::write(home.join("node.toml"), table.to_string())?;
         Ok((home, own.ports()))
+    }
+
+    /// For `DROVER_KEY_FILE`. An older build ignores that variable, but would refuse the setting.
+    pub(super) fn key_file(&self) -> PathBuf {
+        self.folder.join(KEY_FILE)
     }
 
     pub(super) fn count(&self) -> usize {

@@ -37,6 +37,8 @@ pub const HOST: &str = "localhost";
 /// The key of every device in a run, base64 of 32 bytes. Test devices need no secret keys.
 pub const DEVICE_KEY: &str = "ZHJvdmVyLWNoYW9zLWRldmljZS1rZXktMDEyMzQ1Njc=";
 /// Much longer than three nodes on two busy cores need to elect the leaders of all shards.
+/// The key that encrypts the stores and backups of all tests, including those in `tests/data/fixtures`.
+pub const ENCRYPTION_KEY: [u8; 32] = [7; 32];
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -121,7 +123,21 @@ impl Nodes {
         shards: u32,
         groups: Option<u32>,
     ) -> anyhow::Result<Self> {
-        let program = program::find()?;
+        Self::launch(program::find()?, setups, shards, groups).await
+    }
+
+    /// Like [`Self::start`], with another build of `drover`.
+    pub async fn start_program(program: PathBuf, shape: &Shape) -> anyhow::Result<Self> {
+        let setups = vec![NodeSetup::default(); shape.nodes];
+        Self::launch(program, setups, shape.shards, shape.groups).await
+    }
+
+    async fn launch(
+        program: PathBuf,
+        setups: Vec<NodeSetup>,
+        shards: u32,
+        groups: Option<u32>,
+    ) -> anyhow::Result<Self> {
         let folder = TempDir::with_prefix("drover-chaos-")?;
         let layout = Layout::create(folder.path(), &setups)?;
         let mut processes = Vec::new();
@@ -328,6 +344,7 @@ fn spawn(
 ) -> anyhow::Result<Process> {
     let mut words = setup.wrapper.iter().map(AsRef::as_ref).chain([program.as_os_str()]);
     let mut command = Command::new(words.next().expect("the program itself is a word"));
+    command.env("DROVER_KEY_FILE", layout.key_file());
     command.args(words).envs(setup.environment.iter().cloned());
     // The nodes end when this program does, even if it is killed.
     command.args(["node", "--stop-at-end-of-input", "--config"]).arg(layout.config(node));

@@ -47,6 +47,7 @@ impl Spare {
         command.args(["node", "--stop-at-end-of-input", "--config"]);
         command.arg(self.home.join("node.toml")).arg("--data").arg(self.data());
         command.env("DROVER_JOIN_TOKEN", token);
+        command.env("DROVER_KEY_FILE", self.home.join("encryption.key"));
         let process = Process::start("the node that joins", &mut command, &self.home.join("log"));
         self.process = Some(process?);
         Ok(())

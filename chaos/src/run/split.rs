@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use super::seen::Seen;
 use crate::nodes::admin::Admin;
-use crate::nodes::status::groups;
 use crate::peers::until_ok;
 
 /// A split waits for the moves of a node that joins and leaves in the same period.
@@ -38,6 +37,5 @@ pub(super) async fn run(admin: Admin, mut random: StdRng) -> anyhow::Result<Seen
 
 /// The shards at which no group begins.
 fn inner_shards(status: &ClusterStatus) -> Vec<u32> {
-    let is_inner = |shard: &u32| groups(status).all(|group| group.shard != Some(*shard));
-    status.shards.iter().filter_map(|row| row.shard).filter(is_inner).collect()
+    status.shards.iter().filter(|row| row.group != row.shard).filter_map(|row| row.shard).collect()
 }

@@ -60,8 +60,9 @@ struct Shared {
     serial: SessionState,
     /// The same with only [`CHAIN_RULES`].
     chain: SessionState,
-    tables: tables::Tables,
-    catalog: Catalog,
+    tables: Box<tables::Tables>,
+    /// Without and with the table `audit`.
+    catalogs: [Catalog; 2],
     threads: Handle,
     permits: Arc<Semaphore>,
     budget: Budget,
@@ -71,11 +72,12 @@ impl Engine {
     /// `threads` must be [`Budget::threads`] dedicated threads. They need large stacks, because planning recurses.
     pub(crate) fn new(store: &Store, threads: Handle, budget: Budget) -> Self {
         let tables = tables::all(store, &tables::CpuQuota::new(budget.cores));
+        let catalog = |may| Catalog::new(tables::visible(&tables, may), binder::signatures());
         Self(Opaque::new(Arc::new(Shared {
             state: initial_state(PARTITIONS),
             serial: initial_state(1),
             chain: for_chains(initial_state(1)),
-            catalog: Catalog::new(&tables, binder::signatures()),
+            catalogs: [false, true].map(catalog),
             tables,
             threads,
             permits: Arc::new(Semaphore::new(budget.queries)),
@@ -84,10 +86,9 @@ impl Engine {
     }
 
     /// Opens a session for an access policy. Sessions do not affect each other.
-    pub(crate) fn session(&self, policy: &str) -> Session {
-        let settings = Settings::new(policy);
-
-        Session { engine: self.clone(), settings, transaction_start: None, statement_start: None }
+    pub(crate) fn session(&self, policy: &str, may_audit: bool) -> Session {
+        let (engine, settings) = (self.clone(), Settings::new(policy));
+        Session { engine, may_audit, settings, transaction_start: None, statement_start: None }
     }
 
     /// Runs work on the engine's threads. Parsing and planning never yield, so the watchdog is their time limit.
@@ -130,6 +131,8 @@ fn is_chain(plan: &LogicalPlan) -> Result<bool> {
 /// The statements of one client, one after the other.
 pub(crate) struct Session {
     engine: Engine,
+    /// It has the table `audit`. The node decides that, and no statement can change it.
+    may_audit: bool,
     pub(crate) settings: Settings,
     /// The value of `now()`. `None` between transactions.
     pub(crate) transaction_start: Option<i64>,
@@ -165,7 +168,7 @@ impl Session {
     }
 
     fn catalog(&self) -> Catalog {
-        self.engine.0.catalog.for_session(self.settings.clone())
+        self.engine.0.catalogs[usize::from(self.may_audit)].for_session(self.settings.clone())
     }
 
     /// Plans a statement that reads. The plan contains the time and the settings, so a prepared statement is planned for each run.
@@ -175,8 +178,9 @@ impl Session {
         parameters: Parameters,
     ) -> Result<Plan> {
         let (engine, context, catalog) = (self.engine.clone(), self.context()?, self.catalog());
+        let may_audit = self.may_audit;
         let planning = async move {
-            let Shared { state, tables, .. } = &*engine.0;
+            let (state, tables) = (&engine.0.state, tables::visible(&engine.0.tables, may_audit));
             plan::plan(
                 statement,
                 parameters,

@@ -81,7 +81,7 @@ where
 }
 
 async fn query(engine: &Engine, statement: Statement, sender: &Sender<Rows>) -> Result<()> {
-    let session = engine.session(&statement.user);
+    let session = engine.session(&statement.user, statement.may_audit);
     let mut statements = session.parse(statement.text).await?.into_iter();
     let (Some(statement), None) = (statements.next(), statements.next()) else {
         return Err(Error::new(SYNTAX, "write one statement, such as SELECT * FROM devices"));

@@ -5,6 +5,7 @@ use time::format_description::BorrowedFormatItem;
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 
+use crate::alarm::notices::Told;
 use crate::alarm::{Alarm, Note, Response, Severity};
 use crate::document::{Object, Value};
 use crate::ids::{DeviceId, LogTime, Version};
@@ -156,7 +157,20 @@ pub fn alarm(alarm: &Alarm) -> Object {
     if !alarm.comments.is_empty() {
         add("comments", Value::Array(alarm.comments.iter().map(note).collect()));
     }
+    if alarm.notices.is_some() {
+        add("told", Value::Array(alarm.told().iter().map(told).collect()));
+        add("pending", Value::Array(alarm.pending().into_iter().map(text).collect()));
+    }
     shown
+}
+
+fn told(told: &Told) -> Value {
+    Value::Object(members([
+        ("contact", text(&told.contact)),
+        ("news", text(told.news.name())),
+        ("time", text(iso_time(told.at))),
+        ("among", Value::Integer(told.among.into())),
+    ]))
 }
 
 fn note(Note { at, by, text: said }: &Note) -> Value {

@@ -73,6 +73,7 @@ fn words() -> Vec<String> {
         let place = match place {
             "gate" => Kind::Campaign.name(),
             "device_type" => Kind::DeviceType.name(),
+            "identity_provider" => Kind::IdentityProvider.name(),
             "mqtt_user" => Kind::MqttUser.name(),
             "signing_key" => Kind::SigningKey.name(),
             other => other,

@@ -71,12 +71,12 @@ impl Replica {
     fn change(&mut self, change: &Change, at: LogTime) -> (Applied, Vec<(DeviceId, Applied)>) {
         let first = self.stream.next;
         let (applied, follows) = match change {
-            Change::Device(device, change) => {
+            Change::Device(device, change) | Change::AuditedDevice(device, change, _) => {
                 let mut all = apply_all(&mut self.records, &mut self.stream, device, change, at);
                 let (_, applied) = all.remove(0);
                 (applied, all)
             }
-            Change::Stream(change) => {
+            Change::Stream(change) | Change::AuditedStream(change, _) => {
                 let (applied, writes) = apply_stream(&mut self.stream, change);
                 if let [ShardWrite::DropMessages(first)] = writes[..] {
                     self.stored.retain(|offset, _| *offset >= first);

@@ -219,6 +219,15 @@ refusals! {
         RetainedQuota { limit: u64, limit_bytes: u64 }
             => Exhausted, "RETAINED_QUOTA",
             "the sender may retain {limit} messages with {limit_bytes} bytes in a shard: delete some by publishing empty ones";
+        NeedsWholeFleet { scope: String }
+            => Forbidden, "NEEDS_WHOLE_FLEET",
+            "your access is limited to the scope {scope}, and this request concerns the whole fleet: ask a user or a policy without a scope";
+        ScopeTagChanged { scope: String }
+            => Forbidden, "SCOPE_TAG_CHANGED",
+            "your access is limited to the scope {scope}, so you cannot change or remove the tags that it names: keep their values";
+        OutsideScope { scope: String }
+            => Forbidden, "OUTSIDE_SCOPE",
+            "your access is limited to the scope {scope}: give the new device an id and tags that match it";
         OutboxFull { home: ShardId }
             => Unavailable, "OUTBOX_FULL", "too many messages wait for shard {home}: try again later";
     }

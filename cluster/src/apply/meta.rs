@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::definitions::Definitions;
 use super::response::Response;
 use super::view::View;
-use crate::storage::{Batch, Error, Storage, Table, Write, keys, state};
+use crate::storage::{Batch, Error, Storage, Table, Write, audit, keys, state};
 use crate::wire::record;
 
 #[derive(Debug)]
@@ -64,6 +64,25 @@ impl MetaState {
 
     /// `etag`: for a definition that the entry changes. No definition may have had it.
     pub(crate) fn apply(&mut self, entry: &MetaEntry, etag: Etag) -> Result<Response, Error> {
+        let Some(audited) = &entry.audit else { return self.change(entry, etag) };
+        if let MetaChange::Define(change, _) = &entry.change
+            && self.definitions.get(change.kind, &change.name).map(|it| it.etag) != audited.replaces
+        {
+            // The record describes another change. The leader repeats this one alone.
+            return Ok(Response::Defined(Err(MetaRefusal::DefinitionsBusy)));
+        }
+        let response = self.change(entry, etag)?;
+        if matches!(response, Response::Defined(Ok(_)) | Response::Meta(Ok(_))) {
+            self.writes.push(audit::add_to_outbox(etag, entry.at, audited));
+        }
+        Ok(response)
+    }
+
+    fn change(&mut self, entry: &MetaEntry, etag: Etag) -> Result<Response, Error> {
+        if let MetaChange::ForgetAudit { first, last } = entry.change {
+            self.writes.push(audit::forget(first, last));
+            return Ok(Response::Defined(Ok(etag)));
+        }
         if let MetaChange::Define(change, guard) = &entry.change {
             return self.define(change, guard, etag, entry.at).map(Response::Defined);
         }

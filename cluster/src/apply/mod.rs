@@ -2,6 +2,7 @@
 //!
 //! This layer does not know Raft. `raft::state_machine` hands it the entries.
 
+mod audit;
 mod broker;
 mod chunk;
 pub mod definitions;

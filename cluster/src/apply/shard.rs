@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use drover_core::audit::Pending;
 use drover_core::broker::Parcel;
 use drover_core::change::{Batch, Change, DeviceChange, Effect, Outcome, StreamChange, Thinning};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
@@ -11,6 +12,7 @@ use drover_core::shard_operations::{ShardWrite, Transaction};
 use drover_core::stream::Stream;
 use tokio::sync::watch;
 
+use super::audit::AuditLog;
 use super::chunk::{self, ChunkBuilder, Origin};
 use super::held::Feed;
 use super::response::Applied;
@@ -41,6 +43,7 @@ pub(crate) struct ShardState {
     stream_end: watch::Sender<Offset>,
     tail: Publisher,
     held: Feed,
+    audit: AuditLog,
 }
 
 impl ShardState {
@@ -51,9 +54,21 @@ impl ShardState {
         let (records, stream) = (WorkingSet::new(Arc::clone(&storage), shard), Stream::default());
         let (ledger, writes, reuse) = (Ledger::new(&storage, shard), Vec::new(), Reuse::default());
         let held = Feed::default();
-        let view = ShardView { stream_end: end, tail: readers, held: held.held() };
-        let state =
-            Self { shard, storage, records, ledger, stream, writes, reuse, stream_end, tail, held };
+        let (audit, audit_end) = AuditLog::new(shard);
+        let view = ShardView { stream_end: end, audit_end, tail: readers, held: held.held() };
+        let state = Self {
+            shard,
+            storage,
+            records,
+            ledger,
+            stream,
+            writes,
+            reuse,
+            stream_end,
+            tail,
+            held,
+            audit,
+        };
         (state, view)
     }
 
@@ -61,6 +76,7 @@ impl ShardState {
         self.held.clear();
         self.records = WorkingSet::new(Arc::clone(&self.storage), self.shard);
         self.stream = state::stream(&*self.storage, self.shard)?;
+        self.audit.load(&*self.storage)?;
         self.publish();
         Ok(())
     }
@@ -75,6 +91,7 @@ impl ShardState {
         writes.append(&mut self.writes);
         self.records.write(writes);
         writes.extend(self.ledger.take_writes());
+        writes.extend(self.audit.write());
         let (key, value) = (keys::stream(self.shard), record::encode(&self.stream));
         writes.push(Write::Put { table: Table::Group, key, value });
         self.held.storing(&writes[first..]);
@@ -83,6 +100,7 @@ impl ShardState {
     /// Publishes the state.
     pub(crate) fn stored(&mut self) {
         self.records.settle();
+        self.audit.stored();
         self.reuse = Reuse::default();
         self.publish();
     }
@@ -109,9 +127,19 @@ impl ShardState {
         }
         for change in batch.changes {
             let (outcome, effect) = match &change {
-                Change::Device(id, change) => self.apply_device(&mut chunk, id, change, at)?,
-                Change::Stream(change) => self.apply_stream(&mut chunk, change, at)?,
+                Change::Device(id, change) | Change::AuditedDevice(id, change, _) => {
+                    self.apply_device(&mut chunk, id, change, at)?
+                }
+                Change::Stream(change) | Change::AuditedStream(change, _) => {
+                    self.apply_stream(&mut chunk, change, at)?
+                }
             };
+            if let Change::AuditedDevice(.., record) | Change::AuditedStream(_, record) = change
+                && outcome.is_ok()
+            {
+                let pending = Pending { time: at, record: *record, index: None, former: None };
+                self.audit.append(&pending, &mut self.writes);
+            }
             outcomes.push(outcome);
             effects.extend(effect);
         }
@@ -174,6 +202,8 @@ impl ShardState {
                 self.stream.relays().release(home, parcels.iter().map(Parcel::bytes).sum());
             }
             ShardWrite::ExpireRetained(topic, now) => broker::expire(&mut self.ledger, topic, now)?,
+            ShardWrite::Audit(pending) => self.audit.append(pending, writes),
+            ShardWrite::TrimAudit(trim) => storage::audit::trim(shard, trim, writes),
             ShardWrite::Hint(hash, device) => {
                 self.ledger.set(Name::Hint(hash), device.map(record::encode));
             }

@@ -32,6 +32,8 @@ pub struct View {
 pub struct ShardView {
     /// The offset of the stream's next message.
     pub stream_end: watch::Receiver<Offset>,
+    /// The same for the audit log.
+    pub(crate) audit_end: watch::Receiver<Offset>,
     pub(crate) tail: Readers,
     pub(crate) held: Held,
 }

@@ -8,6 +8,7 @@ use drover_core::ids::{LogTime, Offset};
 use drover_core::message::{Sources, StoredMessage};
 use drover_core::query::budget::OverBudget;
 use drover_core::shard_operations::{SavePosition, ShardOperation};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
@@ -23,7 +24,7 @@ use crate::storage::stream::{self, PageLimit};
 use crate::storage::{self, at_length, consumers};
 use crate::wire::consumer::ConsumerState;
 use crate::wire::message::count_properties;
-use crate::wire::publication;
+use crate::wire::{audit, publication};
 
 /// How often an idle consumer reads a stream that grows with items it does not want.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -31,6 +32,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 const FEW_ITEMS: u64 = 16;
 /// How often a consumer notes its position: a failover repeats no more than this.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
+/// The same for a contact. Alarms record its messages, so few are repeated, and a quiet contact should cost few log entries.
+const CONTACT_NOTE_EVERY: Duration = Duration::from_secs(10);
 /// A route catches up after a refusal, and if its messages are so much older than they have to be.
 const LATE: Duration = Duration::from_mins(1);
 
@@ -84,10 +87,12 @@ impl Consumer {
         let (shard, store) = (self.leader.shard, self.leader.storage());
         let mut next = consumers::next(store, shard, &self.name)?;
         let (mut noted, mut noted_at) = (None, Instant::now());
-        let mut end = self.leader.stream_end();
+        let mut end = self.end();
         let Batch { wait, .. } = self.outlet.batch;
         let mut has_waited = wait.is_zero();
         let mut catch_up = None;
+        let is_contact = self.outlet.route.contact.is_some();
+        let note_every = if is_contact { CONTACT_NOTE_EVERY } else { NOTE_EVERY };
         let mut courier = Courier::new(self)?;
         loop {
             courier.tend_dead_letters().await?;
@@ -118,7 +123,7 @@ impl Consumer {
             }
             let is_at_end = after == next;
             next = after;
-            if noted != Some(next) && noted_at.elapsed() >= NOTE_EVERY {
+            if noted != Some(next) && noted_at.elapsed() >= note_every {
                 noted = self.note(next).await.then_some(next);
                 noted_at = Instant::now();
             }
@@ -135,24 +140,53 @@ impl Consumer {
         }
     }
 
+    /// The offset of the next item of its source.
+    pub(super) fn end(&self) -> watch::Receiver<Offset> {
+        let reads_audit = consumers::reads_audit(&self.name);
+        if reads_audit { self.leader.audit_end() } else { self.leader.stream_end() }
+    }
+
+    /// Items of its source from an offset on, and where to read on.
+    fn items(
+        &self,
+        from: Offset,
+        limit: PageLimit,
+    ) -> Result<(Vec<StoredMessage>, Offset), storage::Error> {
+        let (store, shard) = (self.leader.storage(), self.leader.shard);
+        if !consumers::reads_audit(&self.name) {
+            return stream::read(store, shard, from, limit).map(|page| (page.messages, page.next));
+        }
+        let (entries, next) =
+            storage::audit::in_order(store, shard, audit::number(from), limit.messages)?;
+        let (mut messages, mut bytes) = (Vec::new(), 0);
+        for message in entries.into_iter().map(audit::message) {
+            if bytes >= limit.bytes {
+                return Ok((messages, message.offset));
+            }
+            bytes += message.message.0.len();
+            messages.push(message);
+        }
+        Ok((messages, audit::offset(next)))
+    }
+
     /// Reads one batch, and no more than `most` events.
     pub(super) fn read(&self, next: Offset, most: usize) -> Result<Page, storage::Error> {
-        let (store, Batch { messages, bytes, .. }) = (self.leader.storage(), self.outlet.batch);
+        let Batch { messages, bytes, .. } = self.outlet.batch;
         let limit = PageLimit {
             messages: messages.min(most),
             bytes,
             sources: Sources::of(self.outlet.route.source),
         };
-        let read = stream::read(store, self.leader.shard, next, limit)?;
+        let (items, next) = self.items(next, limit)?;
         let mut page = Page {
             messages: Vec::new(),
             undecided: Vec::new(),
-            next: read.next,
-            is_full: limit.is_reached_by(&read.messages),
-            oldest: read.messages.first().map(|first| first.at),
+            next,
+            is_full: limit.is_reached_by(&items),
+            oldest: items.first().map(|first| first.at),
         };
         let (mut properties, mut added_bytes) = (0, 0);
-        for stored in read.messages {
+        for stored in items.into_iter().filter(|it| self.outlet.is_concerned(it)) {
             let (after, condition) = (stored.offset.next(), self.outlet.route.condition.as_ref());
             let needs_twin = condition.is_some_and(|condition| condition.needs_twin);
             let records = if needs_twin { self.records(&stored)? } else { None };
@@ -197,9 +231,8 @@ impl Consumer {
 
     /// Reads an event, whether or not the route's condition still holds for it. `None`: retention has deleted it.
     pub(super) fn read_one(&self, offset: Offset) -> Result<Option<Routed>, storage::Error> {
-        let store = self.leader.storage();
         let limit = PageLimit { messages: 1, bytes: usize::MAX, sources: Sources::ALL };
-        let mut found = stream::read(store, self.leader.shard, offset, limit)?.messages.into_iter();
+        let mut found = self.items(offset, limit)?.0.into_iter();
         let found = found.find(|stored| stored.offset == offset);
         found.map(|stored| self.enrich(stored, None)).transpose()
     }

@@ -96,7 +96,7 @@ impl<'f> Courier<'f> {
             }
             // Earlier probes may have met an outage. The next event is always tried first, to keep the order if it has ended.
             round += 1;
-            let is_at_end = untried >= *self.consumer.leader.stream_end().borrow();
+            let is_at_end = untried >= *self.consumer.end().borrow();
             if is_at_end && round >= RESCAN_ROUNDS {
                 (untried, of_others, round) = (after, after, 0);
             }

@@ -3,11 +3,14 @@
 use std::fmt;
 
 use drover_core::definitions::Route;
+use drover_core::event::Event;
+use drover_core::message::StoredMessage;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::twins::Twins;
 use super::{Batch, MakeSink, Routed, Sink, SinkError};
+use crate::wire::record;
 
 /// Batches that a receiver gets from one node at the same time. Each needs a connection.
 const SINKS_MAX: usize = 8;
@@ -20,6 +23,8 @@ pub(crate) struct Outlet {
     /// A consumer takes a permit before it reads a batch.
     pub(super) batches: Semaphore,
     pub(super) twins: Twins,
+    /// The name of the route, if it is a contact.
+    contact: Option<String>,
     make: MakeSink,
     /// The last one is used first, so that a quiet route needs one connection.
     idle: Mutex<Vec<Box<dyn Sink>>>,
@@ -42,10 +47,29 @@ impl Outlet {
             batch,
             batches: Semaphore::new(BATCH_BYTES_MAX.div_ceil(batch.bytes)),
             twins: Twins::default(),
+            contact: None,
             make,
             idle: Mutex::new(vec![sink]),
             sinks: Semaphore::new(SINKS_MAX),
         })
+    }
+
+    /// The sinks of a contact have no connections. The batches of all shards must wait in them together, to share a digest.
+    pub(crate) fn of_contact(name: &str, route: Route, make: MakeSink) -> Result<Self, String> {
+        let (contact, sinks) = (Some(name.to_owned()), Semaphore::new(Semaphore::MAX_PERMITS));
+        Ok(Self { contact, sinks, ..Self::new(route, make)? })
+    }
+
+    /// False if the route is a contact, and the event is no news for it.
+    pub(super) fn is_concerned(&self, stored: &StoredMessage) -> bool {
+        let Some((name, contact)) = self.contact.as_ref().zip(self.route.contact.as_ref()) else {
+            return true;
+        };
+        let Ok(Event::AlarmChanged { step, alarm }) = record::decode(stored.message.0.clone())
+        else {
+            return false;
+        };
+        contact.is_concerned(name, step, &alarm, stored.at)
     }
 
     /// [`Sink::take`], as soon as a sink is free.

@@ -146,6 +146,7 @@ async fn serve(shared: &Shared, group: GroupId, request: Request) -> Bytes {
         (GroupId::Meta, Request::Change(entry)) => {
             record::encode(&shared.change_meta_here(entry).await)
         }
+        (GroupId::Meta, Request::AuditOutbox) => record::encode(&shared.outbox_here().await),
         (GroupId::Meta, Request::Ranking) => record::encode(&shared.ranking_here().await),
         (GroupId::Shard(shard), Request::Read { number, read }) => {
             reads::serve_peer(shared, shard, number, read).await

@@ -20,15 +20,16 @@ pub struct AlarmPage {
 impl Cluster {
     /// The alarms of up to `limit` devices (1 to 1000). Linearizable.
     pub async fn alarms(&self, from: Option<PageStart>, limit: u32) -> Result<AlarmPage, Error> {
-        let (found, next) =
-            self.scan(from, limit, |after, limit| ListAlarms { after, limit }).await?;
-        Ok(AlarmPage::new(found, next))
+        let read = |after, limit| ListAlarms { after, limit };
+        let found = self.scan_covered(from, limit, read, |it: &(DeviceId, Alarms)| &it.0);
+        let (found, next) = found.await?;
+        Ok(self.alarm_page(found, next))
     }
 
     /// The alarms of one device or module. Linearizable.
     pub async fn alarms_of(&self, device: &DeviceId) -> Result<AlarmPage, Error> {
         let alarms = self.read(self.shard_of(device)?, GetAlarms(device.clone())).await?;
-        Ok(AlarmPage::new(vec![(device.clone(), alarms)], None))
+        Ok(self.alarm_page(vec![(device.clone(), alarms)], None))
     }
 
     /// Acknowledges, de-escalates, clears, shelves, assigns or comments an alarm. `by`: who does it.
@@ -51,14 +52,15 @@ impl Cluster {
         let (rule, by) = (rule.to_owned(), by.to_owned());
         self.ask(device, HandleAlarm { rule, by, handling }).await
     }
-}
 
-impl AlarmPage {
-    fn new(found: Vec<(DeviceId, Alarms)>, next: Option<PageStart>) -> Self {
+    fn alarm_page(&self, found: Vec<(DeviceId, Alarms)>, next: Option<PageStart>) -> AlarmPage {
         let each = |(device, alarms): (DeviceId, Alarms)| {
-            alarms.into_values().map(move |alarm| (device.clone(), alarm))
+            alarms.into_values().map(move |mut alarm| {
+                self.ungroup(&mut alarm);
+                (device.clone(), alarm)
+            })
         };
-        Self { alarms: found.into_iter().flat_map(each).collect(), next }
+        AlarmPage { alarms: found.into_iter().flat_map(each).collect(), next }
     }
 }
 

@@ -47,6 +47,11 @@ impl Cluster {
             return Err(Error::NotInitialized);
         }
         self.check_restored()?;
+        self.record_secret_read("backup", "*");
+        // A restore takes the audit log from the shards alone, and sends the records of the meta group in one request.
+        if [GroupId::Meta, GroupId::Shard(ShardId::FIRST)].contains(&group) {
+            self.settle_audit().await?;
+        }
         let deadline = self.deadline();
         for attempt in 0.. {
             let leader = match self.shared.router.target_of(group, attempt) {

@@ -237,7 +237,7 @@ impl Cluster {
 
     /// Notes which device has the token of this hash. `None` deletes the hint.
     pub async fn put_hint(&self, hash: [u8; 32], device: Option<DeviceId>) -> Result<(), Error> {
-        self.ask_shard(self.shard_of_hint(hash)?, PutHint { hash, device }).await
+        self.unscoped().ask_shard(self.shard_of_hint(hash)?, PutHint { hash, device }).await
     }
 
     /// The device that may have the token of this hash. Its record decides.

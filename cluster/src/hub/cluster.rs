@@ -7,7 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use drover_core::audit::{Category, Repeats};
 use drover_core::change::{Change, DeviceChange, Done, StreamChange};
+use drover_core::definitions::Scope;
+use drover_core::document::Object;
 use drover_core::ids::{DeviceId, GroupId, ShardCount, ShardId};
 use drover_core::meta::{Meta, MetaChange, MetaEntry, MetaRefusal};
 use drover_core::operations::{Answer as _, Operation};
@@ -39,6 +42,8 @@ use crate::wire::request::{MetaAnswer, Request};
 
 /// Shards that one request asks at the same time.
 pub(super) const SHARDS_AT_ONCE: usize = 4;
+/// How long a node that stops waits for the last events of the audit log.
+const EVENTS_WAIT_MAX: Duration = Duration::from_millis(500);
 /// A page of a scan ends after this many reads that did not reach the end of their shard.
 const REPEATS_MAX: usize = 100;
 
@@ -53,6 +58,8 @@ pub type PageStart = (ShardId, Option<DeviceId>);
 pub struct Cluster {
     pub(crate) shared: Opaque<Shared>,
     node: Opaque<Running>,
+    /// The part of the fleet that this handle reaches: see `scopes`.
+    pub(super) scope: Option<Scope>,
 }
 
 /// Actors and tasks that run until the node stops.
@@ -67,7 +74,7 @@ impl Cluster {
     pub(crate) fn new(shared: Arc<Shared>, supervisor: ActorRef<NodeMsg>) -> Self {
         let running =
             Running { supervisor, tasks: Mutex::default(), is_stopping: AtomicBool::new(false) };
-        Self { shared: Opaque::new(shared), node: Opaque::new(Arc::new(running)) }
+        Self { shared: Opaque::new(shared), node: Opaque::new(Arc::new(running)), scope: None }
     }
 
     /// Runs a task until the node stops.
@@ -109,7 +116,9 @@ impl Cluster {
             let mut random = self.shared.random.lock();
             initial::meta(initialization, &mut *random)?
         };
-        self.found(meta, policies).await
+        let meta = self.found(meta, policies).await?;
+        self.record_event(Category::Administration, "cluster.create", "", &Object::new());
+        Ok(meta)
     }
 
     /// On return this node has applied the change, too, so that the caller sees it here.
@@ -123,10 +132,12 @@ impl Cluster {
         change: MetaChange,
         deadline: Instant,
     ) -> Result<MetaAnswer, Error> {
+        self.check_unscoped()?;
         let group = GroupId::Meta;
         self.shared.check_level(change.level()).map_err(|failure| error_of(group, failure))?;
         let is_definition = matches!(change, MetaChange::Define(..));
-        let entry = record::encode(&MetaEntry { at: self.shared.clock.now(), change });
+        let audit = self.audit_of(&change);
+        let entry = record::encode(&MetaEntry { at: self.shared.clock.now(), change, audit });
         if is_definition {
             self.check_entry_size(entry.len())?;
         }
@@ -154,7 +165,10 @@ impl Cluster {
     }
 
     pub fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, Error>> {
-        Box::pin(status::cluster(&self.shared))
+        Box::pin(async move {
+            self.check_unscoped()?;
+            status::cluster(&self.shared).await
+        })
     }
 
     /// Whether this node can serve: it knows the cluster, and every group on it has a leader. The error says what is missing.
@@ -198,8 +212,11 @@ impl Cluster {
 
     /// Ends sessions, then stops the groups, within `deadline_ms`.
     pub async fn stop(&self, deadline_ms: u64) {
-        self.node.is_stopping.store(true, Ordering::Relaxed);
         let deadline = Duration::from_millis(deadline_ms);
+        // If the other nodes stop as well, the last events of the audit log are lost.
+        let events = self.commit_events(Repeats::Now);
+        drop(tokio::time::timeout(EVENTS_WAIT_MAX.min(deadline / 4), events).await);
+        self.node.is_stopping.store(true, Ordering::Relaxed);
         let stopping = async {
             self.shared.sessions.end_all();
             self.shared.groups.stop().await;
@@ -273,7 +290,10 @@ impl Cluster {
         shard: ShardId,
         change: Change,
     ) -> BoxFuture<'_, Result<Done, Error>> {
-        let entry = self.encode(shard, &change);
+        if let Some(scope) = &self.scope {
+            return Box::pin(self.change_within(scope, shard, change));
+        }
+        let entry = self.encode(shard, &self.audited(change));
         Box::pin(async move {
             let entry = entry?;
             let _permit = self.enter(entry.encoded.len())?;
@@ -311,8 +331,35 @@ impl Cluster {
         wait_ms.min(u32::try_from(wait_max.as_millis()).unwrap_or(u32::MAX))
     }
 
+    /// Runs a read that waits up to `wait_ms` for news. Each new leader begins that wait anew, so hand-overs can use up the
+    /// deadline. A read that does not wait then tells whether the shard is served.
+    pub(crate) async fn long_poll<R: Listed>(
+        &self,
+        shard: ShardId,
+        wait_ms: u32,
+        read: impl Fn(u32) -> R,
+    ) -> Result<R::Answer, Error> {
+        match self.read(shard, read(self.bounded_wait(wait_ms))).await {
+            Err(Error::Timeout) if wait_ms > 0 => {}
+            result => return result,
+        }
+        self.read(shard, read(0)).await
+    }
+
     /// Runs a read at the leader of a shard.
     pub(crate) fn read<R: Listed>(
+        &self,
+        shard: ShardId,
+        read: R,
+    ) -> BoxFuture<'_, Result<R::Answer, Error>> {
+        match &self.scope {
+            None => self.read_unscoped(shard, read),
+            Some(scope) => Box::pin(self.read_within(scope, shard, read)),
+        }
+    }
+
+    /// The same whatever the scope of this handle is. The caller filters the answer.
+    pub(super) fn read_unscoped<R: Listed>(
         &self,
         shard: ShardId,
         read: R,
@@ -385,6 +432,11 @@ fn entries_allowed(change: &Change) -> usize {
         Change::Device(_, DeviceChange::Publish(_) | DeviceChange::Join(_)) => 4,
         // It may end with the largest parcel.
         Change::Stream(StreamChange::Relay(_)) => 5,
-        Change::Device(..) | Change::Stream(_) => 1,
+        // It may end with the largest definition.
+        Change::Stream(StreamChange::AppendAudit(_)) => 2,
+        Change::Device(..)
+        | Change::Stream(_)
+        | Change::AuditedDevice(..)
+        | Change::AuditedStream(..) => 1,
     }
 }

@@ -89,7 +89,6 @@ impl Cluster {
         wait_ms: u32,
     ) -> Result<FeedbackPage, Error> {
         let limit = check_limit(limit)?;
-        let wait_ms = self.bounded_wait(wait_ms);
-        self.read(shard, ReadFeedback { from, limit, wait_ms }).await
+        self.long_poll(shard, wait_ms, |wait_ms| ReadFeedback { from, limit, wait_ms }).await
     }
 }

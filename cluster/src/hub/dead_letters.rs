@@ -1,7 +1,9 @@
 //! Methods of the [`Cluster`] handle that list and replay the dead letters of a route.
 
+use drover_core::audit::Category;
 use drover_core::change::DeadLetter;
 use drover_core::definitions::{Definition, Kind};
+use drover_core::document::Object;
 use drover_core::ids::{Offset, ShardId};
 use drover_core::shard_operations::SavePosition;
 
@@ -37,6 +39,7 @@ impl Cluster {
     /// Requests a replay. Success: the request is durable, and the route carries it out while it is enabled.
     pub async fn replay_dead_letters(&self, route: &str) -> Result<(), Error> {
         let route = self.definition(Kind::Route, route)?;
+        self.record_event(Category::Administration, "route.replay", &route.name, &Object::new());
         for shard in self.shard_count()?.shards() {
             if let Some(first) =
                 self.dead_letters_in(shard, &route, Offset::default(), 1).await?.pop()

@@ -167,6 +167,9 @@ impl Cluster {
         if let (Kind::DeviceType, Some(document)) = (change.kind, &change.document) {
             super::device_types::check_zone(document)?;
         }
+        if let (Kind::Route, Some(document)) = (change.kind, &change.document) {
+            self.check_contact(document)?;
+        }
         if let (Kind::Rule, Some(document)) = (change.kind, &change.document) {
             super::backtest::rule(document)?;
         }

@@ -32,6 +32,7 @@ impl Cluster {
 
     /// Why the nodes have refused or cut off a device since they were started, as far as they remember.
     pub async fn problems_of(&self, device: &DeviceId) -> Result<Problems, Error> {
+        self.check_covered(device).await?;
         let request = Request::DeviceProblems(device.clone());
         let mut found = self.ask_nodes(&request, self.shared.device_problems.of(device)).await?;
         found.problems.sort_by_key(|(_, problem)| Reverse(problem.last));
@@ -40,6 +41,7 @@ impl Cluster {
 
     /// The latest problems of all devices, and of the broker's users.
     pub async fn latest_problems(&self) -> Result<Problems<(DeviceId, DeviceProblem)>, Error> {
+        self.check_unscoped()?;
         let own = self.shared.device_problems.latest();
         let mut found = self.ask_nodes(&Request::LatestProblems, own).await?;
         found.problems.sort_by_key(|(_, (_, problem))| Reverse(problem.last));

@@ -22,7 +22,17 @@ const KEY_BYTES: usize = 32;
 
 const POLICIES: [(&str, &[Permission]); 6] = [
     // The owner may also administer the cluster. Azure IoT Hub has no name for that.
-    (OWNER, &Permission::ALL),
+    (
+        OWNER,
+        &[
+            Permission::RegistryRead,
+            Permission::RegistryWrite,
+            Permission::ServiceRead,
+            Permission::ServiceConnect,
+            Permission::DeviceConnect,
+            Permission::ClusterAdmin,
+        ],
+    ),
     ("service", &[Permission::ServiceConnect]),
     ("serviceRead", &[Permission::ServiceRead]),
     ("device", &[Permission::DeviceConnect]),
@@ -38,6 +48,9 @@ pub(crate) fn meta(
         initialization;
     let shard_count = ShardCount::new(shard_count)
         .ok_or_else(|| invalid("shard_count", "use 1 to 4096 shards"))?;
+    if groups.is_some_and(|groups| !(1..=shard_count.get()).contains(&groups)) {
+        return Err(invalid("groups", "use at least one group, and no more groups than shards"));
+    }
     let groups = groups.unwrap_or_else(|| splits::needed(members.len(), replication_factor.into()));
     let (members, placement) =
         placed(members, splits::even(shard_count, groups), replication_factor)?;
@@ -49,7 +62,7 @@ pub(crate) fn meta(
             kind: Kind::Policy,
             name: (*name).to_owned(),
             if_match: ABSENT,
-            document: Some(Policy { primary, secondary, permissions }.document()),
+            document: Some(Policy { primary, secondary, permissions, scope: None }.document()),
         }
     });
     let policies = policies.collect();

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_core::audit::Category;
+use drover_core::documents::{members, text};
 use drover_core::ids::{CallId, DeviceId, SessionEpoch, ShardId};
 use drover_core::method::{CallReport, METHOD_PAYLOAD_BYTES_MAX, MethodName, MethodResponse};
 
@@ -36,8 +38,13 @@ impl Cluster {
         call: MethodCall,
     ) -> Result<MethodResponse, Error> {
         check(&call)?;
+        if self.scope.is_some() {
+            self.check_covered(device).await?;
+        }
         let shard = self.shard_of(device)?;
         let _permit = self.enter(call.payload.len())?;
+        let detail = members([("name", text(call.name.to_string()))]);
+        self.record_event(Category::Operation, "method.invoke", device.as_str(), &detail);
         let deadline = self.deadline() + call.connect_timeout + call.response_timeout;
         let invoke = Invoke {
             device: device.clone(),

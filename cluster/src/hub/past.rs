@@ -113,14 +113,19 @@ impl Cluster {
     ) -> Result<(), Error> {
         let mut after = None;
         loop {
-            let page = self.history(device, times.clone(), after, PAGE, sources).await?;
+            // A former device with this id may have been in another scope.
+            let page = if self.scope.is_some() {
+                Box::pin(self.own_history(device, times.clone(), after, PAGE, sources)).await?
+            } else {
+                self.history(device, times.clone(), after, PAGE, sources).await?
+            };
             let Some(last) = page.last() else { return Ok(()) };
             after = Some(last.offset);
             for stored in page {
                 let event = record::decode::<Event>(stored.message.0).map_err(|_| {
                     not_kept(device, "a newer build has written some: ask a node that has it")
                 })?;
-                take(stored.at, event);
+                take(stored.at, self.ungrouped(event));
             }
         }
     }
@@ -147,7 +152,7 @@ impl Cluster {
     pub(super) async fn stream_kept_from(&self, shard: ShardId) -> Result<LogTime, Error> {
         let (messages_max, bytes_max, wait_ms, sources) = (1, 1, 0, Sources::ALL);
         let limits = ReadLimits { messages_max, bytes_max, wait_ms, sources };
-        let oldest = self.read_stream(shard, Offset::default(), limits).await?;
+        let oldest = self.unscoped().read_stream(shard, Offset::default(), limits).await?;
         if oldest.first == Offset::default() {
             return Ok(LogTime::default());
         }

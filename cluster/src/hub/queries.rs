@@ -69,6 +69,7 @@ impl Cluster {
     ) -> Result<Rows, Error> {
         let limit = check_limit(limit)?;
         if let Some(query) = JobQuery::parse(text) {
+            self.check_unscoped()?;
             return self.query_jobs(&query.map_err(invalid)?, from, limit as usize).await;
         }
         let query = parse(text)?;
@@ -188,7 +189,19 @@ impl Cluster {
         after: Option<DeviceId>,
         limit: u32,
     ) -> Result<Page, Error> {
-        self.read(shard, QueryDevices { query: text.to_owned(), after, limit }).await
+        let read =
+            |after| QueryDevices { query: text.to_owned(), after, limit, scope: self.scope.clone() };
+        let mut page = self.read_unscoped(shard, read(after)).await?;
+        // A page token must not name a device outside the scope. Groups have no tokens.
+        while self.scope.is_some() && page.next.is_some() && page.groups.is_empty() {
+            if let Some(last) = page.rows.last() {
+                page.next = Some(last.device.clone());
+                break;
+            }
+            let later = self.read_unscoped(shard, read(page.next)).await?;
+            page = Page { scanned: page.scanned + later.scanned, ..later };
+        }
+        Ok(page)
     }
 
     /// Follows which devices match a statement. The first changes name those that match now.
@@ -202,7 +215,8 @@ impl Cluster {
             // Each message would change it.
             return Err(invalid("a live query cannot compare lastActivityTime"));
         }
-        let live = self.live(WATCHED).await;
+        // Events only say which devices to read again, and those that leave a scope must be among them.
+        let live = self.unscoped().live(WATCHED).await;
         Ok(LiveQuery {
             cluster: self.clone(),
             text: text.to_owned(),
@@ -369,6 +383,10 @@ impl LiveQuery {
 
     fn note(&mut self, live: Live) {
         match live {
+            // Its modules and children may enter or leave the scope, too.
+            Live::Event(it) if self.cluster.scope.is_some() && it.event.changes_tags() => {
+                self.is_behind = true;
+            }
             Live::Event(happened) => {
                 self.touched.insert(happened.device);
                 if self.touched.len() > TOUCHED_MAX {

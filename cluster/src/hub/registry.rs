@@ -55,8 +55,8 @@ impl Cluster {
 
     /// `limit`: 1 to 1000.
     pub async fn devices(&self, from: Option<PageStart>, limit: u32) -> Result<DevicePage, Error> {
-        let (devices, next) =
-            self.scan(from, limit, |after, limit| ListDevices { after, limit }).await?;
+        let read = |after, limit| ListDevices { after, limit };
+        let (devices, next) = self.scan_covered(from, limit, read, |it: &Device| &it.id).await?;
         Ok(DevicePage { devices, next })
     }
 
@@ -110,7 +110,7 @@ impl Cluster {
             return Err(invalid("a module cannot have a password or a token"));
         }
         for token in authentication.tokens() {
-            match self.device_with_token(token).await? {
+            match self.unscoped().device_with_token(token).await? {
                 None => self.put_hint(token, Some(device.clone())).await?,
                 Some(owner) if owner.id == *device => {}
                 Some(_) => return Err(invalid("another device has this token")),

@@ -28,13 +28,28 @@ impl Cluster {
         limits: ReadLimits,
     ) -> Result<StreamPage, Error> {
         self.check_restored()?;
+        if self.scope.is_some() {
+            let unscoped = self.unscoped();
+            let mut page = unscoped.read_whole_stream(shard, from, limits).await?;
+            self.retain_covered(&mut page.messages).await?;
+            return Ok(page);
+        }
+        self.read_whole_stream(shard, from, limits).await
+    }
+
+    async fn read_whole_stream(
+        &self,
+        shard: ShardId,
+        from: Offset,
+        limits: ReadLimits,
+    ) -> Result<StreamPage, Error> {
         if !self.lacks_erasure(shard)
             && let Some(page) = serve::local_page(&self.shared, shard, from, limits.page())
         {
             return Ok(page);
         }
-        let limits = ReadLimits { wait_ms: self.bounded_wait(limits.wait_ms), ..limits };
-        self.read(shard, ReadStream { from, limits }).await
+        let read = |wait_ms| ReadStream { from, limits: ReadLimits { wait_ms, ..limits } };
+        self.long_poll(shard, limits.wait_ms, read).await
     }
 
     /// The sealed part of the stream that has the first offset, for readers of single columns. `None`: this node cannot give it as it
@@ -101,19 +116,19 @@ impl Cluster {
         self.shared.appended()
     }
 
-    /// This node's store, if it has a replica of the shard.
+    /// This node's store, if it has a replica of the shard. A scoped handle has none.
     pub(crate) fn local_store(&self, shard: ShardId) -> Option<&dyn Storage> {
         let has_replica = self.shared.router.replica(shard).is_some() && !self.shared.is_removed();
-        has_replica.then_some(&*self.shared.storage)
+        (has_replica && self.scope.is_none()).then_some(&*self.shared.storage)
     }
 
     /// The first offset whose message was appended at `at` or later; the end of the stream if there is none.
     pub async fn offset_at(&self, shard: ShardId, at: LogTime) -> Result<Offset, Error> {
-        self.read(shard, OffsetAt(at)).await
+        self.read_unscoped(shard, OffsetAt(at)).await
     }
 
     pub async fn stream_state(&self, shard: ShardId) -> Result<StreamState, Error> {
-        let state = self.read(shard, GetStreamState).await?;
+        let state = self.read_unscoped(shard, GetStreamState).await?;
         let mut reported = self.shared.reported.lock();
         let (next, erased) = reported.entry(shard).or_default();
         (*next, *erased) = (state.next.max(*next), state.erased.max(*erased));
@@ -147,6 +162,9 @@ impl Cluster {
     /// and is told how many. A reader of telemetry costs every node a read of each message, so a node shares one reader for all
     /// of its bus.
     pub async fn live(&self, wants: Sources) -> LiveReader {
+        if let Some(scope) = &self.scope {
+            return self.live_within(scope, wants).await;
+        }
         self.shared.live.subscribe(wants, self.shared.config.limits.live_queue).await
     }
 }

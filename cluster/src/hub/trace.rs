@@ -95,8 +95,10 @@ impl Cluster {
             Some(epoch) => self.connection_of(&message.device, epoch, message.at).await?,
             None => None,
         };
-        let mut readers = self.rules_of(&message).await?;
-        readers.extend(self.routes_of(&message).await?);
+        // A scope covers the message, or it would not have been found.
+        let unscoped = self.unscoped();
+        let mut readers = unscoped.rules_of(&message).await?;
+        readers.extend(unscoped.routes_of(&message).await?);
         readers.extend(cursors.into_iter().map(|(name, next)| {
             let (kind, passage) = (ReaderKind::Group, passage_of(next, offset, Passage::Taken));
             Reader {
@@ -219,6 +221,8 @@ impl Cluster {
                 | Step::Acknowledged
                 | Step::Shelved
                 | Step::Assigned
+                | Step::Notifying
+                | Step::Notified
                 | Step::Commented => false,
             };
             if is_by_rule && alarm.cause == message.offset {

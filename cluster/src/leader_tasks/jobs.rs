@@ -99,7 +99,7 @@ impl Runner {
             let (page, skipped) = self
                 .worker
                 .leader
-                .read(|store, shard| fleet::query(store, shard, query, after, usize::MAX))?;
+                .read(|store, shard| fleet::query(store, shard, query, None, after, usize::MAX))?;
             if let Some(device) = skipped {
                 let ShardLeader { shared, shard, .. } = &self.worker.leader;
                 shared.note_over_budget(*shard, Kind::Job, &self.key.name, &device);

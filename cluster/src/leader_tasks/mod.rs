@@ -11,6 +11,7 @@ mod device_shares;
 mod job_ends;
 mod jobs;
 mod logins;
+mod notifications;
 mod retention;
 mod routes;
 mod rules;

@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use tokio::time::sleep;
 use tracing::debug;
 
+use super::notifications::hand_over;
 use super::supervisor::{ACTIVE_INTERVAL, IDLE_INTERVAL, LeaderTask, Plan};
 use crate::consumers::consumer::Consumer;
 use crate::consumers::outlet::Outlet;
@@ -57,7 +58,14 @@ impl LeaderTask for RunRoutes {
             let name = cursor(definition);
             consumers.extend(led.iter().map(|shard| (*shard, name.clone())));
             let key = Key::Deliver { cursor: name.clone(), version: definition.etag };
-            let new = || Outlet::new(route.clone(), Arc::clone(&self.make)).map(Arc::new);
+            let new = || {
+                let outlet = if route.contact.is_some() {
+                    hand_over::outlet(cluster, &definition.name, route)
+                } else {
+                    Outlet::new(route.clone(), Arc::clone(&self.make))
+                };
+                outlet.map(Arc::new)
+            };
             match former.remove(&key).map_or_else(new, Ok) {
                 Ok(outlet) => drop(self.outlets.insert(key, outlet)),
                 Err(problem) => {

@@ -142,9 +142,7 @@ impl Groups {
         // Idle groups would not notice the failure. Their leaders would keep their terms, and could answer nothing.
         let fatal = watch::channel(None).0;
         let report = fatal.clone();
-        storage.on_failure(Box::new(move |error| {
-            report.send_replace(Some(error.to_string()));
-        }));
+        storage.on_failure(Box::new(move |error| end_process(&report, error.to_string())));
         let inner = Inner {
             config,
             storage,
@@ -527,8 +525,7 @@ impl Groups {
     }
 
     pub(super) fn fail(&self, problem: String) {
-        tracing::error!(problem, "the store has failed: this process must end");
-        self.inner.fatal.send_replace(Some(problem));
+        end_process(&self.inner.fatal, problem);
     }
 
     fn stopped(&self, group: GroupId) -> Error {
@@ -579,6 +576,11 @@ fn raft_config(group: GroupId, timing: Timing, log_entries_kept: u64) -> Result<
         ..Config::default()
     };
     raft.validate().map_err(|error| Error::Stopped { problem: error.to_string() })
+}
+
+fn end_process(fatal: &watch::Sender<Option<String>>, problem: String) {
+    tracing::error!(problem, "the store has failed: this process must end");
+    fatal.send_replace(Some(problem));
 }
 
 #[cfg(test)]

@@ -148,7 +148,7 @@ pub async fn recover(
         let mut payloads = vec![EntryPayload::Membership(alone)];
         if span.group() == GroupId::Meta {
             payloads.extend(changes.drain(..).map(|change| {
-                let entry = MetaEntry { at, change: MetaChange::Membership(change) };
+                let entry = MetaEntry { at, change: MetaChange::Membership(change), audit: None };
                 EntryPayload::Normal(Proposal(record::encode(&entry)))
             }));
         }

@@ -71,6 +71,11 @@ impl ShardGroup {
         self.0.view.stream_end.clone()
     }
 
+    /// The offset that routes give to the next record of the audit log.
+    pub(crate) fn audit_end(&self) -> watch::Receiver<Offset> {
+        self.0.view.audit_end.clone()
+    }
+
     /// The chunks that are appended from now on.
     pub(crate) fn stream_tail(&self) -> StreamTail {
         self.0.view.tail.subscribe()

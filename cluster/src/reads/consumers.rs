@@ -7,7 +7,8 @@ use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
 use crate::shard::consumer_states::RULES;
-use crate::storage::{consumers, dead_letters, state};
+use crate::storage::{audit, consumers, dead_letters, state};
+use crate::wire;
 use crate::wire::consumer::ConsumerSummary;
 
 /// The position of the consumer with this name.
@@ -21,7 +22,11 @@ impl Read for GetConsumer {
     fn run(&self, view: &ShardView<'_>) -> Result<ConsumerSummary, ReadError> {
         let (name, states) = (self.0.as_str(), &view.shared.consumer_states);
         let stream = state::stream(view.store, view.shard)?;
-        let end = stream.next;
+        let end = if consumers::reads_audit(name) {
+            wire::audit::offset(audit::head(view.store, view.shard)?.last + 1)
+        } else {
+            stream.next
+        };
         // All rules share one position.
         let is_rule = name.starts_with(Kind::Rule.name());
         let mut state = states.get(view.shard, if is_rule { RULES } else { name });

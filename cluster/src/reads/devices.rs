@@ -1,6 +1,7 @@
 //! Reads of devices, modules and twins.
 
 use drover_core::change::Refusal;
+use drover_core::definitions::Scope;
 use drover_core::device::Device;
 use drover_core::ids::DeviceId;
 use drover_core::query::budget::OverBudget;
@@ -117,6 +118,8 @@ pub(crate) struct QueryDevices {
     pub(crate) after: Option<DeviceId>,
     #[n(2)]
     pub(crate) limit: u32,
+    #[n(3)]
+    pub(crate) scope: Option<Scope>,
 }
 
 impl Read for QueryDevices {
@@ -126,7 +129,8 @@ impl Read for QueryDevices {
         let query =
             Query::parse(&self.query).map_err(|wrong| ReadError::invalid("query", wrong))?;
         let (after, limit) = (self.after.as_ref(), self.limit as usize);
-        match at_length(|| fleet::query(view.store, view.shard, &query, after, limit))? {
+        let scope = self.scope.as_ref();
+        match at_length(|| fleet::query(view.store, view.shard, &query, scope, after, limit))? {
             (page, None) => Ok(page),
             (_, Some(skipped)) => Err(OverBudget.at(&skipped).into()),
         }

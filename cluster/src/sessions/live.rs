@@ -185,6 +185,11 @@ impl Hub {
 }
 
 impl LiveReader {
+    /// A reader that a task feeds from another one.
+    pub(crate) fn of(queue: mpsc::Receiver<Live>) -> Self {
+        Self { id: 0, hub: Weak::new(), queue }
+    }
+
     /// The next event. `None` when the node has stopped.
     pub async fn next(&mut self) -> Option<Live> {
         self.queue.recv().await

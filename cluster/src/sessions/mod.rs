@@ -20,6 +20,7 @@ pub(crate) mod session_queue;
 pub(crate) mod share_records;
 pub(crate) mod shares;
 pub(crate) mod table;
+pub mod trays;
 
 pub use live::LiveReader;
 pub use session_queue::DELIVERIES_MAX;

@@ -46,6 +46,10 @@ impl ShardLeader {
         self.group.stream_end()
     }
 
+    pub(crate) fn audit_end(&self) -> watch::Receiver<Offset> {
+        self.group.audit_end()
+    }
+
     pub(crate) fn stream_tail(&self) -> StreamTail {
         self.group.stream_tail()
     }

@@ -1,8 +1,9 @@
 //! Proposes changes of the meta group at its leader, and checks those of definitions first (decision 49).
 
 use bytes::Bytes;
+use drover_core::audit::Audited;
 use drover_core::definitions::Change;
-use drover_core::ids::{GroupId, LogTime};
+use drover_core::ids::GroupId;
 use drover_core::meta::{MetaChange, MetaEntry, MetaRefusal};
 use tokio::time::timeout;
 
@@ -22,26 +23,31 @@ impl Shared {
             return propose(&group, &entry).await;
         };
         // An entry of a former leader may wait for ever, and must not hold the lock for so long.
-        let defining = timeout(self.config.limits.deadline, self.define(&group, change, entry.at));
+        let defining = timeout(self.config.limits.deadline, self.define(&group, change, &entry));
         defining.await.unwrap_or(Err(Failure::Unknown))
     }
 
     /// Changes are proposed side by side. One whose checks another change has overtaken is repeated alone, and then succeeds.
-    async fn define(&self, group: &Group, change: &Change, at: LogTime) -> Response<MetaAnswer> {
+    async fn define(
+        &self,
+        group: &Group,
+        change: &Change,
+        entry: &MetaEntry,
+    ) -> Response<MetaAnswer> {
         let side_by_side = self.defining.read().await;
-        match self.admit_and_propose(group, change, at).await {
+        match self.admit_and_propose(group, change, entry).await {
             Err(Failure::RefusedByMeta(MetaRefusal::DefinitionsBusy)) => drop(side_by_side),
             response => return response,
         }
         let _alone = self.defining.write().await;
-        self.admit_and_propose(group, change, at).await
+        self.admit_and_propose(group, change, entry).await
     }
 
     async fn admit_and_propose(
         &self,
         group: &Group,
         change: &Change,
-        at: LogTime,
+        entry: &MetaEntry,
     ) -> Response<MetaAnswer> {
         let definitions = self.groups.definitions();
         let guard = if let Ok(guard) = definitions.admit(change) {
@@ -51,7 +57,14 @@ impl Shared {
             group.read_barrier().await.map_err(failure_of)?;
             definitions.admit(change).map_err(Failure::RefusedByMeta)?
         };
-        propose(group, &MetaEntry { at, change: MetaChange::Define(change.clone(), guard) }).await
+        let mut audit = None;
+        if let Some(Audited { record, .. }) = entry.audit.as_deref() {
+            self.audit.admit(record.category)?;
+            let current = definitions.get(change.kind, &change.name);
+            audit = Some(Audited::of_definition(&record.actor, change, current.as_deref()).into());
+        }
+        let change = MetaChange::Define(change.clone(), guard);
+        propose(group, &MetaEntry { at: entry.at, change, audit }).await
     }
 }
 

@@ -17,6 +17,7 @@
 //! sessions, which are announced again. Callers of lost requests are told to try again.
 
 pub(crate) mod actor;
+pub(crate) mod audit;
 mod batching;
 pub(crate) mod calls;
 pub(crate) mod consumer_states;

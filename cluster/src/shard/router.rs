@@ -402,13 +402,15 @@ pub(crate) struct Entry {
 impl Entry {
     pub(crate) fn new(encoded: Bytes, change: &Change) -> Self {
         let (device, connects, frees) = match change {
-            Change::Device(device, change) => {
+            Change::Device(device, change) | Change::AuditedDevice(device, change, _) => {
                 let facts = change.facts();
                 // A session has one request in flight (decision 4). So its messages need no actor to keep their order or to limit them.
                 let is_direct = facts.epoch.is_some() && has_only_messages(change);
                 ((!is_direct).then(|| device.clone()), facts.connects, facts.frees_room)
             }
-            Change::Stream(change) => (None, false, change.facts().frees_room),
+            Change::Stream(change) | Change::AuditedStream(change, _) => {
+                (None, false, change.facts().frees_room)
+            }
         };
         Self { encoded, device, connects, frees }
     }

@@ -30,6 +30,8 @@ use crate::sessions::problems::DeviceProblems;
 use crate::sessions::rate_limit::RateLimits;
 use crate::sessions::shares::Shares;
 use crate::sessions::table::{Closed, Sessions};
+use crate::shard::audit::AuditQueue;
+use crate::sessions::trays::Trays;
 use crate::shard::consumer_states::ConsumerStates;
 use crate::shard::router::Router;
 use crate::storage::Storage;
@@ -59,6 +61,8 @@ pub(crate) struct Shared {
     pub(crate) live: LiveHub,
     /// Problems and delays of consumers of this node's shards.
     pub(crate) consumer_states: ConsumerStates,
+    /// The batches that wait for the next message to each contact, while this node sends those.
+    pub(crate) trays: Trays,
     /// The readers of consumer groups in the shards that this node leads.
     pub(crate) leases: Leases,
     /// The shared MQTT subscriptions in the shards that this node leads.
@@ -79,6 +83,7 @@ pub(crate) struct Shared {
     pub(crate) closing: mpsc::Sender<Closed>,
     /// Orders changes of definitions that conflict with each other: see `meta_proposer`.
     pub(crate) defining: tokio::sync::RwLock<()>,
+    pub(crate) audit: AuditQueue,
     pub(crate) started: LogTime,
     pub(crate) random: parking_lot::Mutex<rand::rngs::StdRng>,
 }

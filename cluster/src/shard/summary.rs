@@ -26,6 +26,7 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
         delay_ms: millis(shared.timer_delay.get()),
         receiving: shared.peers.receiving(),
         artifacts: shared.artifacts.complete(),
+        encryption: shared.storage.encryption(),
         groups: shared
             .groups
             .watch()

@@ -4,8 +4,13 @@ use std::collections::BTreeMap;
 
 use drover_core::definitions::{Definition, Start};
 use drover_core::ids::{Etag, LogTime, Offset, ShardId};
+use drover_core::message::Source;
 
-use super::{Error, Order, ScanLimit, Storage, Table, Write, keys, stream};
+use super::{Error, Order, ScanLimit, Storage, Table, Write, audit, keys, stream};
+use crate::wire;
+
+/// Begins the cursor of a route of the audit log, whose offsets are not those of the stream.
+const AUDIT: &str = "audit";
 
 /// The name of a definition's cursor. A definition that is deleted and created again gets a new cursor, and so does one that is
 /// restored from a backup: there the time differs, even if the `ETag` does not. The time is where the consumer starts.
@@ -13,7 +18,13 @@ pub fn cursor(definition: &Definition) -> String {
     let Definition { kind, name, origin, created, .. } = definition;
     let is_early = definition.route().is_some_and(|route| route.start == Start::Beginning);
     let start = if is_early { 0 } else { created.get() };
-    format!("{}/{name}/{origin}-{start}", kind.name())
+    let reads_audit = definition.route().is_some_and(|route| route.source == Source::Audit);
+    format!("{}/{name}/{origin}-{start}", if reads_audit { AUDIT } else { kind.name() })
+}
+
+/// Whether the consumer of this cursor reads the audit log, and not the stream.
+pub(crate) fn reads_audit(cursor: &str) -> bool {
+    cursor.starts_with(AUDIT)
 }
 
 /// The first `ETag` of the definition, from the name of its cursor.
@@ -32,6 +43,9 @@ fn start(cursor: &str) -> LogTime {
 pub fn next(storage: &dyn Storage, shard: ShardId, name: &str) -> Result<Offset, Error> {
     match position(storage, shard, name)? {
         Some(next) => Ok(next),
+        None if reads_audit(name) => {
+            audit::number_at(storage, shard, start(name)).map(wire::audit::offset)
+        }
         None => stream::offset_at(storage, shard, start(name)),
     }
 }

@@ -4,8 +4,9 @@
 //! durable together. When RocksDB opens, it flushes what it replays, so everything in an opened store is durable. Only this part
 //! of the program has threads besides the runtime's.
 //!
-//! The folder contains `db` (RocksDB), `fence` (the [fence file](super::fence)) and `imports` (snapshots that are being
-//! received). The node also keeps its `artifacts` there, so that the same reserve of free space applies.
+//! The folder contains `db` (RocksDB), `fence` (the [fence file](super::fence)), `keyring` (if it is
+//! [encrypted](super::encryption)) and `imports` (snapshots that are being received).
+//! The node also keeps its `artifacts` there, so that the same reserve of free space applies.
 
 use std::fmt;
 use std::fs;
@@ -16,9 +17,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_core::ids::{GroupId, Span};
+use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, ErrorKind, ReadOptions, WriteBatch, WriteOptions};
 
 use super::commit::{Commit, Flush};
+use super::encryption::Keyring;
+use super::encryption::cipher::{Cipher, DataKey, GROWTH_BYTES, is_secret};
 use super::failure::Failure;
 use super::fence::{FenceFile, check_format, sync_folder};
 use super::tuning::{self, Settings};
@@ -27,15 +31,19 @@ use super::{
     Batch, Error, Export, Fence, Import, OnDurable, OnFailure, Order, ReadAhead, Record, ScanLimit,
     Storage, Table, Usage, Write, export, import, scrub,
 };
+use crate::wire::request::Encryption;
 
 /// A node's store.
 pub struct RocksStorage {
     // Fields are dropped in this order: requests for an fsync are answered while the database is open.
     commit: Commit,
-    fence: FenceFile,
-    database: Arc<Database>,
+    pub(super) fence: FenceFile,
+    pub(super) database: Arc<Database>,
     free_space: FreeSpace,
-    settings: Settings,
+    pub(super) settings: Settings,
+    /// Locked during a whole rewrite, so readers of the status use `encryption`.
+    pub(super) keyring: Mutex<Option<Keyring>>,
+    pub(super) encryption: Mutex<Option<Encryption>>,
     read_ahead: ReadAhead,
     checked: ReadOptions,
     unsynced: WriteOptions,
@@ -45,6 +53,7 @@ pub struct RocksStorage {
 pub(super) struct Database {
     db: DB,
     failure: Failure,
+    pub(super) cipher: Cipher,
 }
 
 impl fmt::Debug for RocksStorage {
@@ -71,8 +80,9 @@ impl RocksStorage {
         let fence_path = settings.folder.join("fence");
         let db_path = settings.folder.join("db");
         create_folder(&settings.folder)?;
+        let is_new = !db_path.join("CURRENT").exists();
         // The fence goes first: a store without one counts as damaged.
-        if !db_path.join("CURRENT").exists() && !fence_path.exists() {
+        if is_new && !fence_path.exists() {
             FenceFile::create(&fence_path)?;
         }
         let fence = FenceFile::open(&fence_path, failure.clone())?;
@@ -82,13 +92,25 @@ impl RocksStorage {
             tuning::tables(&settings),
         )
         .map_err(|error| of_rocksdb(&error))?;
-        let database = Arc::new(Database { db, failure: failure.clone() });
+        let database =
+            Arc::new(Database { db, failure: failure.clone(), cipher: Cipher::default() });
         import::recover(&database, &import::folder(&settings.folder))?;
         let commit = Commit::start(flush(Arc::clone(&database)), failure)?;
         let free_space = FreeSpace::new(settings.folder.clone(), settings.reserve_bytes);
-        let read_ahead = ReadAhead::default();
-        let (checked, unsynced) = (tuning::checked(), tuning::unsynced());
-        Ok(Self { commit, fence, database, free_space, settings, read_ahead, checked, unsynced })
+        let store = Self {
+            commit,
+            fence,
+            database,
+            free_space,
+            settings,
+            keyring: Mutex::default(),
+            encryption: Mutex::default(),
+            read_ahead: ReadAhead::default(),
+            checked: tuning::checked(),
+            unsynced: tuning::unsynced(),
+        };
+        // Only now: RocksDB's lock keeps other processes from replacing the keyring.
+        store.unlock(is_new).map(|()| store)
     }
 
     #[cfg(test)]
@@ -99,10 +121,7 @@ impl RocksStorage {
 
 impl Storage for RocksStorage {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.database.failure.check()?;
-        let family = self.database.family(table);
-        let found = self.database.db.get_cf_opt(family, key, &self.checked);
-        Ok(found.map_err(|error| of_rocksdb(&error))?.map(Bytes::from))
+        self.database.get(table, key, &self.checked)
     }
 
     fn scan(
@@ -114,8 +133,8 @@ impl Storage for RocksStorage {
     ) -> Result<Vec<Record>, Error> {
         self.database.failure.check()?;
         let family = self.database.family(table);
-        let options = bounded(range);
-        scan(self.database.db.raw_iterator_cf_opt(family, options), order, limit)
+        let records = self.database.db.raw_iterator_cf_opt(family, bounded(range));
+        scan(records, order, limit, |key, value| self.database.cipher.decrypt(table, key, value))
     }
 
     fn write(&self, batch: Batch) -> Result<(), Error> {
@@ -170,6 +189,10 @@ impl Storage for RocksStorage {
         self.database.failure.listen(listener);
     }
 
+    fn encryption(&self) -> Option<Encryption> {
+        self.encryption.lock().clone()
+    }
+
     fn read_ahead(&self) -> &ReadAhead {
         &self.read_ahead
     }
@@ -188,7 +211,30 @@ impl Database {
         self.failure.note(error)
     }
 
+    pub(super) fn get(
+        &self,
+        table: Table,
+        key: &[u8],
+        options: &ReadOptions,
+    ) -> Result<Option<Bytes>, Error> {
+        self.failure.check()?;
+        let found = self.db.get_cf_opt(self.family(table), key, options);
+        let found = found.map_err(|error| of_rocksdb(&error))?;
+        found.map(|value| self.cipher.decrypt(table, key, value)).transpose()
+    }
+
     pub(super) fn write(&self, batch: Batch, options: &WriteOptions) -> Result<(), Error> {
+        let current = self.cipher.current.read();
+        self.write_with(current.as_deref(), batch, options)
+    }
+
+    /// The caller holds a lock of the current data key.
+    pub(super) fn write_with(
+        &self,
+        data_key: Option<&DataKey>,
+        batch: Batch,
+        options: &WriteOptions,
+    ) -> Result<(), Error> {
         self.failure.check()?;
         let mut writes = WriteBatch::with_capacity_bytes(batch.writes.iter().map(room).sum());
         // RocksDB's binding finds a table by its name.
@@ -198,7 +244,12 @@ impl Database {
         };
         for write in batch.writes {
             match write {
-                Write::Put { table, key, value } => writes.put_cf(family(table), key, value),
+                Write::Put { table, key, value } => match data_key {
+                    Some(data_key) if is_secret(table, &key) => {
+                        writes.put_cf(family(table), &key, data_key.encrypt(&key, &value));
+                    }
+                    Some(_) | None => writes.put_cf(family(table), key, value),
+                },
                 Write::Delete { table, key } => writes.delete_cf(family(table), key),
                 Write::DeleteRange { table, range } if range.start < range.end => {
                     writes.delete_range_cf(family(table), range.start, range.end);
@@ -214,7 +265,7 @@ impl Database {
 fn room(write: &Write) -> usize {
     const OVERHEAD_BYTES: usize = 24;
     let bytes = match write {
-        Write::Put { key, value, .. } => key.len() + value.len(),
+        Write::Put { key, value, .. } => key.len() + value.len() + GROWTH_BYTES,
         Write::Delete { key, .. } => key.len(),
         Write::DeleteRange { range, .. } => range.start.len() + range.end.len(),
     };
@@ -222,11 +273,12 @@ fn room(write: &Write) -> usize {
 }
 
 /// Reads the range that the iterator is bounded to. Then checks the iterator's status, because an iterator that meets a damaged
-/// block just ends.
+/// block just ends. `decrypt` gets each key with its stored value, and the limit counts the values that it returns.
 pub(super) fn scan(
     mut records: rocksdb::DBRawIterator<'_>,
     order: Order,
     limit: ScanLimit,
+    decrypt: impl Fn(&[u8], Vec<u8>) -> Result<Bytes, Error>,
 ) -> Result<Vec<Record>, Error> {
     match order {
         Order::Ascending => records.seek_to_first(),
@@ -238,8 +290,9 @@ pub(super) fn scan(
         && bytes < limit.bytes
         && let Some((key, value)) = records.item()
     {
+        let value = decrypt(key, value.to_vec())?;
         bytes += key.len() + value.len();
-        found.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+        found.push((Bytes::copy_from_slice(key), value));
         // One more step may pass any number of deleted records.
         if found.len() == limit.records {
             break;
@@ -251,6 +304,12 @@ pub(super) fn scan(
     }
     records.status().map_err(|error| of_rocksdb(&error))?;
     Ok(found)
+}
+
+/// Makes [`scan`] return values as they are stored.
+#[expect(clippy::unnecessary_wraps, reason = "it stands in for a decryption")]
+pub(super) fn stored(_key: &[u8], value: Vec<u8>) -> Result<Bytes, Error> {
+    Ok(value.into())
 }
 
 pub(super) fn bounded(range: Range<Vec<u8>>) -> ReadOptions {

@@ -84,5 +84,5 @@ fn read(
     // These records are read once, and need no place in the cache.
     options.fill_cache(false);
     let records = view.raw_iterator_cf_opt(database.family(table), options);
-    scan(records, Order::Ascending, limit)
+    scan(records, Order::Ascending, limit, |key, value| database.cipher.decrypt(table, key, value))
 }

@@ -25,6 +25,8 @@ const PACE: Duration = Duration::from_millis(200);
 const MAGIC: &[u8; 7] = b"drvfnce";
 /// The format of the whole store. Additions get a feature level instead, so that nodes can be upgraded one by one.
 const FORMAT: u8 = 2;
+/// The same with encrypted values. An older build refuses this format; otherwise it would report those values as damaged.
+const ENCRYPTED: u8 = 3;
 /// The group, then four numbers.
 const RECORD_BYTES: usize = 4 + 4 * 8;
 
@@ -50,6 +52,7 @@ struct Shared {
 
 #[derive(Debug)]
 struct Noted {
+    format: u8,
     fences: Fences,
     /// Grows with each change.
     version: u64,
@@ -60,7 +63,7 @@ struct Noted {
 impl FenceFile {
     /// Creates an empty file for a new store. Durable on return.
     pub(super) fn create(path: &Path) -> Result<(), Error> {
-        replace(path, &encode(&Fences::new())).map_err(|error| failed(path, &error))
+        replace(path, &encode(FORMAT, &Fences::new())).map_err(|error| failed(path, &error))
     }
 
     /// A missing or damaged file is an error: without it, lost entries would go unnoticed.
@@ -73,10 +76,10 @@ impl FenceFile {
             }
             Err(error) => return Err(failed(path, &error)),
         };
-        let fences = decode(&bytes).ok_or_else(|| Error::Corrupt {
+        let (format, fences) = decode(&bytes).ok_or_else(|| Error::Corrupt {
             what: format!("the fence file {} does not match its checksum", path.display()),
         })?;
-        let noted = Noted { fences, version: 0, written: 0, is_closed: false };
+        let noted = Noted { format, fences, version: 0, written: 0, is_closed: false };
         let shared = Arc::new(Shared {
             path: path.to_owned(),
             noted: Mutex::new(noted),
@@ -97,6 +100,16 @@ impl FenceFile {
     /// The fences of the file, with all changes since it was opened.
     pub(super) fn fences(&self) -> Vec<(GroupId, Fence)> {
         self.shared.lock().fences.iter().map(|(group, fence)| (*group, *fence)).collect()
+    }
+
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.shared.lock().format == ENCRYPTED
+    }
+
+    /// Changes the format of the store. Durable on return.
+    pub(super) fn mark_encrypted(&self) -> Result<(), Error> {
+        self.shared.lock().format = ENCRYPTED;
+        self.shared.write()
     }
 
     pub(super) fn note(&self, group: GroupId, fence: Fence) {
@@ -163,7 +176,7 @@ impl Shared {
         let _replacing = self.replacing.lock().expect(NOT_POISONED);
         let (bytes, version) = {
             let noted = self.lock();
-            (encode(&noted.fences), noted.version)
+            (encode(noted.format, &noted.fences), noted.version)
         };
         replace(&self.path, &bytes).map_err(|error| failed(&self.path, &error))?;
         self.lock().written = version;
@@ -171,10 +184,14 @@ impl Shared {
     }
 }
 
+fn is_known(format: u8) -> bool {
+    matches!(format, FORMAT | ENCRYPTED)
+}
+
 /// Refuses a store of another format, without changing it. A missing or damaged fence file is reported when the store is opened.
 pub fn check_format(folder: &Path) -> Result<(), Error> {
     let bytes = fs::read(folder.join("fence")).unwrap_or_default();
-    let Some((format, _)) = split(&bytes).filter(|(format, _)| *format != FORMAT) else {
+    let Some((format, _)) = split(&bytes).filter(|(format, _)| !is_known(*format)) else {
         return Ok(());
     };
     let advice = if format > FORMAT {
@@ -185,7 +202,7 @@ pub fn check_format(folder: &Path) -> Result<(), Error> {
     };
     let folder = folder.display();
     let what = format!(
-        "{folder} has format {format}, and this build reads format {FORMAT}. The store was not changed: {advice}"
+        "{folder} has format {format}, and this build reads formats {FORMAT} and {ENCRYPTED}. The store was not changed: {advice}"
     );
     Err(Error::Unsupported { what })
 }
@@ -210,9 +227,9 @@ fn failed(path: &Path, error: &io::Error) -> Error {
 }
 
 /// Magic, one record per group, and a CRC-32 of everything before it.
-fn encode(fences: &Fences) -> Vec<u8> {
+fn encode(format: u8, fences: &Fences) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
-    bytes.push(b'0' + FORMAT);
+    bytes.push(b'0' + format);
     for (group, fence) in fences {
         bytes.extend(group.number().to_be_bytes());
         for number in [fence.last_term, fence.last_index, fence.vote_term, fence.vote_node] {
@@ -234,12 +251,12 @@ fn split(bytes: &[u8]) -> Option<(u8, &[u8])> {
     Some((format.checked_sub(b'0')?, records))
 }
 
-fn decode(bytes: &[u8]) -> Option<Fences> {
-    let (_, records) = split(bytes).filter(|(format, _)| *format == FORMAT)?;
+fn decode(bytes: &[u8]) -> Option<(u8, Fences)> {
+    let (format, records) = split(bytes).filter(|(format, _)| is_known(*format))?;
     if records.len() % RECORD_BYTES != 0 {
         return None;
     }
-    records.chunks_exact(RECORD_BYTES).map(decode_record).collect()
+    Some((format, records.chunks_exact(RECORD_BYTES).map(decode_record).collect::<Option<_>>()?))
 }
 
 fn decode_record(record: &[u8]) -> Option<(GroupId, Fence)> {
@@ -299,7 +316,7 @@ mod tests {
 
     #[test]
     fn any_flipped_bit_is_noticed() {
-        let bytes = encode(&Fences::from([(group(0), fence(4)), (group(7), fence(5))]));
+        let bytes = encode(FORMAT, &Fences::from([(group(0), fence(4)), (group(7), fence(5))]));
         assert!(decode(&bytes).is_some());
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();

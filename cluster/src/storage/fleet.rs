@@ -1,26 +1,33 @@
 //! Fleet queries over the records of one shard, and the index of tags that makes them fast.
 //!
 //! The index is written in the same batch as the twin, so it is never behind. It names candidates; the condition is always checked
-//! on the records themselves.
+//! on the records themselves. A query reads only those parts of a device that its [`Plan`] needs.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_core::definitions::Scope;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, ShardId};
 use drover_core::query::fleet::Row;
 use drover_core::query::index::{self, Retagged, Term};
+use drover_core::query::plan::{ActivityUse, Plan, TwinUse};
 use drover_core::query::{Collection, Found, Groups, Page, Query};
 use drover_core::twin::Twin;
 use tokio::time::Instant;
 
+use super::keys::Shelf;
+use super::scan::Cursor;
 use super::state::{self, decoded};
 use super::{Error, Order, Record, ScanLimit, Storage, Table, Write, keys, stream};
-use crate::wire::{json, record};
+use crate::wire::{Invalid, json, record};
 
 /// Devices and modules that one page looks at.
 const SCANNED_MAX: usize = 500;
+/// A scan without rows reads on, this many times at most. Each page costs a read barrier.
+const BATCHES_MAX: usize = 8;
 /// How long a page may take. Then the next one goes on, so that no query holds a thread.
 const TIME_MAX: Duration = Duration::from_millis(25);
 /// The largest page, in bytes of rows and groups. It is exceeded by one row at the most.
@@ -39,18 +46,29 @@ pub fn writes(shard: ShardId, device: &DeviceId, tags: &Retagged) -> Vec<Write> 
 
 /// The rows of a shard, from the device after `after` on. `limit` is at least 1. A page may be empty although others follow.
 /// Also returns a device that the page leaves out, because the condition is over its budget there.
+/// `scope`: only the devices that it covers exist for the query.
 pub fn query(
     storage: &dyn Storage,
     shard: ShardId,
     query: &Query,
+    scope: Option<&Scope>,
     after: Option<&DeviceId>,
     limit: usize,
 ) -> Result<(Page, Option<DeviceId>), Error> {
+    let mut plan = Plan::of(query);
+    if scope.is_some() {
+        plan.twin = TwinUse::Whole;
+    }
+    let cursor = |table| Cursor::new(storage, table, keys::shard(shard).end);
     let sets = index::candidates(&query.condition);
     let mut answer = Answer {
         storage,
         shard,
         query,
+        scope,
+        plan,
+        twins: cursor(Table::Twin),
+        history: cursor(Table::History),
         limit,
         until: Instant::now() + TIME_MAX,
         groups: Groups::default(),
@@ -71,6 +89,11 @@ struct Answer<'q> {
     storage: &'q dyn Storage,
     shard: ShardId,
     query: &'q Query,
+    scope: Option<&'q Scope>,
+    plan: Plan<'q>,
+    /// Devices are looked at in the order of their keys, which is the same in these tables.
+    twins: Cursor<'q>,
+    history: Cursor<'q>,
     limit: usize,
     until: Instant,
     groups: Groups,
@@ -104,52 +127,40 @@ impl Answer<'_> {
                 self.has_more = true;
                 return Ok(());
             }
-            if id.is_module() == wants_modules {
-                let device = state::device(self.storage, self.shard, &id)?;
-                // One of them may have been deleted since.
-                if let Some((device, twin)) =
-                    device.zip(state::twin(self.storage, self.shard, &id)?)
-                {
-                    self.look_at(device, &twin)?;
-                }
+            // It may have been deleted since.
+            if id.is_module() == wants_modules
+                && let Some(device) = state::device(self.storage, self.shard, &id)?
+            {
+                self.look_at(&keys::device(self.shard, &id), device)?;
             }
             self.page.next = Some(id);
         }
         Ok(())
     }
 
-    /// Looks at all devices, or at all modules. Their records stand in the same order in both tables.
+    /// Looks at all devices, or at all modules.
     fn scan(&mut self, after: Option<&DeviceId>) -> Result<(), Error> {
-        let range = match self.query.collection {
-            Collection::Devices => keys::devices_after(self.shard, after),
-            Collection::Modules => keys::modules_after(self.shard, after),
-        };
         let limit = ScanLimit { records: SCANNED_MAX, bytes: READ_BYTES_MAX };
-        let read = |table| self.storage.scan(table, range.clone(), Order::Ascending, limit);
-        let (devices, twins) = loop {
-            let (devices, twins) = (read(Table::Device)?, read(Table::Twin)?);
-            // All of them may have been deleted between the two reads.
-            if devices.is_empty() || !twins.is_empty() {
-                break (devices, twins);
+        for _ in 0..BATCHES_MAX {
+            let after = self.page.next.as_ref().or(after);
+            let range = match self.query.collection {
+                Collection::Devices => keys::devices_after(self.shard, after),
+                Collection::Modules => keys::modules_after(self.shard, after),
+            };
+            let devices = self.storage.scan(Table::Device, range, Order::Ascending, limit)?;
+            self.has_more = limit.is_reached_by(&devices);
+            for (key, device) in devices {
+                if self.is_full() {
+                    self.has_more = true;
+                    return Ok(());
+                }
+                let device: Device = decoded("a device", record::decode(device))?;
+                self.page.next = Some(device.id.clone());
+                self.look_at(&key, device)?;
             }
-        };
-        self.has_more = devices.len() == SCANNED_MAX || twins.len() < devices.len();
-        let last_twin = twins.last().map(|(key, _)| key.clone());
-        let mut twins = twins.into_iter().peekable();
-        for (key, device) in devices {
-            // The twins may end earlier, because they are larger.
-            if self.is_full() || last_twin.as_ref().is_none_or(|last| key > *last) {
-                self.has_more = true;
+            if !self.has_more || !self.page.rows.is_empty() {
                 break;
             }
-            let device: Device = decoded("a device", record::decode(device))?;
-            let id = device.id.clone();
-            // One of them may have been created or deleted between the two reads.
-            while twins.next_if(|(other, _)| *other < key).is_some() {}
-            if let Some((_, twin)) = twins.next_if(|(other, _)| *other == key) {
-                self.look_at(device, &decoded("a twin", record::decode(twin))?)?;
-            }
-            self.page.next = Some(id);
         }
         Ok(())
     }
@@ -160,16 +171,43 @@ impl Answer<'_> {
             || self.page.next.is_some() && Instant::now() >= self.until
     }
 
-    fn look_at(&mut self, mut device: Device, twin: &Twin) -> Result<(), Error> {
-        self.page.scanned += 1;
-        if self.query.selects_by_activity() {
-            stream::add_activity(self.storage, self.shard, &mut device)?;
+    fn look_at(&mut self, key: &[u8], mut device: Device) -> Result<(), Error> {
+        // A scope decides first, so that nothing tells of the devices outside it.
+        let mut twin = None;
+        if let Some(scope) = self.scope {
+            twin = self.twin(key)?;
+            let tags_of = |id: &DeviceId| {
+                if *id == device.id {
+                    return Ok(twin.as_ref().map(|twin| Arc::clone(&twin.tags)));
+                }
+                state::twin(self.storage, self.shard, id).map(|twin| twin.map(|twin| twin.tags))
+            };
+            if !scope.covers(&device.id, tags_of)? {
+                return Ok(());
+            }
         }
+        self.page.scanned += 1;
+        if self.plan.excludes_identity(&device) {
+            return Ok(());
+        }
+        let recorded = device.presence.active;
+        self.add_asked_activity(&mut device)?;
+        if self.plan.excludes_activity(&device) {
+            return Ok(());
+        }
+        let needs_twin = self.plan.twin != TwinUse::Nothing;
+        if needs_twin && twin.is_none() {
+            twin = self.twin(key)?;
+        }
+        // It may have been deleted since its identity was read.
+        let twin = if needs_twin { twin.as_ref() } else { Some(self.plan.empty_twin()) };
+        let Some(twin) = twin else { return Ok(()) };
         let taken = self.query.takes(&Row { device: &device, twin });
         if taken.inspect_err(|_| self.skipped = Some(device.id.clone())) != Ok(true) {
             return Ok(());
         }
-        if self.query.shows_activity() && !self.query.selects_by_activity() {
+        if self.query.shows_activity() && self.plan.activity != ActivityUse::Time {
+            device.presence.active = recorded;
             stream::add_activity(self.storage, self.shard, &mut device)?;
         }
         let row = Row { device: &device, twin };
@@ -181,6 +219,38 @@ impl Answer<'_> {
             self.page.rows.push(Found { device: device.id, row });
         }
         Ok(())
+    }
+
+    /// The parts of a twin that the query reads.
+    fn twin(&mut self, key: &[u8]) -> Result<Option<Twin>, Error> {
+        let found = self.twins.seek(key)?.filter(|(other, _)| other[..] == *key);
+        let decode = |(_, encoded): &Record| {
+            let twin = self.plan.decode_twin(encoded);
+            decoded("a twin", twin.map_err(|error| Invalid::new("record", error)))
+        };
+        found.map(decode).transpose()
+    }
+
+    /// Adds telemetry to the last activity, as far as the condition asks for it.
+    fn add_asked_activity(&mut self, device: &mut Device) -> Result<(), Error> {
+        let (asked, is_recorded) = (self.plan.activity, device.presence.active.is_some());
+        if asked == ActivityUse::Ever && !is_recorded && self.has_telemetry(&device.id)? {
+            // Any time gives the same result.
+            device.presence.active = Some(device.status_updated);
+        } else if asked == ActivityUse::Time {
+            stream::add_activity(self.storage, self.shard, device)?;
+        }
+        Ok(())
+    }
+
+    fn has_telemetry(&mut self, device: &DeviceId) -> Result<bool, Error> {
+        for shelf in [Shelf::Telemetry, Shelf::SealedTelemetry] {
+            let start = keys::with(self.shard, &[device.as_str().as_bytes(), &[shelf as u8]]);
+            if self.history.seek(&start)?.is_some_and(|(key, _)| key.starts_with(&start)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn finish(mut self) -> (Page, Option<DeviceId>) {

@@ -9,11 +9,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use drover_core::ids::{GroupId, Span};
 use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
-use super::db::{Database, bounded, of_file, of_rocksdb, scan};
+use super::db::{Database, bounded, of_file, of_rocksdb, scan, stored};
+use super::encryption::cipher::is_secret;
 use super::fence::{replace, sync_folder};
 use super::{
     Batch, Chunk, Error, Import, Order, Record, ScanLimit, Table, Write, at_length, keys, tuning,
@@ -22,6 +25,7 @@ use super::{
 /// Records are collected in memory up to this size before a file is written.
 const FILE_BYTES: usize = 8 << 20;
 const COMPLETE: &str = "complete";
+const END_POLL: Duration = Duration::from_millis(100);
 
 /// Numbers the imports of this process. Those of an earlier process are removed or taken over when the store opens.
 static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -44,11 +48,11 @@ pub(super) fn folder(store: &Path) -> PathBuf {
     store.join("imports")
 }
 
-/// At the start: takes over complete imports, and removes the others.
-pub(super) fn recover(database: &Database, imports: &Path) -> Result<(), Error> {
+/// The folders of the imports that have begun and not ended, sorted.
+fn begun(imports: &Path) -> Result<Vec<PathBuf>, Error> {
     let found = match fs::read_dir(imports) {
         Ok(found) => found,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(of_file(imports, &error)),
     };
     let mut folders = Vec::new();
@@ -56,7 +60,21 @@ pub(super) fn recover(database: &Database, imports: &Path) -> Result<(), Error> 
         folders.push(entry.map_err(|error| of_file(imports, &error))?.path());
     }
     folders.sort();
-    for folder in folders {
+    Ok(folders)
+}
+
+/// Blocks until the imports that have begun by now are taken over or discarded.
+pub(super) fn wait_for_begun(imports: &Path) -> Result<(), Error> {
+    let folders = begun(imports)?;
+    while folders.iter().any(|folder| folder.exists()) {
+        thread::sleep(END_POLL);
+    }
+    Ok(())
+}
+
+/// At the start: takes over complete imports, and removes the others.
+pub(super) fn recover(database: &Database, imports: &Path) -> Result<(), Error> {
+    for folder in begun(imports)? {
         if folder.join(COMPLETE).exists() {
             take_over(database, replaced_by(&folder)?, &folder)?;
         }
@@ -120,7 +138,11 @@ impl SstImport {
         let mut writer = SstFileWriter::create(&options);
         let failed = |error: rocksdb::Error| of_rocksdb(&error);
         writer.open(&path).map_err(failed)?;
-        for (key, value) in self.gathered.drain(..) {
+        let data_key = self.database.cipher.current.read().clone();
+        for (key, mut value) in self.gathered.drain(..) {
+            if let Some(data_key) = data_key.as_ref().filter(|_| is_secret(self.table, &key)) {
+                value = data_key.encrypt(&key, &value).into();
+            }
             writer.put(key, value).map_err(failed)?;
         }
         writer.finish().map_err(failed)?;
@@ -201,7 +223,7 @@ fn clear(database: &Database, span: Span) -> Result<(), Error> {
         let range = keys::all(span);
         let family = database.family(table);
         let records = database.db().raw_iterator_cf_opt(family, bounded(range.clone()));
-        if !scan(records, Order::Ascending, one)?.is_empty() {
+        if !scan(records, Order::Ascending, one, stored)?.is_empty() {
             writes.push(Write::DeleteRange { table, range });
         }
     }

@@ -31,6 +31,7 @@
 //! | `Alarm` | `0x02` | `Saved` |
 //! | `Job` | start, name, `0x00` | `job::Progress` |
 //! | `Job` | start, name, `0x00`, device id | `job::Task` |
+//! | `Job` | `0xffffffffffffffff`, … | the audit log: see `audit.rs` |
 //! | `Index` | hash of a tag and its value, device id | empty: the device has this tag |
 //! | `Segment` | first offset, version, number | a piece of the file |
 //! | `Segment` | first offset, version, `0xffffffff` | `record.v1.SegmentRuns` |

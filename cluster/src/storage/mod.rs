@@ -10,6 +10,7 @@
 //!
 //! RocksDB and a simulated disk implement it. Both pass one conformance suite.
 
+pub(crate) mod audit;
 pub(crate) mod broker;
 pub mod buckets;
 pub(crate) mod clock;
@@ -22,6 +23,7 @@ mod damage;
 mod db;
 pub(crate) mod dead_letters;
 pub mod duplicates;
+mod encryption;
 pub mod erasure;
 mod export;
 mod failure;
@@ -37,6 +39,7 @@ pub mod late;
 pub mod mailbox;
 pub mod measured;
 pub mod occupancy;
+pub mod positions;
 pub mod readings;
 pub mod registrations;
 pub mod rollups;
@@ -54,6 +57,7 @@ mod tuning;
 mod usage;
 
 pub use db::RocksStorage;
+pub use encryption::{MasterKey, needed_key};
 pub use fence::check_format;
 pub use identity::identify;
 pub use segments::ReadAhead;
@@ -68,6 +72,8 @@ use drover_core::ids::{GroupId, Span};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::block_in_place;
+
+use crate::wire::request::Encryption;
 
 /// Runs work that needs much disk or CPU time. Other tasks of this worker thread move to another thread meanwhile.
 pub fn at_length<T>(work: impl FnOnce() -> T) -> T {
@@ -260,6 +266,11 @@ pub trait Storage: fmt::Debug + Send + Sync + 'static {
     /// Calls `listener` when the store has failed. A thread of the store may cause that while no caller waits for it. The default is
     /// for a store without threads.
     fn on_failure(&self, _listener: OnFailure) {}
+
+    /// `None` if the store does not encrypt its secrets.
+    fn encryption(&self) -> Option<Encryption> {
+        None
+    }
 
     /// Messages of segments that readers will ask for next.
     fn read_ahead(&self) -> &ReadAhead;

@@ -1,5 +1,6 @@
 //! Reads a long range of a table in parts, or one device after the other.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use drover_core::ids::DeviceId;
@@ -24,6 +25,39 @@ pub(super) fn for_each(
         found.into_iter().try_for_each(&mut look)?;
     }
     Ok(())
+}
+
+/// Looks up ascending keys of a table with few scans. It reads further ahead the more of the last scan was used.
+pub(super) struct Cursor<'a> {
+    storage: &'a dyn Storage,
+    table: Table,
+    end: Vec<u8>,
+    read: VecDeque<Record>,
+    /// Whether `read` has all records up to `end`.
+    is_complete: bool,
+    /// The calls since the last scan.
+    seeks: usize,
+}
+
+impl<'a> Cursor<'a> {
+    /// Reads the keys before `end`.
+    pub(super) fn new(storage: &'a dyn Storage, table: Table, end: Vec<u8>) -> Self {
+        Self { storage, table, end, read: VecDeque::new(), is_complete: false, seeks: 0 }
+    }
+
+    /// The first record at or after a key. The key must not be below that of the call before.
+    pub(super) fn seek(&mut self, key: &[u8]) -> Result<Option<&Record>, Error> {
+        while self.read.pop_front_if(|(other, _)| other[..] < *key).is_some() {}
+        if self.read.is_empty() && !self.is_complete {
+            let limit = ScanLimit { records: AT_ONCE.records.min(2 * self.seeks + 1), ..AT_ONCE };
+            let range = key.to_vec()..self.end.clone();
+            let found = self.storage.scan(self.table, range, Order::Ascending, limit)?;
+            (self.is_complete, self.seeks) = (!limit.is_reached_by(&found), 0);
+            self.read = found.into();
+        }
+        self.seeks += 1;
+        Ok(self.read.front())
+    }
 }
 
 /// The first id in a range of the history or the rollups. In their keys, a byte below the space follows the id, and all characters

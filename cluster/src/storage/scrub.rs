@@ -16,10 +16,14 @@ const SNAPSHOT_POLL: Duration = Duration::from_secs(1);
 pub(super) fn start(database: Arc<Database>, range: Range<Vec<u8>>, done: OnDurable) {
     let thread = thread::Builder::new().name("drover-scrub".into());
     // Without a thread `done` is dropped, which the caller takes for a failure.
-    drop(thread.spawn(move || done(run(&database, &range))));
+    drop(thread.spawn(move || done(run(&database, |_| range.clone()))));
 }
 
-fn run(database: &Database, range: &Range<Vec<u8>>) -> Result<(), Error> {
+/// `range` returns the keys to compact in each table.
+pub(super) fn run(
+    database: &Database,
+    range: impl Fn(Table) -> Range<Vec<u8>>,
+) -> Result<(), Error> {
     let (db, failed) = (database.db(), |error| of_rocksdb(&error));
     // A compaction keeps the records that an export may still read.
     while db.property_int_value(properties::NUM_SNAPSHOTS).map_err(failed)? > Some(0) {
@@ -33,8 +37,8 @@ fn run(database: &Database, range: &Range<Vec<u8>>) -> Result<(), Error> {
     options.set_exclusive_manual_compaction(false);
     options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
     for table in Table::ALL {
-        let (start, end) = (Some(&range.start), Some(&range.end));
-        db.compact_range_cf_opt(database.family(table), start, end, &options);
+        let Range { start, end } = range(table);
+        db.compact_range_cf_opt(database.family(table), Some(start), Some(end), &options);
     }
     // A compaction returns no error, but a failed one makes the next flush fail.
     db.flush_cf(database.family(Table::Group)).map_err(failed)

@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use drover_core::definitions::Scope;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, GroupId, ShardId};
 use drover_core::meta::Meta;
@@ -35,6 +36,16 @@ pub fn twin(
 ) -> Result<Option<Twin>, Error> {
     let record = storage.get(Table::Twin, &keys::device(shard, device))?;
     record.map(|record| decoded("a twin", wire::record::decode(record))).transpose()
+}
+
+/// Whether a scope covers an identity. Its device and that one's gateway are in the same shard.
+pub fn is_covered(
+    storage: &dyn Storage,
+    shard: ShardId,
+    scope: &Scope,
+    id: &DeviceId,
+) -> Result<bool, Error> {
+    scope.covers(id, |device| Ok(twin(storage, shard, device)?.map(|twin| twin.tags)))
 }
 
 /// Up to `limit` devices in the order of their ids, after `after`.

@@ -10,6 +10,7 @@ use rocksdb::{
     DBRecoveryMode, LogLevel, Options, ReadOptions, WriteBufferManager, WriteOptions,
 };
 
+use super::MasterKey;
 use super::table::{Table, Tuning};
 
 /// The folder and the resources of a store.
@@ -21,11 +22,14 @@ pub struct Settings {
     pub memtable_bytes: usize,
     /// New data is refused when less than this is free. `None`: the larger of 1 GiB and 5 % of the disk.
     pub reserve_bytes: Option<u64>,
+    /// One of these keys must open an encrypted store. A new store is encrypted with the first one.
+    pub keys: Vec<MasterKey>,
 }
 
 impl Settings {
     pub fn new(folder: PathBuf) -> Self {
-        Self { folder, block_cache_bytes: 64 << 20, memtable_bytes: 64 << 20, reserve_bytes: None }
+        let (block_cache_bytes, memtable_bytes) = (64 << 20, 64 << 20);
+        Self { folder, block_cache_bytes, memtable_bytes, reserve_bytes: None, keys: Vec::new() }
     }
 }
 

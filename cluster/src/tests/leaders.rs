@@ -134,6 +134,30 @@ async fn no_message_is_left_unanswered_by_a_planned_move_of_its_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_waiting_reader_outlasts_hand_overs() {
+    let nodes = start_in_memory(3).await;
+    let home = &nodes[0].cluster;
+    let (device, _) = led_elsewhere(home, &[home.shared.config.node]).await;
+    let shard = shard(home, &device);
+    let end = home.stream_state(shard).await.expect("a stream").next;
+    let waiting = home.read_stream(shard, end, ReadLimits { wait_ms: u32::MAX, ..PAGE });
+    let hand_overs = Box::pin(async {
+        for _ in 0..2 {
+            // Shortly before the leader would end the wait.
+            sleep(home.shared.config.limits.deadline * 2 / 5).await;
+            let groups = nodes.iter().filter_map(|node| node.cluster.shared.groups.shard(shard));
+            let mut serving = groups.filter(|group| group.leadership().borrow().serving);
+            let group = serving.next().expect("a leader");
+            let mut others = nodes[1..].iter().map(|node| node.cluster.shared.config.node);
+            let heir = others.find(|node| *node != group.replica().node()).expect("two others");
+            group.transfer_leader(heir).await.expect("the heir is up to date");
+        }
+    });
+    let (page, ()) = tokio::join!(waiting, hand_overs);
+    assert_eq!(page.expect("a page").next, end);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hand_over_waits_for_a_slow_write_and_the_new_leader_sends_the_next_patch() {
     let calm = |config: &mut Config| {
         (config.timing.election_min_ms, config.timing.election_max_ms) = (2_000, 3_000);

@@ -14,7 +14,7 @@ use super::*;
 use crate::raft::log_record::{decode_entry, entry_index, entry_keys};
 use crate::raft::state_machine::StateMachine;
 use crate::storage::{
-    Batch, Order, RocksStorage, ScanLimit, Settings, Storage, Table, Write, keys, state,
+    Batch, MasterKey, Order, RocksStorage, ScanLimit, Settings, Storage, Table, Write, keys, state,
 };
 use crate::wire::record;
 
@@ -23,7 +23,7 @@ fn halt(key: &str) -> Object {
 }
 
 fn entry(change: MetaChange) -> Bytes {
-    record::encode(&MetaEntry { at: LogTime::new(1), change })
+    record::encode(&MetaEntry { at: LogTime::new(1), change, audit: None })
 }
 
 fn put_halt(name: String, key: &str) -> Bytes {
@@ -126,7 +126,10 @@ async fn the_logs_of_earlier_builds_give_the_same_records_when_this_one_applies_
 pub(super) fn open_fixture(name: &str, folder: &Path) -> Arc<dyn Storage> {
     let fixture = format!("../tests/data/fixtures/{name}/store");
     copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join(fixture), folder);
-    Arc::new(RocksStorage::open(Settings::new(folder.to_owned())).expect("it opens"))
+    // The key of all tests with real nodes, which has encrypted the fixtures from level 7 on.
+    let keys = vec![MasterKey { id: "fixtures".to_owned(), bytes: [7; 32] }];
+    let settings = Settings { keys, ..Settings::new(folder.to_owned()) };
+    Arc::new(RocksStorage::open(settings).expect("it opens"))
 }
 
 fn copy(from: &Path, to: &Path) {

@@ -1,5 +1,6 @@
 //! The encoding of records and messages between nodes, and the types that only nodes exchange.
 
+pub(crate) mod audit;
 pub mod batch;
 pub(crate) mod conditions;
 pub mod consumer;

@@ -27,7 +27,8 @@ pub fn content(stored: &StoredMessage) -> Result<Content, Invalid> {
     Ok(Notification::read(stored)?.into_content(&stored.device, stored.at))
 }
 
-/// Azure IoT Hub's name for a source of messages. Azure has none for commands, alarms, uploads, firmware, imports and publications.
+/// Azure IoT Hub's name for a source of messages. Azure has none for commands, alarms, uploads, firmware, imports, publications and
+/// the audit log.
 pub fn source_name(source: Source) -> &'static str {
     match source {
         Source::Telemetry => "Telemetry",
@@ -40,6 +41,7 @@ pub fn source_name(source: Source) -> &'static str {
         Source::Firmware => "deviceFirmwareEvents",
         Source::Imports => "deviceImports",
         Source::Publications => "mqttPublications",
+        Source::Audit => "auditRecords",
     }
 }
 
@@ -148,6 +150,8 @@ fn operation(step: Step) -> &'static str {
         Step::Deescalated => "deescalateAlarm",
         Step::Held => "holdAlarm",
         Step::Updated => "updateAlarm",
+        Step::Notifying => "notifyAlarm",
+        Step::Notified => "notifiedAlarm",
     }
 }
 

@@ -49,6 +49,9 @@ pub enum Request {
     /// The latest refusals of all devices and users. Goes to any node.
     #[n(7)]
     LatestProblems,
+    /// The oldest records in the outbox of the audit log, from the leader of the meta group.
+    #[n(8)]
+    AuditOutbox,
 }
 
 pub type Response<T = Done> = Result<T, Failure>;
@@ -92,6 +95,20 @@ pub struct NodeSummary {
     /// The SHA-256 of each artifact that the node has whole, sorted. `None`: a bucket keeps them.
     #[n(9)]
     pub artifacts: Option<Vec<String>>,
+    /// `None` if its store does not encrypt secrets.
+    #[n(10)]
+    pub encryption: Option<Encryption>,
+}
+
+/// The state of a store that encrypts its secrets.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Encryption {
+    /// The id of the operator's key that opens the store.
+    #[n(0)]
+    pub key: String,
+    /// Its files may still have secrets in plaintext, or under a former key.
+    #[n(1)]
+    pub is_rewriting: bool,
 }
 
 /// A node's report about one of its replicas. Offsets, devices and occupancy are those of the group's first shard: older builds

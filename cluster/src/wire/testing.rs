@@ -1,6 +1,7 @@
 //! Generators of core values, for the round trips of this layer.
 
 mod alarm;
+pub(crate) mod audit;
 mod broker;
 mod firmware;
 pub(crate) mod job;

@@ -98,9 +98,16 @@ spec:
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/drover }
-      {{- with .Values.tlsSecret }}
+            - { name: key, mountPath: /etc/drover-keys, readOnly: true }
+            {{- if .Values.tlsSecret }}
             - { name: tls, mountPath: /etc/drover, readOnly: true }
+            {{- end }}
       volumes:
+        - name: key
+          secret:
+            secretName: {{ .Values.existingKeySecret | default (printf "%s-key" $name) }}
+            defaultMode: 0440
+      {{- with .Values.tlsSecret }}
         - name: tls
           secret:
             secretName: {{ . }}

@@ -29,12 +29,28 @@ pub(crate) enum Need<'a> {
     Anything,
     /// To be this device or module.
     Device(&'a DeviceId),
-    /// To send commands, and to take feedback and notifications.
+    /// To send commands. It is the only need that a policy with a scope can meet.
+    Commands,
+    /// To take feedback and notifications.
     Service,
     /// To ask for the partitions and their ends.
     Management,
     /// To read a partition for a consumer group.
     Partition(&'a str, ShardId),
+}
+
+impl Need<'_> {
+    /// For the audit log.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Anything => "connection",
+            Self::Device(_) => "device",
+            Self::Commands => "commands",
+            Self::Service => "feedback",
+            Self::Management => "management",
+            Self::Partition(..) => "partition",
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -68,6 +84,8 @@ impl OfPolicy {
         let (scope, may) = (self.scope.as_ref(), |permission| self.caller.may(permission));
         match need {
             Need::Anything => true,
+            Need::Commands => scope.is_none() && may(Permission::ServiceConnect),
+            _ if self.caller.scope().is_some() => false,
             Need::Device(_) => scope.is_none() && may(Permission::DeviceConnect),
             Need::Service => scope.is_none() && may(Permission::ServiceConnect),
             Need::Management => may(Permission::ServiceRead),
@@ -112,7 +130,7 @@ impl Credentials {
         now_s: u64,
     ) -> Result<(), Error> {
         let is_former =
-            |it: &OfPolicy| it.caller.policy_name() == caller.policy_name() && it.scope == scope;
+            |it: &OfPolicy| it.caller.name() == caller.name() && it.scope == scope;
         self.policies.retain(|known| known.expires_s() > now_s && !is_former(known));
         if self.policies.len() >= POLICY_TOKENS_MAX {
             let problem = format!(
@@ -153,7 +171,7 @@ impl Credentials {
                     .find(|it| *it > now_s)
             }
             Need::Device(device) => self.own(device, trust, now_s).map(|own| own.expires_s),
-            Need::Service | Need::Management | Need::Partition(..) => None,
+            Need::Commands | Need::Service | Need::Management | Need::Partition(..) => None,
         };
         own.max(self.policy(need, trust, now_s).map(OfPolicy::expires_s))
     }

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use drover_base::client_log::{self, Who};
 use drover_base::credentials::{self, Denied, PolicyIdentity, Token, event_hubs};
 use drover_base::user_input;
+use drover_core::audit::{Actor, Protocol, Record};
 use drover_core::device::Key;
 use drover_core::ids::DeviceId;
 use drover_edge::auth::requests::RequestError;
+use drover_edge::service::audit::actor;
 use drover_edge::service::authorization::Caller;
 
 use crate::address;
@@ -101,6 +103,8 @@ pub(crate) fn put_policy(client: &Client, token: &str) -> Result<(), Error> {
     });
     let (PolicyIdentity { name, expires_s, .. }, scope) = verified.map_err(|denied| {
         client_log::refused(client.peer.address, Who::Unknown, None, &denied);
+        let stranger = Actor::anonymous(client.peer.address, Protocol::Amqp);
+        cluster.record(Record::refusal(stranger, "sign-in", &denied.to_string()));
         Condition::Unauthorized.because(if denied == Denied::OtherHub {
             format!("the token is for a hub of another name: this one is {}", hosts.join(", "))
         } else {
@@ -109,14 +113,23 @@ pub(crate) fn put_policy(client: &Client, token: &str) -> Result<(), Error> {
     })?;
     let policy = trust.policies[&name].clone();
     let caller = Caller::Policy { name, policy, expires_s, session: None };
+    cluster.record(Record::sign_in(actor(&caller, client.peer.address, Protocol::Amqp), "token"));
     client.admit(|known, now_s| known.add_policy(token, (caller, scope), now_s))
 }
 
 /// The policy with which a back end attaches a link.
 pub(crate) fn caller(client: &Client, need: Need<'_>) -> Result<Caller, Error> {
     let (trust, now_s) = (client.hub.cluster.trust(), client.hub.cluster.now_s());
-    client.credentials(|known| known.caller(need, &trust, now_s)).ok_or_else(|| {
-        let permission = if matches!(need, Need::Service) { "service-connect" } else { "service-read" };
+    let find = |need| client.credentials(|known| known.caller(need, &trust, now_s));
+    find(need).ok_or_else(|| {
+        let known = find(Need::Anything).unwrap_or(Caller::Anyone);
+        let actor = actor(&known, client.peer.address, Protocol::Amqp);
+        client.hub.cluster.record(Record::refusal(actor, need.name(), "no token permits it"));
+        let any = find(Need::Anything).filter(|_| !matches!(need, Need::Commands));
+        if let Some(scope) = any.as_ref().and_then(Caller::scope) {
+            return Condition::Unauthorized.because(scope.refusal());
+        }
+        let permission = if matches!(need, Need::Commands | Need::Service) { "service-connect" } else { "service-read" };
         let problem = format!("first send a token for this address to $cbs, of a policy with the permission {permission}");
         Condition::Unauthorized.because(problem)
     })

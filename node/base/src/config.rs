@@ -7,6 +7,7 @@ mod acme;
 mod check;
 mod keys;
 pub mod load;
+mod map;
 mod settings;
 pub mod show;
 pub mod units;

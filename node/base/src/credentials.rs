@@ -23,6 +23,7 @@ mod grant;
 pub mod join_token;
 pub mod keys;
 pub mod secret;
+pub mod session;
 pub mod token;
 
 use std::collections::BTreeSet;
@@ -335,6 +336,7 @@ mod tests {
             primary: key(letter),
             secondary: key(letter + 1),
             permissions: permissions.iter().copied().collect(),
+            scope: None,
         };
         let policies = BTreeMap::from([
             ("device".into(), policy(b'd', &[Permission::DeviceConnect])),

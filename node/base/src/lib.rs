@@ -9,6 +9,8 @@ pub mod clock;
 pub mod config;
 pub mod credentials;
 pub mod device_json;
+pub mod document_diff;
+pub mod encryption;
 pub mod firmware;
 pub mod tls;
 pub mod user_input;

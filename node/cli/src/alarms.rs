@@ -6,7 +6,8 @@ use clap::{Args, Subcommand};
 use drover_base::clock;
 use drover_proto::admin::handle_alarm_request::Handling;
 use drover_proto::admin::{
-    Alarm, AlarmChange, AlarmNote, HandleAlarmRequest, ListAlarmsRequest, WatchAlarmsRequest,
+    Alarm, AlarmChange, AlarmNote, AlarmTold, HandleAlarmRequest, ListAlarmsRequest,
+    WatchAlarmsRequest,
 };
 use serde_json::json;
 
@@ -42,6 +43,13 @@ pub(super) enum Command {
         /// Stop after this many changes.
         #[arg(long, value_name = "COUNT")]
         limit: Option<u64>,
+    },
+    /// Show which contacts were told of a device's alarms, and when.
+    Told {
+        /// A device, or a group such as @site=north.
+        device: String,
+        #[arg(long, value_name = "MODULE", default_value = "", hide_default_value = true)]
+        module: String,
     },
     /// Acknowledge an alarm. This stops its escalation.
     Ack(Which),
@@ -105,6 +113,12 @@ pub(super) async fn call(
             };
             return list(&client.all(request, |page| page.alarms).await?, out);
         }
+        Command::Told { device, module } => {
+            let (device_id, module_id, include_cleared) = (device, module, true);
+            let request =
+                ListAlarmsRequest { device_id, module_id, include_cleared, ..Default::default() };
+            return told(&client.all(request, |page| page.alarms).await?, out);
+        }
         Command::Watch { limit } => return watch(limit, client, out).await,
         Command::Ack(which) => (which, Handling::Acknowledge(true)),
         Command::Deescalate(which) => (which, Handling::Deescalate(true)),
@@ -130,6 +144,25 @@ fn list(alarms: &[Alarm], out: &mut Output<'_>) -> Result<(), Failure> {
             (json::name(&alarm.device_id, &alarm.module_id), json::time_cell(alarm.raised));
         let state = format!("{}{}", state(alarm), late(alarm));
         table.row([&severity(alarm), &device, rule, &raised, &state, assignee, text]);
+    })
+}
+
+/// A pending message has no time.
+fn told(alarms: &[Alarm], out: &mut Output<'_>) -> Result<(), Failure> {
+    let mut all = Vec::new();
+    for alarm in alarms {
+        let pending = alarm.pending.iter().cloned().map(|contact| AlarmTold {
+            contact,
+            news: "pending".to_owned(),
+            ..AlarmTold::default()
+        });
+        all.extend(alarm.told.iter().cloned().chain(pending).map(|told| (&alarm.rule, told)));
+    }
+    let with_rule = |(rule, told): &(&String, AlarmTold)| json::of(told).with("rule", json!(rule));
+    out.list(&all, with_rule, &["RULE", "CONTACT", "TOLD", "NEWS"], |(rule, told), table| {
+        let AlarmTold { time, contact, news, among } = told;
+        let news = if *among > 1 { &format!("{news}, one of {among} alarms") } else { news };
+        table.row([*rule, contact, &json::time_cell(*time), news]);
     })
 }
 
@@ -168,6 +201,8 @@ fn print(change: &AlarmChange, out: &mut Output<'_>) -> Result<(), Failure> {
         "cleared" => by(alarm.cleared.as_ref()),
         "acknowledged" => by(alarm.acknowledged.as_ref()),
         "commented" => alarm.comments.last().map(comment).unwrap_or_default(),
+        "notifying" => format!(" {}", alarm.pending.join(", ")),
+        "notified" => alarm.told.last().map(|it| format!(" {}", it.contact)).unwrap_or_default(),
         "assigned" => format!(" to {}", alarm.assignee),
         "raised" | "updated" if !response.is_empty() => format!(", command: {response}"),
         _ => String::new(),

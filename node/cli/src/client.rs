@@ -2,6 +2,7 @@
 //!
 //! Each has an option and an environment variable. Without them a command uses the folder of `drover dev`, which has
 //! the connection string of an administrator and the CA. So commands on a developer's machine need no options.
+//! A session of `drover login` goes before that folder, and a connection string goes before both.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use std::time::Duration;
 
 use clap::Args;
 use drover_base::credentials::connection_string::{ConnectionString, Subject};
-use drover_base::credentials::policy_token;
+use drover_base::credentials::{policy_token, session};
+use drover_base::encryption::EncryptedText;
 use drover_base::tls::trust::Trusted;
 use drover_base::{clock, tls, user_input};
 use drover_core::device::Key;
@@ -29,6 +31,7 @@ use tonic_prost::ProstCodec;
 use super::Failure;
 use super::endpoints::Endpoints;
 use super::output::Form;
+use super::saved_login::SavedLogin;
 
 /// The usual port of the API.
 const PORT_DEFAULT: u16 = 7443;
@@ -76,6 +79,9 @@ pub struct HubArguments {
     /// Print one JSON object per line instead of a table.
     #[arg(long, global = true)]
     json: bool,
+    /// The command is about one node, whoever has signed in.
+    #[arg(skip)]
+    ignores_login: bool,
 }
 
 /// Adds the caller's credential to each call.
@@ -90,6 +96,10 @@ pub(crate) enum Credential {
     Bootstrap {
         token: String,
     },
+    /// The session of a user. The token is empty for the methods that sign in.
+    Session {
+        token: String,
+    },
 }
 
 impl Credential {
@@ -100,6 +110,7 @@ impl Credential {
                 policy_token(host, policy, key, expires_s)
             }
             Self::Bootstrap { token } => format!("Bearer {token}"),
+            Self::Session { token } => format!("{}{token}", session::SCHEME).trim().to_owned(),
         }
     }
 }
@@ -226,8 +237,11 @@ impl HubArguments {
         if self.json { Form::Json } else { Form::People }
     }
 
-    /// The client of an access policy. Must be called within a tokio runtime.
+    /// The client of the signed-in user, or of an access policy. Must be called within a tokio runtime.
     pub fn client(&self) -> Result<Client, Failure> {
+        if let Some(login) = self.login()? {
+            return self.client_of(&login);
+        }
         let connection = self.connection_string()?;
         let Subject::Policy(policy) = &connection.subject else {
             return Err(Failure::Usage(
@@ -241,6 +255,50 @@ impl HubArguments {
         self.connect(endpoints, Credential::Policy { host, policy, key })
     }
 
+    /// The session that commands use. `None`: they use an access policy.
+    pub(crate) fn login(&self) -> Result<Option<SavedLogin>, Failure> {
+        let file = self.login_file().filter(|_| !self.has_connection_string());
+        file.map_or(Ok(None), |file| SavedLogin::read(&file))
+    }
+
+    pub(crate) fn login_file(&self) -> Option<PathBuf> {
+        SavedLogin::file(self.profile.as_deref()).filter(|_| !self.ignores_login)
+    }
+
+    pub(crate) fn has_connection_string(&self) -> bool {
+        self.connection_string.is_some()
+    }
+
+    /// A login without a token, for the hub that the options name, or else that of the last login or of the profile.
+    pub(crate) fn new_login(&self) -> Result<SavedLogin, Failure> {
+        let token = String::new();
+        if let (true, Ok(Some(last))) = (self.endpoints.is_empty(), self.login()) {
+            return Ok(SavedLogin { token, ..last });
+        }
+        let mut endpoints = self.endpoints.clone();
+        if endpoints.is_empty() {
+            let advice = "name the hub, such as --endpoint https://hub.example:7443";
+            let known = self.connection_string().map_err(|_| Failure::Usage(advice.to_owned()))?;
+            endpoints.push(endpoint_of(&known.host_name));
+        }
+        let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
+        let (ca, profile) = (self.ca.clone().map(absolute), self.profile().map(absolute));
+        Ok(SavedLogin { endpoints, ca, profile, token })
+    }
+
+    pub(crate) fn client_of(&self, login: &SavedLogin) -> Result<Client, Failure> {
+        if let Some(other) = self.endpoints.iter().find(|it| !login.endpoints.contains(it)) {
+            return Err(Failure::Usage(format!(
+                "you have signed in at {}: run drover login for {other}, or drover logout",
+                login.endpoints.join(", ")
+            )));
+        }
+        let endpoints = if self.endpoints.is_empty() { &login.endpoints } else { &self.endpoints };
+        let ca = self.ca.clone().or_else(|| login.ca.clone());
+        let options = Self { ca, profile: login.profile.clone(), ..self.clone() };
+        options.connect(endpoints, Credential::Session { token: login.token.clone() })
+    }
+
     /// The client for a hub that has no policies yet. It uses the bootstrap token of a node.
     pub(crate) fn bootstrap_client(&self, token: &str) -> Result<Client, Failure> {
         let local = format!("https://localhost:{PORT_DEFAULT}");
@@ -249,8 +307,11 @@ impl HubArguments {
         self.connect(&[endpoint], Credential::Bootstrap { token: token.to_owned() })
     }
 
-    /// The host name of the connection string, without the port. It may be that of one node.
+    /// The host name of the login or the connection string, without the port. It may be that of one node.
     pub(crate) fn host_name(&self) -> Result<String, Failure> {
+        if let Some(endpoint) = self.login()?.and_then(|login| login.endpoints.into_iter().next()) {
+            return Ok(host_of(&endpoint).to_owned());
+        }
         let host = self.connection_string()?.host_name;
         Ok(host.rsplit_once(':').map_or(host.as_str(), |(name, _)| name).to_owned())
     }
@@ -268,9 +329,15 @@ impl HubArguments {
 
     fn saved_connection_string(&self) -> Result<String, Failure> {
         let file = self.profile().map(|folder| folder.join("admin.connection"));
-        file.and_then(|file| user_input::read_text(&file).ok()).ok_or_else(|| {
+        let text = file.and_then(|file| user_input::read_text(&file).ok());
+        if let Some(encrypted) = text.as_deref().and_then(EncryptedText::parse) {
+            let locked =
+                |error| Failure::Usage(format!("admin.connection is encrypted, and {error}"));
+            return encrypted.decrypt().map_err(locked);
+        }
+        text.ok_or_else(|| {
             Failure::Usage(
-                "no hub is given: start one with `drover dev`, use sudo for the one installed on this machine, or give --connection-string or DROVER_CONNECTION_STRING \
+                "no hub is given: start one with `drover dev`, sign in with `drover login`, use sudo for the one installed on this machine, or give --connection-string or DROVER_CONNECTION_STRING \
                  (HostName=…;SharedAccessKeyName=…;SharedAccessKey=…)"
                     .to_owned(),
             )
@@ -294,21 +361,25 @@ impl HubArguments {
             profile: Some(folder.to_owned()),
             timeout: Duration::from_secs(30),
             json: false,
+            ignores_login: true,
         }
     }
 
     /// The options for the node with this data folder, whichever hub the environment names.
     pub fn of_folder(&self, data: &Path) -> Self {
         let profile = Some(data.to_owned());
-        Self { connection_string: None, endpoints: Vec::new(), ca: None, profile, ..self.clone() }
+        let local = Self { profile, ignores_login: true, ..self.clone() };
+        Self { connection_string: None, endpoints: Vec::new(), ca: None, ..local }
     }
 
     /// The CA given by option; else the one in the profile folder, if that folder is about the same hub.
     pub(crate) fn ca_file(&self) -> Option<PathBuf> {
-        if self.ca.is_some() {
-            return self.ca.clone();
-        }
-        let saved = self.profile()?.join("ca.pem");
+        self.ca.clone().or_else(|| self.profile_file("ca.pem"))
+    }
+
+    /// A file of the profile folder, if it exists and that folder is about the same hub.
+    pub(crate) fn profile_file(&self, name: &str) -> Option<PathBuf> {
+        let saved = self.profile()?.join(name);
         (self.is_of_profile() && saved.exists()).then_some(saved)
     }
 
@@ -355,6 +426,14 @@ fn endpoint_of(host: &str) -> String {
         Some((_, port)) if port.parse::<u16>().is_ok() => format!("https://{host}"),
         _ => format!("https://{host}:{PORT_DEFAULT}"),
     }
+}
+
+/// The host name in the URL of the API.
+pub(crate) fn host_of(endpoint: &str) -> &str {
+    let authority =
+        endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest).trim_end_matches('/');
+    let split = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    split.map_or(authority, |(host, _)| host)
 }
 
 /// The folder where `drover dev` keeps its hub.

@@ -66,6 +66,9 @@ pub enum Command {
     /// Create, verify or restore a backup.
     #[command(subcommand)]
     Backup(backup::Command),
+    /// Create, export or rotate the key that encrypts secrets in stores and backups.
+    #[command(subcommand)]
+    Key(crate::encryption::Command),
 }
 
 #[derive(Debug, Clone, Copy, Args)]
@@ -151,6 +154,7 @@ pub async fn call(
         Command::Rebuild(replica) => members::rebuild(replica, &client()?, out).await,
         Command::Moves(command) => members::moves(command, &client()?, out).await,
         Command::Backup(command) => backup::call(command, connection, out).await,
+        Command::Key(command) => crate::encryption::call(&command, connection, out),
     }
 }
 
@@ -217,7 +221,9 @@ fn show_made(made: &InitializeResponse, first: &str, out: &mut Output<'_>) -> Re
         let host = reachable_host(first, &made.host_names);
         out.line(&policies::connection_string(&host, OWNER, &policy.primary_key))?;
     }
-    policies::print(&made.policies, out)
+    policies::print(&made.policies, out)?;
+    out.line("With it in DROVER_CONNECTION_STRING, create the first administrator:")?;
+    out.line("drover users create NAME --role administrator")
 }
 
 /// Repeats until the output is closed or the command is interrupted. An error is shown, and the next attempt may
@@ -264,6 +270,7 @@ fn show(status: &ClusterStatus, lists: Lists, out: &mut Output<'_>) -> Result<()
     if let Some(retention) = &status.retention {
         out.line(&history(retention))?;
     }
+    out.line(&crate::encryption::summary(status))?;
     out.table(&nodes_table(&status.nodes))?;
     let zones = Zones::of(status);
     if lists.groups || lists.shards {
@@ -440,6 +447,7 @@ mod tests {
             String::from_utf8(bytes).expect("it is text"),
             "Cluster North (c): 1 node, 2 shards in 1 group (1 without a leader), 0 devices, feature level 1\n\
              All nodes support feature level 2: it comes in a moment\n\
+             Secrets: not encrypted\n\
              NODE  REACHABLE  STATE  ADDRESS   ZONE  VERSION  LEVEL  REPLICAS  LEADERS  SESSIONS  DISK FREE  SYNC  DELAY  PROBLEMS\n\
              1     yes        -      hub:7443  -     0.1.0    2      0         0        0         3 MiB      7 ms  0 ms   disk is full\n\
              SHARDS  LEADER  TERM  COMMITTED  REPLICAS (LAG)  ZONES  DEVICES  LOAD\n\

@@ -32,7 +32,11 @@ pub async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(), Fail
     let port = u16::try_from(hub.https_port).ok().filter(|port| *port != 0).ok_or_else(|| {
         Failure::Failed("this node serves no console: listen.https is off".to_owned())
     })?;
-    let link = link(&connection.connection_string()?, port, ttl)?;
+    // A user signs in on the page.
+    let link = match connection.login()? {
+        Some(_) => format!("https://{}:{port}/", connection.host_name()?),
+        None => link(&connection.connection_string()?, port, ttl)?,
+    };
     out.either(&json!({ "link": link }), &link)
 }
 

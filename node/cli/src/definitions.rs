@@ -67,7 +67,7 @@ pub(super) fn show(definition: &Definition, out: &mut Output<'_>) -> Result<(), 
     }
 }
 
-fn list(definitions: &[Definition], out: &mut Output<'_>) -> Result<(), Failure> {
+pub(super) fn list(definitions: &[Definition], out: &mut Output<'_>) -> Result<(), Failure> {
     let columns = ["NAME", "ETAG", "CHANGED"];
     out.list(definitions, json::of, &columns, |definition, table| {
         let changed = json::time_cell(definition.changed);

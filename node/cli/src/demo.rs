@@ -1,6 +1,6 @@
 //! The simulated factory of `drover dev --demo`: devices that connect by MQTT over TLS and behave like real ones.
 //!
-//! Each device connects with a token, reads its twin, obeys the desired property `intervalSeconds`, reports what it has
+//! Each device connects with a token, reads its twin, obeys the desired properties `intervalSeconds`, `running` and `setpoint`, reports what it has
 //! taken, sends readings at QoS 1, and answers commands and methods. If its connection is lost, it connects to the next
 //! node. [`factory`] says which devices there are and what they measure, [`rules`] when there is an alarm, and [`firmware`]
 //! how they are updated. [`history`] gives them their types and two weeks of earlier readings.
@@ -13,6 +13,7 @@ mod link;
 mod readings;
 mod rules;
 mod signals;
+mod trips;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-pub use self::board::board;
+pub use self::board::boards;
 use self::factory::Machine;
 pub use self::factory::{DEVICES, Part};
 use self::firmware::Offer;
@@ -129,7 +130,7 @@ impl Device {
                     return Ok(away.map_or(Duration::ZERO, |(_, offline)| offline));
                 }
                 received = link.receive(SILENCE_MAX) => {
-                    let before = machine.interval_s;
+                    let (before, settings) = (machine.interval_s, machine.settings());
                     let offer = answer(&mut link, machine, received?).await?;
                     if let Some(offer) = offer && self.update(&mut link, machine, offer).await? {
                         return Ok(Duration::ZERO);
@@ -140,6 +141,8 @@ impl Device {
                     }
                     if machine.interval_s != before {
                         readings_due = every(machine.interval_s);
+                    }
+                    if machine.settings() != settings {
                         report(&mut link, machine).await?;
                     }
                 }
@@ -210,8 +213,7 @@ fn every(seconds: u64) -> tokio::time::Interval {
 }
 
 async fn report(link: &mut Link, machine: &Machine) -> Result<()> {
-    let twin = json!({ "model": machine.part.model, "intervalSeconds": machine.interval_s });
-    link.publish(REPORTS, twin.to_string()).await
+    link.publish(REPORTS, machine.settings().to_string()).await
 }
 
 async fn report_firmware(link: &mut Link, firmware: Value) -> Result<()> {

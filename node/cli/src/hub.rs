@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use super::client::{Client, HubArguments};
 use super::output::Output;
 use super::{
-    Failure, alarms, authorities, campaigns, codecs, commands, configurations, console, cursors,
-    definitions, devices, enrollments, firmware, import, issuers, jobs, linked_hubs, messages,
-    methods, modules, mqtt, policies, query, readings, registrations, routes, rules, sql, twins,
-    types,
+    Failure, alarms, audit, authorities, campaigns, codecs, commands, configurations, console, contacts, cursors,
+    definitions, devices, drawings, enrollments, firmware, import, issuers, jobs, linked_hubs, login, manifests, messages,
+    methods, modules, mqtt, notifications, policies, query, readings, registrations, routes, rules, sql, twins,
+    types, users,
 };
 
 #[derive(Debug, Subcommand)]
@@ -18,10 +18,18 @@ use super::{
 pub enum Command {
     /// Print a sign-in link for the web console.
     Console(console::Arguments),
+    /// Sign in as a user. Later commands act as that user, for 12 hours.
+    Login(login::Login),
+    /// End the session of `drover login`.
+    Logout(HubArguments),
+    /// Show the user or the access policy that commands act as.
+    Whoami(HubArguments),
     /// Manage devices and their credentials.
     Devices(With<devices::Command>),
     /// Manage device types: what the topics and bytes of devices mean.
     Types(With<types::Command>),
+    /// Manage the drawings on which boards place live values.
+    Drawings(With<drawings::Command>),
     /// Manage the JavaScript codecs and protobuf schemas of device types.
     Codecs(With<codecs::Command>),
     /// Import devices from another hub, or readings from a file.
@@ -70,10 +78,28 @@ pub enum Command {
     Rules(With<rules::Command>),
     /// List, acknowledge and assign alarms.
     Alarms(With<alarms::Command>),
+    /// Manage the mail, chat and pager addresses that alarms go to.
+    Contacts(With<contacts::Command>),
+    /// Choose which alarms go to which contacts, and who is next.
+    Notifications(With<notifications::Command>),
     /// Edit routes, rules and other definitions as JSON.
     Definitions(With<definitions::Command>),
+    /// Compare a definition with its earlier versions, and go back to one.
+    Versions(With<audit::Command>),
+    /// Show who changed what, and sign-ins, refusals and reads of secrets.
+    Audit(audit::Arguments),
+    /// Write all definitions into files, without secrets.
+    Export(manifests::Export),
+    /// Compare a folder of definitions with the hub.
+    Diff(manifests::Compare),
+    /// Make the hub match a folder of definitions.
+    Apply(manifests::Compare),
     /// Manage access policies for the API.
     Policies(With<policies::Command>),
+    /// Manage the people who may sign in, and their roles.
+    Users(With<users::Command>),
+    /// List and end the sessions of users.
+    Sessions(With<users::SessionCommand>),
 }
 
 /// A command with the options of the connection.
@@ -140,8 +166,12 @@ async fn carry_out(command: Command) -> Result<(), Failure> {
             let form = arguments.connection.form();
             sql::call(arguments, &mut Output::new(stdout, form)).await
         }
+        Command::Export(arguments) => manifests::export(arguments).await,
+        Command::Diff(arguments) => manifests::diff(arguments).await,
+        Command::Apply(arguments) => manifests::apply(arguments).await,
         Command::Modules(with) => with.call(modules::call).await,
         Command::Types(with) => with.call(types::call).await,
+        Command::Drawings(with) => with.call(drawings::call).await,
         Command::Codecs(with) => with.call(codecs::call).await,
         Command::Twins(with) => with.call(twins::call).await,
         Command::Messages(with) => with.call(messages::call).await,
@@ -161,7 +191,16 @@ async fn carry_out(command: Command) -> Result<(), Failure> {
         Command::Routes(with) => with.call(routes::call).await,
         Command::Rules(with) => with.call(rules::call).await,
         Command::Alarms(with) => with.call(alarms::call).await,
+        Command::Contacts(with) => with.call(contacts::call).await,
+        Command::Notifications(with) => with.call(notifications::call).await,
         Command::Definitions(with) => with.call(definitions::call).await,
+        Command::Versions(with) => with.call(audit::versions).await,
+        Command::Audit(arguments) => audit::log(arguments).await,
         Command::Policies(with) => with.run(policies::call).await,
+        Command::Users(with) => with.call(users::call).await,
+        Command::Sessions(with) => with.call(users::sessions).await,
+        Command::Login(arguments) => login::login(arguments).await,
+        Command::Logout(connection) => login::logout(connection).await,
+        Command::Whoami(connection) => login::whoami(connection).await,
     }
 }

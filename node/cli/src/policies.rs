@@ -48,6 +48,9 @@ pub(super) struct Put {
     /// The permissions that it grants, such as registry-read,service-read.
     #[arg(long, value_name = "LIST", value_delimiter = ',', required = true)]
     permissions: Vec<Allowed>,
+    /// Limit it to the devices that match a condition, such as "tags.site = 'north'". Without it, an existing policy keeps its scope. "" removes the scope.
+    #[arg(long, value_name = "CONDITION")]
+    scope: Option<String>,
     /// The key: 16 to 64 bytes in Base64. Without it, a new policy gets a new key, and an existing one keeps its key.
     #[arg(long, value_name = "BASE64", default_value = "")]
     primary_key: String,
@@ -64,7 +67,9 @@ enum Allowed {
     RegistryWrite,
     /// See telemetry, twins, presence and the state of commands. No changes, no keys.
     ServiceRead,
-    /// The same as service-read; also change twins, send commands, call methods, commit cursors.
+    /// The same as service-read; also handle alarms, send commands, call methods, patch desired properties.
+    ServiceOperate,
+    /// The same as service-operate; also change tags, rules, boards, jobs and firmware, and commit cursors.
     ServiceConnect,
     /// Connect as any device.
     DeviceConnect,
@@ -78,6 +83,7 @@ impl From<Allowed> for Permission {
             Allowed::RegistryRead => Self::RegistryRead,
             Allowed::RegistryWrite => Self::RegistryWrite,
             Allowed::ServiceRead => Self::ServiceRead,
+            Allowed::ServiceOperate => Self::ServiceOperate,
             Allowed::ServiceConnect => Self::ServiceConnect,
             Allowed::DeviceConnect => Self::DeviceConnect,
             Allowed::ClusterAdmin => Self::ClusterAdmin,
@@ -101,6 +107,7 @@ pub(super) async fn call(
                 primary_key: put.primary_key,
                 secondary_key: put.secondary_key,
                 permissions: permissions.collect(),
+                scope: put.scope,
             };
             let policy = client.call(PutPolicyRequest { policy: Some(policy) }).await?;
             print(&[policy], out)
@@ -164,10 +171,11 @@ pub(super) fn connection_string(host: &str, policy: &str, key: &str) -> String {
 }
 
 pub(super) fn print(policies: &[Policy], out: &mut Output<'_>) -> Result<(), Failure> {
-    let columns = ["POLICY", "PERMISSIONS"];
+    let columns = ["POLICY", "PERMISSIONS", "SCOPE"];
     out.list(policies, json::of, &columns, |policy, table| {
         let permissions = policy.permissions().map(|one| json::label(one.as_str_name()));
-        table.row([&policy.name, &permissions.collect::<Vec<_>>().join(", ")]);
+        let permissions = permissions.collect::<Vec<_>>().join(", ");
+        table.row([policy.name.as_str(), &permissions, policy.scope()]);
     })
 }
 

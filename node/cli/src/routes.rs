@@ -1,6 +1,6 @@
 //! `drover routes`: manages routes, which send events of the hub to other systems.
 
-mod put;
+pub(super) mod put;
 
 use clap::Subcommand;
 use drover_core::definitions::BUILT_IN_URL;
@@ -16,7 +16,7 @@ use super::definitions::{self, document, is_enabled, text};
 use super::output::{Form, Output, Table};
 use super::{Failure, json};
 
-const KIND: &str = "route";
+pub(super) const KIND: &str = "route";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -115,7 +115,10 @@ fn to(document: &Value) -> String {
 }
 
 /// Empty for a route to the built-in endpoint: its readers keep their own positions.
-async fn progress(client: &Client, route: &Definition) -> Result<Vec<ShardProgress>, Failure> {
+pub(super) async fn progress(
+    client: &Client,
+    route: &Definition,
+) -> Result<Vec<ShardProgress>, Failure> {
     if is_built_in(&document(route)) {
         return Ok(Vec::new());
     }
@@ -135,7 +138,7 @@ async fn dead_letters(client: &Client, route: String, out: &mut Output<'_>) -> R
 }
 
 /// The present problem, or else a hint at dead letters.
-fn problem(shards: &[ShardProgress]) -> String {
+pub(super) fn problem(shards: &[ShardProgress]) -> String {
     let letters: u64 = shards.iter().map(|shard| shard.dead_letters).sum();
     match worst(shards).map_or("", |shard| &shard.problem) {
         "" if letters > 0 => format!("{letters} rejected: see drover routes dead-letters"),
@@ -164,7 +167,7 @@ fn worst(shards: &[ShardProgress]) -> Option<&ShardProgress> {
 }
 
 /// `paused`, or the health of the shard that is worst off.
-fn state(document: &Value, shards: &[ShardProgress]) -> String {
+pub(super) fn state(document: &Value, shards: &[ShardProgress]) -> String {
     if !is_enabled(document) {
         return "paused".to_owned();
     }
@@ -227,7 +230,7 @@ fn show(route: &Definition, shards: &[ShardProgress], out: &mut Output<'_>) -> R
     out.table(&table)
 }
 
-fn route_json(route: &Definition, shards: &[ShardProgress]) -> json::Printed {
+pub(super) fn route_json(route: &Definition, shards: &[ShardProgress]) -> json::Printed {
     let mut shown = definitions::shown_as(KIND, route);
     if !shards.is_empty() {
         shown.set("state", json!(state(&document(route), shards)));

@@ -168,6 +168,10 @@ fn key(
         )));
     };
     let text = if secondary { &keys.secondary_key } else { &keys.primary_key };
+    if text.is_empty() {
+        let advice = "you may not see the keys of devices: a user needs --device-keys, and a policy registry-read";
+        return Err(tonic::Status::permission_denied(advice).into());
+    }
     let key = STANDARD.decode(text).ok().and_then(Key::new);
     key.ok_or_else(|| Failure::Failed("the hub sent an invalid key".to_owned()))
 }

@@ -4,14 +4,14 @@
 
   import { ALL_SEVERITIES, SEVERITIES } from './lib/alarm';
   import { alarms } from './lib/alarms.svelte';
-  import { answered, reason } from './lib/hub.svelte';
+  import { answered } from './lib/hub.svelte';
   import { keys, tables } from './lib/keys.svelte';
   import { live } from './lib/live.svelte';
   import { followLinks, route } from './lib/route.svelte';
   import { session } from './lib/session.svelte';
   import { theme } from './lib/theme.svelte';
   import { clock, MINUTE, range, time } from './lib/time.svelte';
-  import { GROUPS, pageOf, PAGES, WITH_PAST } from './pages';
+  import { GROUPS, isOpenTo, pageOf, PAGES, WITH_PAST } from './pages';
   import Keys from './parts/Keys.svelte';
   import Logo from './parts/Logo.svelte';
   import Mark from './parts/Mark.svelte';
@@ -19,6 +19,8 @@
   import Ribbon from './parts/Ribbon.svelte';
   import SignIn from './parts/SignIn.svelte';
 
+  /** Why it is unknown who is signed in. */
+  let { failure }: { failure: string } = $props();
   const WALL_PAUSE = 5 * MINUTE;
   let palette = $state<Palette>();
   let help = $state<Keys>();
@@ -34,11 +36,6 @@
   );
   /** Addresses whose page has the same file share one component; it follows the address by itself. */
   const file = $derived(here.page && `${here.page.path}${here.page.path === '/devices' && route.parts.length > 1 ? '/device' : isAdding ? '/new' : ''}`);
-
-  void session.begin().catch((error: unknown) => {
-    problem = reason(error);
-    session.state = 'out';
-  });
 
   $effect(() => {
     void file;
@@ -95,7 +92,7 @@
 <svelte:window onkeydown={press} onclick={followLinks} />
 
 {#if session.state === 'out'}
-  <SignIn {problem} />
+  <SignIn problem={failure} />
 {:else if session.state === 'in'}
   <a class="skip" href="#page">Skip to content</a>
   <div class="shell" class:wall={isWall}>
@@ -107,7 +104,7 @@
         <nav aria-label="Pages">
           {#each GROUPS as group, i (i)}
             <ul>
-              {#each group.filter(({ needs }) => session.may(needs)) as page (page.path)}
+              {#each group.filter(isOpenTo) as page (page.path)}
                 <li><a href={page.path} aria-current={page === here.page ? 'page' : undefined} onclick={() => (isMenuOpen = false)}>{page.name}{#if page.path === '/alarms' && alarms.waiting.length}<span class="waiting">
                   {#each waiting as { severity, length } (severity)}<Mark {severity} size={12} label={false} /><span class="hide">{SEVERITIES[severity]}:</span>{length > 99 ? '99+' : length}{/each}
                 </span>{/if}</a></li>
@@ -116,10 +113,11 @@
           {/each}
         </nav>
         <footer>
+          <a class="cut who" href="/account" aria-current={route.path === '/account' ? 'page' : undefined} onclick={() => (isMenuOpen = false)}>{session.fullName || session.name}</a>
           <p class="cut">{#if answered.node}Node {answered.node} responded in {Math.max(1, Math.round(answered.ms))} ms{/if}</p>
           <button onclick={() => theme.toggle()}>{theme.name === 'dark' ? 'Light' : 'Dark'}</button>
           <button onclick={() => help?.open()}>Shortcuts</button>
-          <button onclick={() => void session.leave()} title="Signed in as {session.policy}">Sign out</button>
+          <button onclick={() => void session.leave()} title="Signed in as {session.name}">Sign out</button>
         </footer>
       </div>
     </aside>
@@ -139,9 +137,15 @@
       {:else if !here.page}
         <h1>Page not found.</h1>
         <p class="empty">Choose a page from the navigation, or press Ctrl K to search.</p>
+      {:else if session.scope && !here.page.scoped}
+        <h1>{here.page.name} requires access to the whole fleet.</h1>
+        <p class="empty">Your access is limited to the devices with <code>{session.scope}</code>. Ask an administrator.</p>
+      {:else if session.role && !session.may(here.page.needs)}
+        <h1>{here.page.name} is not open to your role.</h1>
+        <p class="empty">{session.lacks(here.page.needs)} Ask an administrator.</p>
       {:else if !session.may(here.page.needs)}
         <h1>{here.page.name} requires the permission {here.page.needs}.</h1>
-        <p class="empty">You are signed in as {session.policy}, which lacks this permission. Add it with <code>drover policies put {session.policy} --permissions …</code>.</p>
+        <p class="empty">You are signed in as {session.name}, which lacks this permission. Add it with <code>drover policies put {session.name} --permissions …</code>.</p>
       {:else if Shown}
         <Shown />
       {/if}
@@ -170,6 +174,8 @@
   .waiting { margin-left: auto; display: flex; align-items: center; gap: 3px; font-size: 12px; color: var(--ink); }
   .waiting > :global(svg:not(:first-child)) { margin-left: 5px; }
   footer { margin-top: auto; padding: 0 0 0 8px; font-size: 11px; line-height: 18px; color: var(--ink3); }
+  .who { display: block; line-height: 24px; font-size: 13px; font-weight: 600; color: var(--ink); }
+  .who:hover { text-decoration: underline; }
   footer button { min-height: 24px; border: 0; background: none; padding: 0; margin-right: 10px; cursor: pointer; color: var(--ink2); font-size: 12px; text-decoration: underline; text-decoration-color: var(--edge); text-underline-offset: 3px; }
   main { background: var(--panel); border: solid var(--line); border-width: 1px 0 0 1px; border-radius: 10px 0 0 0; overflow: auto; padding: 20px 24px 24px; min-width: 0; outline: 0; position: relative; }
   .broken { margin-bottom: 14px; }

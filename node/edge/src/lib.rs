@@ -5,6 +5,7 @@
 //! | [`auth`] | authenticates devices, and opens their sessions |
 //! | [`device`] | the twins, commands and methods of a connected device, as MQTT and AMQP both handle them |
 //! | [`service`] | authorizes back ends, and has the operations that their protocols share |
+//! | [`users`] | signs people in, and keeps their sessions |
 //! | [`provisioning`] | assigns devices that register to a hub |
 //! | [`sql_engine`] | supervises the SQL engine, and serves its reads |
 //! | [`websocket`] | carries MQTT and AMQP over the HTTPS port |
@@ -24,6 +25,7 @@ pub mod provisioning;
 pub mod routed_properties;
 pub mod service;
 pub mod sql_engine;
+pub mod users;
 pub mod websocket;
 
 /// Where devices open a WebSocket.

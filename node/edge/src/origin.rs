@@ -1,5 +1,7 @@
 //! Where a request to the HTTPS port comes from: a page of this host, or of another one.
 
+use std::net::Ipv6Addr;
+
 use axum::http::HeaderMap;
 use axum::http::header::{HOST, ORIGIN};
 
@@ -20,6 +22,12 @@ pub fn is_from_here(headers: &HeaderMap) -> bool {
     origin.zip(headers.get(HOST)).is_some_and(|(origin, host)| {
         without_default_port(origin).eq_ignore_ascii_case(without_default_port(host.as_bytes()))
     })
+}
+
+/// The origin of an HTTPS port, as URLs begin with it.
+pub fn https_url(host: &str, port: u16) -> String {
+    let host = if host.parse::<Ipv6Addr>().is_ok() { &format!("[{host}]") } else { host };
+    if port == 443 { format!("https://{host}") } else { format!("https://{host}:{port}") }
 }
 
 fn without_default_port(authority: &[u8]) -> &[u8] {

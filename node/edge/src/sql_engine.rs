@@ -8,6 +8,7 @@ mod store;
 use std::sync::Arc;
 
 use drover_cluster::Cluster;
+use drover_core::access::Permission;
 use drover_core::refusal::Class;
 use drover_proto::engine::{self, Failure, Statement};
 use tokio::runtime::Handle;
@@ -17,6 +18,7 @@ use tonic::Streaming;
 pub use self::process::ENGINE_COMMAND;
 pub use self::process::{Process, is_being_built};
 use self::store::Store;
+use crate::service::authorization::Caller;
 use crate::service::problem::Problem;
 use drover_base::config;
 
@@ -26,6 +28,7 @@ const OUT_OF_MEMORY: &str = "53200";
 const TOO_MANY: &str = "53300";
 const TOO_LARGE: &str = "54000";
 const UNAVAILABLE: &str = "57P03";
+const FORBIDDEN: &str = "42501";
 const INTERNAL: &str = "XX000";
 
 pub fn failure(code: &str, text: impl Into<String>) -> Failure {
@@ -66,10 +69,11 @@ impl SqlEngine {
         starting.await.unwrap_or_else(|_| Err(process::stopping()))
     }
 
-    /// Runs a text with one statement for an access policy.
-    pub async fn query(&self, policy: &str, text: String) -> Result<Rows, Problem> {
+    /// Runs a text with one statement for a caller.
+    pub async fn query(&self, caller: &Caller, text: String) -> Result<Rows, Problem> {
         let mut process = self.engine().await?;
-        let response = process.client.query(Statement { user: policy.to_owned(), text }).await;
+        let (user, may_audit) = (caller.name().to_owned(), caller.may(Permission::ClusterAdmin));
+        let response = process.client.query(Statement { user, text, may_audit }).await;
         let stream = process.explain(response).await?.into_inner();
         Ok(Rows { process, stream, broken: None })
     }
@@ -103,6 +107,7 @@ impl From<Failure> for Problem {
         let (class, reason) = match failure.code.as_str() {
             CANCELLED | OUT_OF_MEMORY | TOO_MANY => (Class::Exhausted, "SQL_BUDGET"),
             UNAVAILABLE => (Class::Unavailable, "SQL_UNAVAILABLE"),
+            FORBIDDEN => (Class::Forbidden, "PERMISSION_DENIED"),
             INTERNAL => (Class::Broken, "SQL_FAILED"),
             _ => (Class::Invalid, "SQL_INVALID"),
         };

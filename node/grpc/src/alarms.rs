@@ -11,7 +11,8 @@ use drover_proto::admin::alarms_server::Alarms;
 use drover_proto::admin::{
     CheckRuleRequest, CheckRuleResponse, CompareRuleRequest, CompareRuleResponse,
     HandleAlarmRequest, HandleAlarmResponse, ListAlarmsRequest, ListAlarmsResponse,
-    TestRuleRequest, TestRuleResponse, WatchAlarmsRequest, WatchAlarmsResponse,
+    TestContactRequest, TestContactResponse, TestRuleRequest, TestRuleResponse, WatchAlarmsRequest,
+    WatchAlarmsResponse,
 };
 use futures::StreamExt as _;
 use futures::stream;
@@ -91,6 +92,17 @@ impl Alarms for Service {
         let handled = self.cluster.handle_alarm(&device, &rule, &by, handling).await;
         handled.map_err(status::of)?;
         Ok(Response::new(HandleAlarmResponse {}))
+    }
+
+    async fn test_contact(
+        &self,
+        request: Request<TestContactRequest>,
+    ) -> Reply<TestContactResponse> {
+        let sent = self.cluster.test_contact(&request.get_ref().name).await.map_err(status::of)?;
+        sent.map_err(|error| {
+            Status::failed_precondition(format!("the test was not delivered: {}", error.problem))
+        })?;
+        Ok(Response::new(TestContactResponse {}))
     }
 
     async fn test_rule(&self, request: Request<TestRuleRequest>) -> Reply<TestRuleResponse> {

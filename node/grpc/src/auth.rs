@@ -1,7 +1,8 @@
 //! Authenticates and authorizes gRPC calls before their request is parsed.
 //!
-//! There are five credentials:
+//! There are six credentials:
 //!
+//! - the token of a user's session (`authorization: Session …`)
 //! - a token signed with a key of an access policy (`authorization: SharedAccessSignature sr=…`)
 //! - a client certificate whose common name is the name of a policy, verified by the listener against the CA for
 //!   clients
@@ -18,14 +19,14 @@ use std::task::{Context, Poll};
 
 use drover_base::credentials::cluster_secret::Secret;
 use drover_base::credentials::console::Claims;
-use drover_base::credentials::join_token;
+use drover_base::credentials::{join_token, session};
 use drover_base::tls::{Proven, signer};
 use drover_cluster::{Cluster, Error};
 use drover_core::definitions::Trust;
 use drover_core::membership::MembershipRefusal;
 use drover_core::meta::{Meta, MetaRefusal};
 use drover_edge::service::authorization::{Authorizer, Caller, Presented, denied, unauthenticated};
-use futures::future::{Either, Ready, ready};
+use futures::future::{BoxFuture, ready};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Request, Response};
 use subtle::ConstantTimeEq;
@@ -35,7 +36,7 @@ use tower::{Layer, Service};
 
 use super::listener::GrpcPeer;
 use super::permissions::{Rule, rule};
-use super::status;
+use super::{acting, status};
 
 const HOW_TO_BOOTSTRAP: &str = "there is no cluster yet: run `drover cluster init` with the bootstrap token of this node (`authorization: \
      Bearer …`, the file admin.token in its data folder)";
@@ -88,7 +89,8 @@ struct Known<'a> {
 }
 
 impl Authority {
-    fn admit<B>(&self, request: &Request<B>) -> Result<Caller, Status> {
+    /// Decides whether the request's credential opens the method at `path`.
+    fn admit<B>(&self, request: &Request<B>, path: &str) -> Result<Caller, Status> {
         let authorization =
             request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         let peer = request.extensions().get::<GrpcPeer>();
@@ -105,18 +107,29 @@ impl Authority {
         let presented = Presented { authorization, certificate };
         let (meta, trust) = (self.cluster.meta(), self.cluster.trust());
         let known = Known { meta: meta.as_deref(), trust: &trust };
-        let path = request.uri().path();
-        let mut caller = self.rules.decide(path, presented, known, self.cluster.now_s())?;
+        let token = authorization.and_then(|text| text.strip_prefix(session::SCHEME));
+        let mut caller = if let (Some(token), Some(Rule::Policy(needed))) = (token, rule(path)) {
+            let user = Caller::of_session(&self.cluster, token)?;
+            user.require(needed).map(|()| user)?
+        } else {
+            self.rules.decide(path, presented, known, self.cluster.now_s())?
+        };
         if let Caller::Policy { session: own, .. } = &mut caller {
             *own = session.cloned();
         }
-        match (&caller, peer) {
-            (Caller::Anyone, _) | (_, None) => {}
-            (Caller::Bootstrap | Caller::Policy { .. } | Caller::Joining { .. }, Some(peer)) => {
-                peer.prove()?;
-            }
+        if let Some(peer) = peer.filter(|_| !matches!(caller, Caller::Anyone)) {
+            peer.prove()?;
         }
         Ok(caller)
+    }
+
+    /// A caller who only lacks a right has a name: that which `GetCaller` would return.
+    fn record_refusal<B>(&self, request: &Request<B>, status: &Status) {
+        let is_known = status.code() == Code::PermissionDenied;
+        let known = is_known.then(|| self.admit(request, "/drover.admin.v1.Sessions/GetCaller"));
+        let caller = known.and_then(Result::ok).unwrap_or(Caller::Anyone);
+        let actor = acting::actor_of(request, &caller);
+        self.cluster.record(acting::refusal(actor, request.uri(), status));
     }
 }
 
@@ -133,7 +146,7 @@ impl Rules {
             return Err(Status::unimplemented(format!("there is no method {path}")));
         };
         let allowed = match rule {
-            Rule::Open => return Ok(Caller::Anyone),
+            Rule::Open | Rule::SignIn => return Ok(Caller::Anyone),
             Rule::JoinToken => return joining(presented, meta),
             Rule::Bootstrap => None,
             Rule::Policy(permissions) => Some(permissions.as_slice()),
@@ -227,22 +240,35 @@ pub(crate) struct Authorize<S> {
 impl<S, B> Service<Request<B>> for Authorize<S>
 where
     S: Service<Request<B>, Response = Response<Body>>,
+    S::Future: Send + 'static,
+    S::Error: Send + 'static,
 {
     type Response = Response<Body>;
     type Error = S::Error;
-    type Future = Either<S::Future, Ready<Result<Response<Body>, S::Error>>>;
+    type Future = BoxFuture<'static, Result<Response<Body>, S::Error>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(context)
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        match self.authority.admit(&request) {
-            Ok(caller) => {
-                request.extensions_mut().insert(caller);
-                Either::Left(self.inner.call(request))
+        let caller = match self.authority.admit(&request, request.uri().path()) {
+            Ok(caller) => caller,
+            Err(status) => {
+                if acting::is_refusal(&status) {
+                    self.authority.record_refusal(&request, &status);
+                }
+                return Box::pin(ready(Ok(status.into_http())));
             }
-            Err(status) => Either::Right(ready(Ok(status.into_http()))),
+        };
+        // A sign-in has no actor yet, and records its own outcome.
+        let actor = (!matches!(caller, Caller::Anyone)).then(|| acting::actor_of(&request, &caller));
+        request.extensions_mut().insert(caller);
+        let (cluster, method) = (self.authority.cluster.clone(), request.uri().clone());
+        let call = self.inner.call(request);
+        match actor {
+            Some(actor) => Box::pin(acting::run(cluster, actor, method, call)),
+            None => Box::pin(call),
         }
     }
 }
@@ -285,6 +311,7 @@ mod tests {
             primary: key(letter),
             secondary: key(letter + 1),
             permissions: permissions.iter().copied().collect(),
+            scope: None,
         };
         let policies = [
             ("owner", policy(b'a', &[RegistryRead, RegistryWrite, ServiceConnect, ClusterAdmin])),

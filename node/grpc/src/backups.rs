@@ -114,8 +114,11 @@ impl Backups for Service {
 
 impl Service {
     pub(super) fn shard_id(&self, number: u32) -> Result<ShardId, Status> {
-        let shard = ShardId::new(number, shard_count(&self.cluster)?);
-        shard.ok_or_else(|| status::of(Invalid::new("shard", "there is no such shard")))
+        let count = shard_count(&self.cluster)?;
+        ShardId::new(number, count).ok_or_else(|| {
+            let problem = format!("there is no such shard: use 0 to {}", count.get() - 1);
+            status::of(Invalid::new("shard", problem))
+        })
     }
 }
 

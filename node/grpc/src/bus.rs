@@ -18,7 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 
-use drover_core::message::{Live, StoredMessage};
+use drover_cluster::Cluster;
+use drover_core::message::{Live, Sources, StoredMessage};
 use drover_proto::admin::{Message, TailResponse};
 use futures::{Stream, StreamExt as _};
 use parking_lot::{Mutex, MutexGuard};
@@ -92,12 +93,9 @@ impl Bus {
         F: Future<Output = L> + Send + 'static,
         L: Stream<Item = Live> + Send + Unpin + 'static,
     {
-        let shared = Arc::new(BusState::default());
         let (queue, batches) = sync_channel(QUEUE_BATCHES_MAX);
-        let (demand, demanded) = watch::channel(0);
-        let feed = Feed { queue, shared: Arc::clone(&shared), demanded };
-        tokio::spawn(feed.run(open));
-        let supervised = Arc::clone(&shared);
+        let bus = Self::fed_by(open, Some(queue));
+        let supervised = Arc::clone(&bus.shared);
         let supervisor = std::thread::Builder::new()
             .name("drover-bus".to_owned())
             .spawn(move || engine::supervise(&supervised, batches));
@@ -105,6 +103,25 @@ impl Bus {
             // Live readers will see nothing; everything else works.
             error!(%error, "the bus for live readers did not start");
         }
+        bus
+    }
+
+    /// A bus for the readers of one scope. A node may have many, so it has no router and no thread.
+    pub(crate) fn of_scope(cluster: Cluster) -> Self {
+        let open = move || {
+            let cluster = cluster.clone();
+            async move { cluster.live(Sources::TELEMETRY).await }
+        };
+        Self::fed_by(open, None)
+    }
+
+    fn fed_by<F, L>(open: impl Fn() -> F + Send + 'static, queue: Option<SyncSender<Batch>>) -> Self
+    where
+        F: Future<Output = L> + Send + 'static,
+        L: Stream<Item = Live> + Send + Unpin + 'static,
+    {
+        let (shared, (demand, demanded)) = (Arc::new(BusState::default()), watch::channel(0));
+        tokio::spawn(Feed { queue, shared: Arc::clone(&shared), demanded, seen: 0 }.run(open));
         Self { shared, demand: Arc::new(demand) }
     }
 
@@ -220,16 +237,18 @@ impl Reader {
 }
 
 fn count_readers(readers: &BTreeMap<u64, Reader>, demand: &Demand) {
-    demand.send_replace(readers.len());
-    let count = u32::try_from(readers.len()).unwrap_or(u32::MAX);
-    metrics::gauge!(crate::metrics::BUS_READERS).set(count);
+    let number = |count: usize| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
+    let before = demand.send_replace(readers.len());
+    metrics::gauge!(crate::metrics::BUS_READERS).increment(number(readers.len()) - number(before));
 }
 
 /// The way from the cluster to the router.
 struct Feed {
-    queue: SyncSender<Batch>,
+    /// `None`: the feed delivers to the readers itself, and counts in `seen`.
+    queue: Option<SyncSender<Batch>>,
     shared: Arc<BusState>,
     demanded: watch::Receiver<usize>,
+    seen: u64,
 }
 
 /// Why a feed has ended.
@@ -256,6 +275,9 @@ impl Feed {
             }
         }
         self.shared.feeding.send_replace(Feeding::Over);
+        if self.queue.is_none() {
+            self.shared.end();
+        }
     }
 
     async fn carry(&mut self, mut live: impl Stream<Item = Live> + Unpin) -> Ended {
@@ -276,7 +298,7 @@ impl Feed {
     }
 
     /// Counts the messages and gives them to the router. Returns false if the bus has ended.
-    fn pass_on(&self, news: Live) -> bool {
+    fn pass_on(&mut self, news: Live) -> bool {
         let (count, messages) = match news {
             Live::Messages(messages) => (messages.len() as u64, messages),
             Live::Missed(count) => (count, Vec::new()),
@@ -287,8 +309,13 @@ impl Feed {
         if messages.is_empty() {
             return true;
         }
+        let Some(queue) = &self.queue else {
+            let messages: Vec<_> = messages.iter().filter_map(engine::public).collect();
+            self.shared.deliver(before, &messages, &mut self.seen);
+            return true;
+        };
         // When the queue is full, the next batch that gets through shows what is missing.
-        let sent = self.queue.try_send(Batch { before, messages });
+        let sent = queue.try_send(Batch { before, messages });
         !matches!(sent, Err(TrySendError::Disconnected(_)))
     }
 }

@@ -1,12 +1,13 @@
 //! The gRPC service `drover.admin.v1.Campaigns`.
 
-use std::net::Ipv6Addr;
 use std::sync::Arc;
 
 use drover_core::change::Condition;
 use drover_core::definitions::{Definition, Kind};
 use drover_core::document::{Object, Value};
 use drover_core::firmware::decision::Control;
+use drover_edge::origin::https_url;
+use drover_edge::service::authorization::Caller;
 use drover_proto::admin::campaigns_server::Campaigns;
 use drover_proto::admin::{
     Campaign, CampaignControl, ControlCampaignRequest, DeleteCampaignRequest,
@@ -56,7 +57,7 @@ impl Campaigns for Service {
 
     async fn control_campaign(&self, request: Request<ControlCampaignRequest>) -> Reply<Campaign> {
         let control = control(request.get_ref()).map_err(status::of)?;
-        let by = by(&request.get_ref().by, caller(&request).policy_name());
+        let by = by(&request.get_ref().by, caller(&request));
         let changed = self.cluster.control_campaign(&request.get_ref().name, control, &by).await;
         Ok(Response::new(campaign(&*changed.map_err(status::of)?)))
     }
@@ -91,8 +92,7 @@ fn public_url(host_names: &[String], https_port: Option<u16>) -> Result<String, 
     let (host, port) = host_names.first().zip(https_port).ok_or_else(|| {
         Invalid::new("url", "this node has no HTTPS listener: give the address for downloads")
     })?;
-    let host = if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.clone() };
-    Ok(if port == 443 { format!("https://{host}") } else { format!("https://{host}:{port}") })
+    Ok(https_url(host, port))
 }
 
 fn control(request: &ControlCampaignRequest) -> Result<Control, Invalid> {
@@ -111,7 +111,9 @@ fn control(request: &ControlCampaignRequest) -> Result<Control, Invalid> {
 }
 
 /// The caller chooses the person's name freely, so the log also names the policy that it has proved.
-fn by(person: &str, policy: &str) -> String {
+fn by(person: &str, caller: &Caller) -> String {
+    let policy = caller.name();
+    let person = caller.user().map_or(person, |user| &user.full_name);
     let person: String = person.trim().chars().take(BY_CHARACTERS_MAX).collect();
     if person.is_empty() { policy.to_owned() } else { format!("{person} ({policy})") }
 }

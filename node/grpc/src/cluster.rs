@@ -13,7 +13,7 @@ use drover_proto::admin::{
 use tonic::{Request, Response};
 
 use super::convert::cluster;
-use super::service::{Ports, Reply, Service};
+use super::service::{Ports, Reply, Service, shard_count};
 use super::status::{self, Invalid};
 
 #[tonic::async_trait]
@@ -43,6 +43,7 @@ impl ClusterMethods for Service {
             mqtts_port,
             amqps_port,
             mqtt_port: port(mqtt),
+            shard_count: shard_count(&self.cluster)?.get(),
         }))
     }
 
@@ -52,6 +53,7 @@ impl ClusterMethods for Service {
     }
 
     async fn list_policies(&self, _: Request<ListPoliciesRequest>) -> Reply<ListPoliciesResponse> {
+        self.cluster.record_secret_read("policy", "*");
         Ok(Response::new(ListPoliciesResponse { policies: policies(&self.cluster.trust()) }))
     }
 
@@ -70,6 +72,7 @@ impl ClusterMethods for Service {
         };
         let defined = self.cluster.redefine(Kind::Policy, &name, put).await.map_err(status::of)?;
         let policy = defined.policy().expect("it was just defined as one");
+        self.cluster.record_secret_read("policy", &name);
         Ok(Response::new(cluster::policy_answer(&name, policy)))
     }
 

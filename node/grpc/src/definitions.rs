@@ -1,12 +1,15 @@
 //! The gRPC service `drover.admin.v1.Definitions`: routes and other definitions, and the progress of their consumers.
 
 use drover_core::access::Permission;
-use drover_core::definitions::{self, Change, Health, Kind};
+use drover_core::change::Condition;
+use drover_core::definitions::{self, Change, Health, Kind, secrets};
+use drover_core::document::Object;
 use drover_core::ids::Offset;
 use drover_core::json;
 use drover_edge::provisioning::definitions::define;
-use drover_edge::service::authorization::{Caller, denied};
+use drover_edge::service::authorization::Caller;
 use drover_edge::service::mqtt_users;
+use drover_edge::users::local;
 use drover_proto::admin::definitions_server::Definitions;
 use drover_proto::admin::{
     self, Definition, DeleteDefinitionRequest, DeleteDefinitionResponse, GetDefinitionRequest,
@@ -18,6 +21,7 @@ use tonic::{Request, Response, Status};
 
 use super::auth::caller;
 use super::convert::{condition, documents, page_size, timestamp};
+use super::scoped_definitions;
 use super::service::{Reply, Service};
 use super::status::{self, Invalid};
 use super::types::{check_push_target, shown_to};
@@ -36,15 +40,22 @@ impl Definitions for Service {
             let advice = "the hub must verify an image: use drover firmware upload";
             return Err(status::of(Invalid::new("kind", advice)));
         }
+        if kind == Kind::Session {
+            return Err(status::of(Invalid::new("kind", "only a sign-in opens a session")));
+        }
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let document = documents::object("document", &document).map_err(status::of)?;
-        let document = document.unwrap_or_default();
+        let mut document = document.unwrap_or_default();
+        let if_match = self.unmask(kind, &name, if_match, &mut document)?;
         if kind == Kind::Campaign {
             // Only the hub writes a campaign's state, so a put can only start one.
             return Ok(Response::new(definition(&*self.start(&name, document).await?)));
         }
+        if kind == Kind::User {
+            let user = local::define(&self.cluster, &name, if_match, document).await?;
+            return Ok(Response::new(definition(&user)));
+        }
         if kind == Kind::MqttUser {
-            let mut document = document;
             let password = mqtt_users::take_password(&mut document).map_err(status::of)?;
             let user = mqtt_users::define(&self.cluster, &name, if_match, document, &password);
             return Ok(Response::new(definition(&*user.await.map_err(status::of)?)));
@@ -58,13 +69,16 @@ impl Definitions for Service {
         let defined =
             define(&self.cluster, &self.host_names, kind, &name, if_match, document).await;
         let defined = defined.map_err(status::of)?;
+        self.record_secrets(&caller, kind, &name, defined.content.document());
         Ok(Response::new(definition(&defined)))
     }
 
     async fn get_definition(&self, request: Request<GetDefinitionRequest>) -> Reply<Definition> {
         check_right(caller(&request), &request.get_ref().kind)?;
         let GetDefinitionRequest { kind, name } = request.get_ref();
-        let found = self.cluster.definition(self::kind(kind)?, name).map_err(status::of)?;
+        let found = scoped_definitions::get(&self.cluster, self::kind(kind)?, name).await;
+        let found = found.map_err(status::of)?;
+        self.record_secrets(caller(&request), found.kind, name, found.content.document());
         Ok(Response::new(definition_for(caller(&request), &found)))
     }
 
@@ -77,7 +91,7 @@ impl Definitions for Service {
         let ListDefinitionsRequest { kind, page_size: limit, page_token } = request.into_inner();
         let limit = page_size(limit).map_err(status::of)?;
         let after = Some(page_token.as_str()).filter(|token| !token.is_empty());
-        let found = self.cluster.definitions(self::kind(&kind)?, after, limit);
+        let found = scoped_definitions::list(&self.cluster, self::kind(&kind)?, after, limit).await;
         let found = found.map_err(status::of)?;
         let (mut shown, mut bytes) = (Vec::new(), 0);
         for found in &found {
@@ -85,6 +99,7 @@ impl Definitions for Service {
                 break;
             }
             let one = definition_for(&caller, found);
+            self.record_secrets(&caller, found.kind, &found.name, found.content.document());
             bytes += one.document.len();
             shown.push(one);
         }
@@ -166,15 +181,35 @@ impl Definitions for Service {
     }
 }
 
-/// Only boards, device types, rules and their halt are open to callers who do not manage the cluster.
-fn check_right(caller: &Caller, kind: &str) -> Result<(), Status> {
-    let open = [Kind::Board, Kind::DeviceType, Kind::Rule, Kind::Halt];
-    let is_open = Kind::from_name(kind).is_some_and(|kind| open.contains(&kind));
-    if is_open || caller.may(Permission::ClusterAdmin) {
-        return Ok(());
+impl Service {
+    /// Puts stored secrets in place of `<secret>`. Returns a condition that holds only for the version that had them.
+    fn unmask(
+        &self,
+        kind: Kind,
+        name: &str,
+        if_match: Condition,
+        document: &mut Object,
+    ) -> Result<Condition, Status> {
+        if !secrets::values(kind, document).values().any(secrets::is_masked) {
+            return Ok(if_match);
+        }
+        let stored = self.cluster.definition(kind, name).ok();
+        let pinned = stored.as_ref().map_or(if_match, |stored| Condition::Match(stored.etag));
+        if if_match != Condition::Any && if_match != pinned {
+            let advice = "the etag does not match: read the current state, then repeat the change";
+            return Err(Status::aborted(advice));
+        }
+        secrets::restore(kind, document, stored.as_ref().map(|it| it.content.document()))
+            .map_err(|wrong| status::of(Invalid::new(&wrong.path, wrong.problem)))?;
+        Ok(pinned)
     }
-    let policy = caller.policy_name();
-    Err(denied(format!("policy {policy} lacks a permission: use one that has ClusterAdmin")).into())
+}
+
+/// Only boards, drawings, device types, rules and their halt are open to callers who do not manage the cluster.
+pub(super) fn check_right(caller: &Caller, kind: &str) -> Result<(), Status> {
+    let open = [Kind::Board, Kind::Drawing, Kind::DeviceType, Kind::Rule, Kind::Halt];
+    let is_open = Kind::from_name(kind).is_some_and(|kind| open.contains(&kind));
+    if is_open { Ok(()) } else { Ok(caller.require(&[Permission::ClusterAdmin])?) }
 }
 
 /// The shard and the offset at which a page of dead letters begins.
@@ -185,7 +220,7 @@ fn position(token: &str) -> Result<(u32, Offset), Invalid> {
         .ok_or_else(|| Invalid::new("page_token", "use the token of the previous page"))
 }
 
-fn kind(name: &str) -> Result<Kind, Status> {
+pub(super) fn kind(name: &str) -> Result<Kind, Status> {
     let kinds = || Kind::ALL.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ");
     let unknown = || status::of(Invalid::new("kind", format!("use one of: {}", kinds())));
     Kind::from_name(name).ok_or_else(unknown)
@@ -210,14 +245,13 @@ fn definition_for(caller: &Caller, found: &definitions::Definition) -> Definitio
 }
 
 pub(super) fn definition(definition: &definitions::Definition) -> Definition {
-    let stored = definition.content.document();
-    let user = definition.mqtt_user().map(|_| mqtt_users::without_hashes(stored));
+    let shown = secrets::without_hashes(definition.kind, definition.content.document());
     Definition {
         kind: definition.kind.name().to_owned(),
         name: definition.name.clone(),
         etag: definition.etag.to_string(),
         created: Some(timestamp(definition.created)),
         changed: Some(timestamp(definition.changed)),
-        document: json::render_object(user.as_ref().unwrap_or(stored)),
+        document: json::render_object(&shown),
     }
 }

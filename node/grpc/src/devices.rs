@@ -6,6 +6,7 @@ use drover_cluster::sessions::LiveReader;
 use drover_core::device::Device;
 use drover_core::message::{Live, Source, Sources};
 use drover_core::operations::EndConnection;
+use drover_edge::service::authorization::Caller;
 use drover_edge::service::stream_guard::Guard;
 use drover_edge::service::{identities, import, secrets};
 use drover_proto::admin::devices_server::Devices;
@@ -54,19 +55,22 @@ impl Devices for Service {
     }
 
     async fn create_device(&self, request: Request<CreateDeviceRequest>) -> Reply<admin::Device> {
-        self.create_one(request.into_inner()).await.map(Response::new)
+        let caller = caller(&request).clone();
+        let device = self.create_one(request.into_inner()).await?;
+        Ok(Response::new(shown_to(&caller, device)))
     }
 
     async fn bulk_create_devices(
         &self,
         request: Request<BulkCreateDevicesRequest>,
     ) -> Reply<BulkCreateDevicesResponse> {
+        let caller = caller(&request).clone();
         let requests = request.into_inner().devices;
         if requests.is_empty() || requests.len() > BULK_MAX {
             let problem = format!("give 1 to {BULK_MAX} devices, not {}", requests.len());
             return Err(status::of(Invalid::new("devices", problem)));
         }
-        let results = stream::iter(requests).map(|request| self.create_one_of_many(request));
+        let results = stream::iter(requests).map(|request| self.create_one_of_many(&caller, request));
         let results = results.buffered(BULK_CONCURRENCY).collect().await;
         Ok(Response::new(BulkCreateDevicesResponse { results }))
     }
@@ -102,6 +106,7 @@ impl Devices for Service {
         let device = self.cluster.device(&id).await.map_err(status::of)?;
         let mut device = devices::device(device);
         devices::hide_keys(caller(&request), &mut device.authentication);
+        self.record_keys(&device.id, &device.authentication);
         Ok(Response::new(device))
     }
 
@@ -119,21 +124,28 @@ impl Devices for Service {
         for device in &mut page.devices {
             devices::hide_keys(caller, &mut device.authentication);
         }
+        self.record_keys("*", page.devices.iter().flat_map(|device| &device.authentication));
         Ok(Response::new(page))
     }
 
     async fn update_device(&self, request: Request<UpdateDeviceRequest>) -> Reply<admin::Device> {
+        let caller = caller(&request).clone();
         let mut request = request.into_inner();
         let generated = devices::secret(&mut request.authentication).and_then(secrets::generate);
         let update = devices::UpdateDevice::try_from(request).map_err(status::of)?;
         let device = update_identity(&self.cluster, &update).await?;
-        Ok(Response::new(devices::with_secret(device, generated)))
+        let device = shown_to(&caller, devices::with_secret(device, generated));
+        self.record_keys(&device.id, &device.authentication);
+        Ok(Response::new(device))
     }
 
     async fn rotate_keys(&self, request: Request<RotateKeysRequest>) -> Reply<admin::Device> {
+        let caller = caller(&request).clone();
         let rotate = devices::RotateKeys::try_from(request.into_inner()).map_err(status::of)?;
         let device = rotate_keys(&self.cluster, &rotate).await?;
-        Ok(Response::new(devices::device(device)))
+        let device = shown_to(&caller, devices::device(device));
+        self.record_keys(&device.id, &device.authentication);
+        Ok(Response::new(device))
     }
 
     async fn end_connection(
@@ -169,14 +181,20 @@ impl Service {
         device.map(|device| devices::with_secret(device, generated)).map_err(status::of)
     }
 
-    async fn create_one_of_many(&self, request: CreateDeviceRequest) -> admin::BulkResult {
+    async fn create_one_of_many(&self, caller: &Caller, request: CreateDeviceRequest) -> admin::BulkResult {
         let id = request.id.clone();
         let result = match self.create_one(request).await {
-            Ok(device) => admin::bulk_result::Result::Device(device),
+            Ok(device) => admin::bulk_result::Result::Device(shown_to(caller, device)),
             Err(refused) => admin::bulk_result::Result::Error(status::bulk_error(&refused)),
         };
         admin::BulkResult { id, result: Some(result) }
     }
+}
+
+/// The answer to a change. The right to change a device does not include the right to see its keys.
+fn shown_to(caller: &Caller, mut device: admin::Device) -> admin::Device {
+    devices::hide_keys(caller, &mut device.authentication);
+    device
 }
 
 /// Changes the identity of a device or of a module.

@@ -5,7 +5,9 @@
 //! - [`listener`] — TLS
 //! - [`calls`] — counts the call, so that a stop waits for it
 //! - [`auth`] — checks the caller's credential and permissions
+//! - [`acting`] — names the caller in the audit log
 //! - [`anonymous`] — limits calls that need no credential
+//! - [`scopes`] — chooses the services of the caller's scope, or refuses a method that cannot filter
 //! - a method of a service, which parses the request ([`convert`]), calls the [`Cluster`] and answers ([`status`])
 //!
 //! Browsers call the same services through [`browser`]. [`bus`] feeds the streams of live messages.
@@ -13,8 +15,10 @@
 //! `grpc-timeout` is obeyed. Calls without one end after [`Limits::request_timeout`]. A stream may continue until its
 //! caller's credential expires.
 
+mod acting;
 mod alarms;
 mod anonymous;
+mod audit;
 mod auth;
 mod authorities;
 mod backups;
@@ -30,6 +34,7 @@ mod cursors;
 mod definitions;
 mod devices;
 mod firmware;
+mod fleet_readings;
 mod history;
 mod jobs;
 mod listener;
@@ -41,11 +46,15 @@ mod modules;
 mod mqtt;
 mod past;
 mod permissions;
+mod positions;
 mod queries;
 mod readings;
 mod registrations;
+mod scoped_definitions;
+mod scopes;
 mod sent_readings;
 mod service;
+mod sessions;
 mod sql;
 mod status_cache;
 mod twins;
@@ -61,6 +70,7 @@ use drover_cluster::admission::{self, ConnectionLimiter};
 use drover_edge::service::grpc_status as status;
 use drover_proto::admin;
 use drover_proto::admin::alarms_server::AlarmsServer;
+use drover_proto::admin::audit_server::AuditServer;
 use drover_proto::admin::authorities_server::AuthoritiesServer;
 use drover_proto::admin::backups_server::BackupsServer;
 use drover_proto::admin::campaigns_server::CampaignsServer;
@@ -78,9 +88,12 @@ use drover_proto::admin::methods_server::MethodsServer;
 use drover_proto::admin::modules_server::ModulesServer;
 use drover_proto::admin::mqtt_server::MqttServer;
 use drover_proto::admin::past_server::PastServer;
+use drover_proto::admin::positions_server::PositionsServer;
 use drover_proto::admin::queries_server::QueriesServer;
 use drover_proto::admin::readings_server::ReadingsServer;
 use drover_proto::admin::registrations_server::RegistrationsServer;
+use drover_proto::admin::sessions_server::SessionsServer;
+use drover_proto::admin::sign_in_server::SignInServer;
 use drover_proto::admin::sql_server::SqlServer;
 use drover_proto::admin::twins_server::TwinsServer;
 use drover_proto::admin::types_server::TypesServer;
@@ -102,6 +115,7 @@ pub use listener::Tls;
 pub use service::Ports;
 
 use crate::bus::Bus;
+use crate::fleet_readings::FleetReadings;
 use crate::service::Service;
 use crate::status_cache::Latest;
 use drover_edge::service::authorization::Authorizer;
@@ -207,7 +221,14 @@ impl Services {
     /// Streams end with `stop`.
     pub fn new(api: Api, limits: Limits, stop: CancellationToken) -> Self {
         let (cluster, authority) = (api.cluster.clone(), authority(&api));
-        Self { cluster, authority, routes: routes(api, limits, stop) }
+        // All scopes share the node's permits.
+        let permits = (Readers::new(cluster.clone(), stop), FleetReadings::new());
+        let routes = scopes::routes(move |scope| {
+            let cluster = api.cluster.within(scope);
+            let bus = scope.map_or_else(|| api.bus.clone(), |_| Bus::of_scope(cluster.clone()));
+            routes(Api { cluster, bus, ..api.clone() }, limits, permits.clone())
+        });
+        Self { cluster, authority, routes }
     }
 }
 
@@ -233,11 +254,12 @@ fn authority(api: &Api) -> Arc<auth::Authority> {
     })
 }
 
-fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
+fn routes(api: Api, limits: Limits, (readers, fleet_readings): (Readers, FleetReadings)) -> Routes {
     let Api { cluster, bus, sql_engine, peer_authorities, host_names, ports, uploads, .. } = api;
     let service = Arc::new(Service {
-        readers: Readers::new(cluster.clone(), stop),
+        readers,
         fleet_cache: FleetCache::new(cluster.clone()),
+        fleet_readings,
         volume: Volume::new(cluster.clone()),
         latest: Latest::new(cluster.clone()),
         catalogs: Catalogs::default(),
@@ -263,6 +285,7 @@ fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
         .add_service(TypesServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(QueriesServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(ReadingsServer::from_arc(it()).max_decoding_message_size(max))
+        .add_service(PositionsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(HistoryServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(CampaignsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(JobsServer::from_arc(it()).max_decoding_message_size(max))
@@ -274,7 +297,12 @@ fn routes(api: Api, limits: Limits, stop: CancellationToken) -> Routes {
         .add_service(SqlServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(ViewsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(MethodsServer::from_arc(it()).max_decoding_message_size(max))
+        .add_service(SessionsServer::from_arc(it()).max_decoding_message_size(max))
+        .add_service(
+            SignInServer::from_arc(it()).max_decoding_message_size(anonymous::REQUEST_BYTES_MAX),
+        )
         .add_service(MembersServer::from_arc(it()).max_decoding_message_size(max))
+        .add_service(AuditServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(BackupsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(ClusterServer::from_arc(it()).max_decoding_message_size(max))
 }

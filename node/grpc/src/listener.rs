@@ -62,6 +62,11 @@ impl GrpcPeer {
         self.certificate.as_ref()
     }
 
+    /// The client's own address, also behind a load balancer that uses the PROXY protocol.
+    pub(super) fn address(&self) -> std::net::IpAddr {
+        self.permit.address()
+    }
+
     /// Marks the connection as authenticated. From then on it counts against the limit for authenticated connections.
     pub(super) fn prove(&self) -> Result<(), Status> {
         self.permit.prove().map_err(|refusal| {

@@ -73,6 +73,7 @@ impl Members for Service {
             generation: node.generation().into(),
             certificate: sign(node)?.to_vec(),
             authorities: self.trusted(&signer),
+            active_level: meta.levels.active.get().into(),
         }))
     }
 

@@ -1,6 +1,8 @@
 //! The gRPC service `drover.admin.v1.Modules`: module identities.
 
+use drover_core::device::Device;
 use drover_core::operations::Delete;
+use drover_edge::service::authorization::Caller;
 use drover_proto::admin::modules_server::Modules;
 use drover_proto::admin::{
     self, CreateModuleRequest, DeleteModuleRequest, DeleteModuleResponse, GetModuleRequest,
@@ -18,9 +20,10 @@ use super::status;
 #[tonic::async_trait]
 impl Modules for Service {
     async fn create_module(&self, request: Request<CreateModuleRequest>) -> Reply<admin::Module> {
+        let caller = caller(&request).clone();
         let create = CreateDevice::try_from(request.into_inner()).map_err(status::of)?;
         let module = self.cluster.create_device(create.id, create.spec).await;
-        Ok(Response::new(modules::module(module.map_err(status::of)?)))
+        Ok(Response::new(shown_to(&caller, module.map_err(status::of)?)))
     }
 
     async fn get_module(&self, request: Request<GetModuleRequest>) -> Reply<admin::Module> {
@@ -29,6 +32,7 @@ impl Modules for Service {
         let module = self.cluster.device(&id).await.map_err(status::of)?;
         let mut module = modules::module(module);
         hide_keys(caller(&request), &mut module.authentication);
+        self.record_keys(id.as_str(), &module.authentication);
         Ok(Response::new(module))
     }
 
@@ -43,22 +47,27 @@ impl Modules for Service {
         for module in &mut modules {
             hide_keys(caller(&request), &mut module.authentication);
         }
+        self.record_keys(&format!("{id}/*"), modules.iter().flat_map(|it| &it.authentication));
         Ok(Response::new(ListModulesResponse { modules }))
     }
 
     async fn update_module(&self, request: Request<UpdateModuleRequest>) -> Reply<admin::Module> {
+        let caller = caller(&request).clone();
         let update = UpdateDevice::try_from(request.into_inner()).map_err(status::of)?;
-        let module = update_identity(&self.cluster, &update).await?;
-        Ok(Response::new(modules::module(module)))
+        let module = shown_to(&caller, update_identity(&self.cluster, &update).await?);
+        self.record_keys(update.id.as_str(), &module.authentication);
+        Ok(Response::new(module))
     }
 
     async fn rotate_module_keys(
         &self,
         request: Request<RotateModuleKeysRequest>,
     ) -> Reply<admin::Module> {
+        let caller = caller(&request).clone();
         let rotate = RotateKeys::try_from(request.into_inner()).map_err(status::of)?;
-        let module = rotate_keys(&self.cluster, &rotate).await?;
-        Ok(Response::new(modules::module(module)))
+        let module = shown_to(&caller, rotate_keys(&self.cluster, &rotate).await?);
+        self.record_keys(rotate.id.as_str(), &module.authentication);
+        Ok(Response::new(module))
     }
 
     async fn delete_module(
@@ -71,4 +80,11 @@ impl Modules for Service {
         self.cluster.ask(&id, Delete::new(if_match)).await.map_err(status::of)?;
         Ok(Response::new(DeleteModuleResponse {}))
     }
+}
+
+/// The answer to a change. The right to change a module does not include the right to see its keys.
+fn shown_to(caller: &Caller, module: Device) -> admin::Module {
+    let mut module = modules::module(module);
+    hide_keys(caller, &mut module.authentication);
+    module
 }

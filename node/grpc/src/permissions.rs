@@ -14,11 +14,13 @@ use drover_proto::admin;
 pub(crate) enum Rule {
     /// None. The method reveals no ids, keys or payloads.
     Open,
+    /// None. The method gives a person a credential, and has its own limits against guessing.
+    SignIn,
     /// The bootstrap token of a node, while the cluster is being made: there are no policies yet.
     Bootstrap,
     /// A known join token. Whether it is still valid is checked later.
     JoinToken,
-    /// A policy with one of these permissions, or with a permission that includes one of them.
+    /// A user or a policy with one of these permissions, or with a permission that includes one of them.
     Policy(Vec<Permission>),
 }
 
@@ -44,6 +46,7 @@ pub(crate) fn rule(path: &str) -> Option<&'static Rule> {
 fn parse(needs: &str) -> Option<Rule> {
     let permission = |name| Permission::ALL.into_iter().find(|known| known.name() == name);
     match needs {
+        "nothing" => Some(Rule::SignIn),
         "bootstrap-token" => Some(Rule::Bootstrap),
         "join-token" => Some(Rule::JoinToken),
         _ => needs.split(" or ").map(permission).collect::<Option<_>>().map(Rule::Policy),
@@ -66,6 +69,7 @@ mod tests {
                 let path = format!("/drover.admin.v1.{}/{}", service.name(), method.name());
                 let rule = rule(&path);
                 assert!(rule.is_some_and(|rule| *rule != Rule::Open), "{path} has {rule:?}");
+                assert_eq!(rule == Some(&Rule::SignIn), service.name() == "SignIn", "{path}");
                 count += 1;
             }
         }

@@ -9,8 +9,10 @@ use drover_core::json::render_value;
 use drover_core::readings::{self, Grid};
 use drover_proto::admin::readings_server::Readings;
 use drover_proto::admin::{
-    Bucket, DeviceClock, GetNewestReadingsRequest, GetNewestReadingsResponse, ListReadingsRequest,
-    ListReadingsResponse, Reading, SummarizeReadingsRequest, SummarizeReadingsResponse,
+    Bucket, DeviceClock, GetNewestReadingsRequest, GetNewestReadingsResponse,
+    ListLatestReadingsRequest, ListLatestReadingsResponse, ListReadingsRequest,
+    ListReadingsResponse, Reading, SummarizeFleetReadingsRequest, SummarizeFleetReadingsResponse,
+    SummarizeReadingsRequest, SummarizeReadingsResponse,
 };
 use prost_types::Timestamp;
 use tonic::{Request, Response};
@@ -73,19 +75,36 @@ impl Readings for Service {
             messages_kept_from: kept_from.map(convert::timestamp),
         }))
     }
+
+    async fn summarize_fleet_readings(
+        &self,
+        request: Request<SummarizeFleetReadingsRequest>,
+    ) -> Reply<SummarizeFleetReadingsResponse> {
+        self.fleet_readings.summarize(&self.cluster, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn list_latest_readings(
+        &self,
+        request: Request<ListLatestReadingsRequest>,
+    ) -> Reply<ListLatestReadingsResponse> {
+        self.fleet_readings.latest(&self.cluster, request.into_inner()).await.map(Response::new)
+    }
 }
 
-fn times(from: Option<Timestamp>, until: Option<Timestamp>) -> Result<Range<LogTime>, Invalid> {
+pub(super) fn times(
+    from: Option<Timestamp>,
+    until: Option<Timestamp>,
+) -> Result<Range<LogTime>, Invalid> {
     Ok(convert::required_time("from", from)?..convert::required_time("until", until)?)
 }
 
-fn grid(every: Option<prost_types::Duration>) -> Result<Grid, Invalid> {
+pub(super) fn grid(every: Option<prost_types::Duration>) -> Result<Grid, Invalid> {
     let every = every.and_then(convert::duration);
     let grid = every.and_then(|every| Grid::new(every.as_millis().try_into().ok()?));
     grid.ok_or_else(|| Invalid::new("every", "give the length of a bucket: at least 1 ms"))
 }
 
-fn reading(reading: readings::Reading) -> Reading {
+pub(super) fn reading(reading: readings::Reading) -> Reading {
     Reading {
         name: reading.name,
         time: Some(convert::timestamp(reading.at)),

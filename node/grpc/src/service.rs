@@ -16,6 +16,7 @@ use rustls::pki_types::CertificateDer;
 use tonic::{Response, Status};
 
 use super::bus::Bus;
+use super::fleet_readings::FleetReadings;
 use super::status_cache::Latest;
 
 /// The result of a method.
@@ -30,6 +31,7 @@ pub(crate) struct Service {
     pub(crate) sql_engine: SqlEngine,
     pub(crate) readers: Readers,
     pub(crate) fleet_cache: FleetCache,
+    pub(crate) fleet_readings: FleetReadings,
     pub(crate) volume: Volume,
     pub(crate) latest: Latest,
     pub(crate) catalogs: Catalogs,

@@ -1,10 +1,15 @@
 //! The gRPC service `drover.admin.v1.Twins`: reads and updates twins.
 
+use drover_core::access::Permission;
 use drover_core::change::TwinUpdate;
+use drover_core::document::Object;
+use drover_core::firmware::dialect::Dialect;
+use drover_core::operations::UpdateTwin;
 use drover_proto::admin::twins_server::Twins;
 use drover_proto::admin::{self, GetTwinRequest, UpdateTwinRequest};
 use tonic::{Request, Response};
 
+use super::auth::caller;
 use super::convert::{self, twins};
 use super::service::{Reply, Service};
 use super::status;
@@ -19,23 +24,35 @@ impl Twins for Service {
     }
 
     async fn patch_twin(&self, request: Request<UpdateTwinRequest>) -> Reply<admin::Twin> {
-        self.update_twin(request.into_inner(), TwinUpdate::Merge).await
+        self.update_twin(request, TwinUpdate::Merge).await
     }
 
     async fn replace_twin(&self, request: Request<UpdateTwinRequest>) -> Reply<admin::Twin> {
-        self.update_twin(request.into_inner(), TwinUpdate::Replace).await
+        self.update_twin(request, TwinUpdate::Replace).await
     }
 }
 
 impl Service {
     async fn update_twin(
         &self,
-        request: UpdateTwinRequest,
+        request: Request<UpdateTwinRequest>,
         mode: TwinUpdate,
     ) -> Reply<admin::Twin> {
-        let update = twins::UpdateTwin::from_request(request, mode).map_err(status::of)?;
+        let caller = caller(&request).clone();
+        let update = twins::UpdateTwin::from_request(request.into_inner(), mode);
+        let update = update.map_err(status::of)?;
+        if !is_setpoint(&update.change) {
+            caller.require(&[Permission::ServiceConnect])?;
+        }
         let twin = self.cluster.ask(&update.device, update.change).await;
         let twin = twin.map_err(status::of)?;
         Ok(Response::new(twins::twin(&update.device, &twin)))
     }
+}
+
+/// Whether an operator may make this update. Tags select devices for rules and campaigns, and an offer installs firmware.
+fn is_setpoint(update: &UpdateTwin) -> bool {
+    let mut keys = update.desired.iter().flat_map(|desired| desired.keys());
+    update.tags.as_ref().is_none_or(Object::is_empty)
+        && !keys.any(|key| Dialect::MEMBERS.iter().any(|offer| key.eq_ignore_ascii_case(offer)))
 }

@@ -2,7 +2,7 @@
 
 use drover_core::access::Permission;
 use drover_core::change::Condition;
-use drover_core::definitions::{Change, Kind};
+use drover_core::definitions::{Change, Kind, secrets};
 use drover_core::document::{Object, Value};
 use drover_core::json;
 use drover_edge::service::authorization::{Caller, denied};
@@ -101,7 +101,7 @@ pub(super) fn shown_to(caller: &Caller, document: &Object) -> String {
     if caller.may(Permission::ClusterAdmin) {
         return json::render_object(document);
     }
-    json::render_object(&PushTarget::concealed(document))
+    json::render_object(&secrets::concealed(Kind::DeviceType, document))
 }
 
 impl Service {
@@ -120,7 +120,9 @@ impl Service {
 
     fn device_type(&self, caller: &Caller, name: &str) -> Result<DeviceType, Status> {
         let catalog = self.catalogs.current(&self.cluster);
-        let document = shown_to(caller, catalog.document(name).ok_or_else(|| not_found(name))?);
+        let document = catalog.document(name).ok_or_else(|| not_found(name))?;
+        self.record_secrets(caller, Kind::DeviceType, name, document);
+        let document = shown_to(caller, document);
         Ok(DeviceType { document, ..self.summary(&catalog, name) })
     }
 

@@ -49,6 +49,9 @@ impl Views for Service {
 
     async fn follow(&self, request: Request<FollowRequest>) -> Reply<Self::FollowStream> {
         let guard = self.readers.guard(caller(&request))?;
+        if request.get_ref().cluster || request.get_ref().campaigns {
+            self.cluster.check_unscoped().map_err(status::of)?;
+        }
         let follow = self.open_view(request.into_inner()).await.map_err(status::of)?;
         let responses = stream::try_unfold((follow, guard), |(mut follow, guard)| async move {
             let response = guard.unless_stopped(follow.next(&guard)).await?;

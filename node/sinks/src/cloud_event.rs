@@ -78,6 +78,7 @@ fn event(hub: &str, routed: &Routed) -> Result<CloudEvent, String> {
     let stored = &routed.stored;
     let (device, module) = stored.device.names();
     let subject = match module {
+        None if stored.source == Source::Audit => "audit".to_owned(),
         None => format!("devices/{device}"),
         Some(module) => format!("devices/{device}/modules/{module}"),
     };
@@ -90,6 +91,7 @@ fn event(hub: &str, routed: &Routed) -> Result<CloudEvent, String> {
         Source::Firmware => ("Drover.Devices.FirmwareChanged", message(hub, routed)?),
         Source::Imports => ("Drover.Devices.ReadingsImported", message(hub, routed)?),
         Source::Publications => ("Drover.Mqtt.MessagePublished", message(hub, routed)?),
+        Source::Audit => ("Drover.Audit.Recorded", message(hub, routed)?),
         Source::Lifecycle | Source::Connections => state(hub, routed)?,
     };
     Ok(CloudEvent {
@@ -136,7 +138,8 @@ fn state(hub: &str, routed: &Routed) -> Result<(&'static str, Data), String> {
         | Source::Uploads
         | Source::Firmware
         | Source::Imports
-        | Source::Publications => {
+        | Source::Publications
+        | Source::Audit => {
             state.twin = raw()?;
         }
     }

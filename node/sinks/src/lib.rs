@@ -1,6 +1,7 @@
 //! Sends the events of routes to other systems, in the protocol of the receiver, and downlinks to The Things Stack.
 
 mod cloud_event;
+mod contacts;
 mod kafka;
 mod mqtt;
 mod postgres;
@@ -17,6 +18,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
+pub use contacts::messengers;
+
 /// How long a broker or a database may take for a batch.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -30,6 +33,7 @@ pub fn sinks(hub: &str) -> MakeSink {
             Receiver::PostgreSql => Box::new(postgres::Postgres::new(route)?),
             Receiver::Mqtt => Box::new(mqtt::Mqtt::new(route)?),
             Receiver::Kafka => Box::new(kafka::Kafka::new(route)?),
+            Receiver::Mail => return Err("only contacts send mail".to_owned()),
             Receiver::BuiltIn => return Err("the built-in endpoint has no sink".to_owned()),
         };
         Ok(sink)

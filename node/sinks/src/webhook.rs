@@ -11,7 +11,7 @@ use drover_edge::origin::FROM_ROUTE;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Client, ClientBuilder, Response, Url, redirect};
+use reqwest::{Body, Client, ClientBuilder, Response, Url, redirect};
 
 use super::{cloud_event, explained};
 
@@ -22,29 +22,45 @@ const REJECTIONS: [u16; 6] = [400, 403, 409, 413, 415, 422];
 /// Statuses of a handler that has thrown, crashed or hung. The cause can be an outage or one event.
 const FAILURES: [u16; 3] = [500, 502, 504];
 
+/// A URL with the headers, the trusted certificates and the timeout of its route.
 #[derive(Debug)]
-pub(super) struct Webhook {
+pub(super) struct Endpoint {
     client: Client,
     url: Url,
     /// How long the receiver may take to answer.
     timeout: Duration,
+}
+
+#[derive(Debug)]
+pub(super) struct Webhook {
+    endpoint: Endpoint,
     /// The host name of this hub.
     hub: Arc<str>,
 }
 
 impl Webhook {
     pub(super) fn new(route: &Route, hub: &Arc<str>) -> Result<Self, String> {
-        let url = route.url.parse().map_err(|error| format!("url: {error}"))?;
-        let timeout = Duration::from_secs(route.timeout_s.into());
-        let client = client_builder(route.ca.as_deref(), timeout)?.default_headers(headers(route)?);
-        let client = client.build().map_err(|error| error.to_string())?;
-        Ok(Self { client, url, timeout, hub: Arc::clone(hub) })
+        Ok(Self { endpoint: Endpoint::new(route, &route.url)?, hub: Arc::clone(hub) })
     }
 
     async fn post(&self, messages: &[Routed]) -> Result<(), SinkError> {
         let events = cloud_event::batch(&self.hub, messages).map_err(SinkError::Rejected)?;
-        let request = self.client.post(self.url.clone()).header(CONTENT_TYPE, cloud_event::BATCH);
-        let answer = request.body(events).send().await.map_err(|error| {
+        self.endpoint.post(cloud_event::BATCH, events.into()).await
+    }
+}
+
+impl Endpoint {
+    pub(super) fn new(route: &Route, url: &str) -> Result<Self, String> {
+        let url = url.parse().map_err(|error| format!("url: {error}"))?;
+        let timeout = Duration::from_secs(route.timeout_s.into());
+        let client = client_builder(route.ca.as_deref(), timeout)?.default_headers(headers(route)?);
+        let client = client.build().map_err(|error| error.to_string())?;
+        Ok(Self { client, url, timeout })
+    }
+
+    pub(super) async fn post(&self, content_type: &str, body: Body) -> Result<(), SinkError> {
+        let request = self.client.post(self.url.clone()).header(CONTENT_TYPE, content_type);
+        let answer = request.body(body).send().await.map_err(|error| {
             let kind = if error.is_connect() { SinkError::Unavailable } else { SinkError::Failed };
             kind(reason(&error.without_url(), self.timeout))
         })?;

@@ -91,7 +91,7 @@ mod tests {
 
     fn policy() -> Policy {
         let key = |byte| Key::new(vec![byte; 32]).expect("32 bytes");
-        Policy { primary: key(1), secondary: key(2), permissions: BTreeSet::new() }
+        Policy { primary: key(1), secondary: key(2), permissions: BTreeSet::new(), scope: None }
     }
 
     /// A client's last message, made with this key.

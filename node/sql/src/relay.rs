@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drover_core::access::Permission;
+use drover_edge::service::authorization::Caller;
 use drover_edge::sql_engine::{Process, SqlEngine};
 use drover_proto::engine::{
     Done, Empty, Failure, Input, Open, Output, SessionState, input, output,
@@ -48,12 +50,13 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
     pub(super) fn new(
         client: W,
         sql_engine: SqlEngine,
-        user: &str,
+        caller: &Caller,
         settings: BTreeMap<String, String>,
         cancel: Arc<Notify>,
     ) -> Self {
         let state = SessionState { settings, ..SessionState::default() }.encode_to_vec().into();
-        let session = Open { user: user.to_owned(), state, transaction: IDLE.into() };
+        let (user, may_audit) = (caller.name().to_owned(), caller.may(Permission::ClusterAdmin));
+        let session = Open { user, state, transaction: IDLE.into(), may_audit };
         Self {
             client,
             sql_engine,

@@ -93,7 +93,7 @@ impl Sessions {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let started = timeout(self.login_timeout, start(client, &self.cluster)).await;
+        let started = timeout(self.login_timeout, start(client, &self.cluster, permit.address())).await;
         let (caller, mut settings) = match started.map_err(|_| ended_by_hub())?? {
             Started::LoggedIn(caller, settings) => (caller, settings),
             Started::Cancel { process, secret } => {
@@ -109,7 +109,7 @@ impl Sessions {
         let cancel = Arc::clone(self.cancels.lock().entry(key.clone()).or_default());
         let ((reader, writer), (ahead, sent)) = (split(client), simplex(AHEAD_BYTES));
         let relay =
-            Relay::new(writer, self.sql_engine.clone(), caller.policy_name(), settings, cancel);
+            Relay::new(writer, self.sql_engine.clone(), &caller, settings, cancel);
         let end = tokio::select! {
             _ = forward(reader, sent) => Err(End::Closed),
             end = self.serve(ahead, relay, &key, &caller, stop) => end,

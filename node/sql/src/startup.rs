@@ -3,9 +3,11 @@
 //! Anyone can send these bytes, so every length is checked here, and the SQL engine sees none of them.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use drover_cluster::Cluster;
 use drover_core::access::Permission;
+use drover_core::audit::{Actor, ActorKind, Protocol, Record};
 use drover_edge::service::authorization::{self, Caller};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 
@@ -30,7 +32,7 @@ pub(super) enum Started {
     Cancel { process: i32, secret: Vec<u8> },
 }
 
-pub(super) async fn start<S>(client: &mut S, cluster: &Cluster) -> Result<Started, End>
+pub(super) async fn start<S>(client: &mut S, cluster: &Cluster, from: IpAddr) -> Result<Started, End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -52,7 +54,7 @@ where
     let parameters = parameters.as_chunks().0;
     let [_, user] = parameters.iter().find(|[name, _]| *name == "user").ok_or_else(malformed)?;
     send(client, &negotiation(version, parameters)).await?;
-    let caller = authenticate(client, user, cluster).await?;
+    let caller = authenticate(client, user, cluster, from).await?;
     Ok(Started::LoggedIn(caller, settings(parameters)))
 }
 
@@ -86,7 +88,7 @@ fn negotiation(version: u32, parameters: &[[&str; 2]]) -> Vec<u8> {
     frame(b'v', &[numbers, extensions.concat().into_bytes()].concat())
 }
 
-async fn authenticate<S>(client: &mut S, user: &str, cluster: &Cluster) -> Result<Caller, End>
+async fn authenticate<S>(client: &mut S, user: &str, cluster: &Cluster, from: IpAddr) -> Result<Caller, End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -100,15 +102,28 @@ where
     let last = ask(client, SASL_CONTINUE, &exchange.challenge).await?;
     let policy = cluster.trust().policies.get(user).cloned();
     let proof = exchange.finish(&String::from_utf8_lossy(&last), policy.as_ref());
+    // A name that no policy has may be a password in the wrong field.
+    let asked = if policy.is_some() { format!("sign-in as {user}") } else { "sign-in".to_owned() };
     let (Some(proof), Some(policy)) = (proof, policy) else {
+        let stranger = Actor::anonymous(from, Protocol::Sql);
+        cluster.record(Record::refusal(stranger, &asked, "the name or the key is wrong"));
         let text = format!(
             "login failed for {user}: the user is the name of an access policy, and the password one of its keys \
              (drover policies connection-string NAME shows it as SharedAccessKey)"
         );
         return Err(fatal("28P01", text));
     };
+    let actor = Actor::new(ActorKind::Policy, user, from, Protocol::Sql);
+    let refused = |text: String| {
+        cluster.record(Record::refusal(actor.clone(), &asked, &text));
+        fatal("42501", text)
+    };
     let caller = authorization::permitted(user.to_owned(), policy, u64::MAX, READ)
-        .map_err(|problem| fatal("42501", problem.text))?;
+        .map_err(|problem| refused(problem.text))?;
+    if let Some(scope) = caller.scope() {
+        return Err(refused(scope.refusal().to_string()));
+    }
+    cluster.record(Record::sign_in(actor, "key"));
     let accepted = [authentication(SASL_FINAL, &format!("v={proof}")), authentication(OK, "")];
     send(client, &accepted.concat()).await?;
     Ok(caller)

@@ -8,8 +8,10 @@ use drover_base::clock;
 use drover_base::config::{Config, Sources, show};
 use drover_cli::Failure;
 
+use crate::error::Error;
 use crate::join::identity::Identity;
 use crate::run::{self, Findings};
+use crate::store;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -34,7 +36,10 @@ pub(super) fn call(command: Command) -> Result<(), Failure> {
 fn check(file: &Path, config: Config) -> Result<(), Failure> {
     let identity = Identity::of(&config);
     let config = if identity.is_complete() { identity.apply(config)? } else { config };
-    let Findings { problems, advice } = run::check(&config, clock::unix_s());
+    let Findings { mut problems, advice } = run::check(&config, clock::unix_s());
+    if let Err(error @ Error::Key(_)) = store::check(&config) {
+        problems.push(format!("storage.key_file: {error}"));
+    }
     let file = file.display();
     if !problems.is_empty() {
         let all = [problems, advice].concat().join("\n  ");

@@ -12,6 +12,7 @@ impl From<error::Error> for Failure {
             error::Error::Storage(_) => 11,
             error::Error::Unsupported(_) => 12,
             error::Error::Emptied(_) | error::Error::WasMember(_) => 13,
+            error::Error::Key(_) => 14,
         };
         Self::Node { code, message: error.to_string() }
     }

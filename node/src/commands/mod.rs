@@ -30,7 +30,8 @@ Exit codes:
   0  done             4  nothing was changed: try again     10  a port is taken
   1  failed           5  no credential, or a wrong one      11  the storage failed
   2  wrong arguments  6  not as expected: read again        12  the build cannot read the data
-  3  not found        7  no answer: read before you repeat  13  the node's data is gone: join";
+  3  not found        7  no answer: read before you repeat  13  the node's data is gone: join
+                                                            14  the encryption key is missing";
 
 /// A self-hosted IoT hub, compatible with Azure IoT Hub.
 #[derive(Debug, Args)]
@@ -177,6 +178,9 @@ mod tests {
         "drover cluster backup create s3://bucket/hub/monday",
         "drover cluster backup verify backups/monday --json",
         "drover cluster backup restore file:///backups/monday --member 1=a:1,b:2 --token-file t",
+        "drover cluster backup create backups/monday --key-file backup.key",
+        "drover cluster key rotate",
+        "drover cluster key remove 5f0c2d9be1a8 --key-file backup.key",
         "drover cluster recover --config node.toml --accept-loss id --accept-empty-shards",
         "drover methods invoke pump reboot",
         "drover methods invoke pump reboot {\"in\":5} --connect-timeout 10s --response-timeout 1m",

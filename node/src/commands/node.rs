@@ -99,7 +99,7 @@ impl Arguments {
 pub(super) fn call(arguments: &Arguments) -> Result<(), Failure> {
     let config = arguments.sources().load()?;
     observability::start_logging(&config.log).map_err(Failure::Usage)?;
-    store::check_format(&config)?;
+    store::prepare(&config)?;
     let token = arguments.join.as_deref().map(token).transpose()?;
     run::block_on(|stop| async move {
         if arguments.stop_at_end_of_input {

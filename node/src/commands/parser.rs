@@ -9,18 +9,19 @@ use clap::{ArgMatches, Args as _, Command, CommandFactory, FromArgMatches as _, 
 use super::Arguments;
 
 /// The headings of `drover --help`. A test fails if a command is missing here.
-const GROUPS: [(&str, &[&str]); 8] = [
+const GROUPS: [(&str, &[&str]); 9] = [
     ("Run a hub", &["dev", "node", "config", "console"]),
     ("Manage devices", &["devices", "modules", "twins", "query", "authorities", "import"]),
     ("Connect any device", &["types", "codecs", "mqtt"]),
-    ("Read data", &["messages", "readings", "sql", "routes", "cursors"]),
+    ("Read data", &["messages", "readings", "sql", "routes", "cursors", "drawings"]),
     (
         "Control devices",
         &["commands", "methods", "jobs", "configurations", "firmware", "campaigns"],
     ),
-    ("Monitor devices", &["rules", "alarms"]),
+    ("Monitor devices", &["rules", "alarms", "contacts", "notifications"]),
     ("Provision devices", &["enrollments", "registrations", "issuers", "linked-hubs"]),
-    ("Administer", &["cluster", "policies", "definitions", "completion"]),
+    ("Keep the configuration in files", &["export", "diff", "apply"]),
+    ("Administer", &["cluster", "policies", "definitions", "versions", "audit", "completion"]),
 ];
 
 impl CommandFactory for Arguments {

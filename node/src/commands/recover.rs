@@ -76,14 +76,14 @@ async fn open(arguments: &Arguments) -> Result<(NodeId, Arc<dyn Storage>), Failu
     let data = arguments.data.as_ref().map(|data| Value::from(data.to_string_lossy()));
     let flags = data.map(|data| ("node.data".to_owned(), data)).into_iter().collect();
     let config = Sources { file: arguments.config.clone(), flags }.load()?;
-    store::check_format(&config)?;
+    store::check(&config)?;
     let config = node::member(config, None, None, &CancellationToken::new()).await?;
     if !config.node.data.join("store/db/CURRENT").exists() {
         let text = format!("there is no data of a node in {}", config.node.data.display());
         return Err(Failure::Usage(text));
     }
     let opened = store::open(&config).await;
-    let storage = opened.map_err(|error| {
+    let storage: Arc<dyn Storage> = opened.map_err(|error| {
         Failure::Failed(format!("{error}; the node must be stopped: does it still run?"))
     })?;
     Ok((config.node_id(), storage))

@@ -3,7 +3,7 @@
 //! ```text
 //! tls/server.pem, .key  the certificate for devices and clients, signed by the cluster's CA
 //! ca.pem                that CA
-//! admin.connection      the owner's connection string, which the command line finds there
+//! admin.connection      the owner's connection string, which the command line finds there; encrypted if the node has a key
 //! ```
 
 use std::fs::{self, Permissions};
@@ -15,6 +15,7 @@ use std::time::Duration;
 use drover_base::clock;
 use drover_base::config::{self, Bootstrap, Config, split_address};
 use drover_base::credentials::keys::key_text;
+use drover_base::encryption::{self, EncryptedText, KeyFile};
 use drover_base::tls::authority::write_secret;
 use drover_base::tls::{self, pem, signer};
 use drover_core::definitions::{OWNER, Trust};
@@ -151,7 +152,20 @@ pub(super) fn save_connection(config: &Config, trust: &Trust) -> Result<(), Erro
     let (port, key) = (config.listen.grpc.port(), key_text(&owner.primary));
     let text =
         format!("HostName={host}:{port};SharedAccessKeyName={OWNER};SharedAccessKey={key}\n");
-    update(&config.node.data.join(CONNECTION), &text)
+    let file = config.node.data.join(CONNECTION);
+    let saved = fs::read_to_string(&file).ok().and_then(|content| EncryptedText::parse(&content));
+    let keys = match KeyFile::read(&config.storage.key_file) {
+        Ok(keys) => keys,
+        Err(encryption::Error::Missing(_)) if saved.is_none() => return update(&file, &text),
+        Err(error) => return Err(failed(&file, &error)),
+    };
+    let is_current = |saved: EncryptedText| {
+        saved.encrypted.key == keys.current().id() && saved.decrypt().is_ok_and(|it| it == text)
+    };
+    if saved.is_some_and(is_current) {
+        return Ok(());
+    }
+    update(&file, &EncryptedText::write(&keys, &text).map_err(|error| failed(&file, &error))?)
 }
 
 fn update(file: &Path, text: &str) -> Result<(), Error> {

@@ -1,5 +1,5 @@
 //! The background task of a self-forming node. It completes the founding, renews the certificate for devices, and
-//! rewrites the owner's connection string when its key changes.
+//! rewrites the owner's connection string when its key or the encryption key changes.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -92,11 +92,7 @@ impl Maintenance {
             credentials::publish_ca(config, &signer)?;
             progress.renewed = Some(Instant::now());
         }
-        let trust = cluster.trust();
-        if !progress.saved.as_ref().is_some_and(|saved| Arc::ptr_eq(saved, &trust)) {
-            credentials::save_connection(config, &trust)?;
-            progress.saved = Some(trust);
-        }
+        credentials::save_connection(config, &cluster.trust())?;
         if self.ready().is_err() && (!self.is_new || self.is_replicated(&meta)) {
             self.is_ready.store(true, Ordering::Relaxed);
         }
@@ -117,6 +113,4 @@ impl Maintenance {
 struct Progress {
     /// When the certificate was last found valid.
     renewed: Option<Instant>,
-    /// The policies from which the connection string was written.
-    saved: Option<Arc<drover_core::definitions::Trust>>,
 }

@@ -9,7 +9,7 @@ use drover_base::config::Config;
 use drover_base::credentials::join_token;
 use drover_base::tls::authority::node_name;
 use drover_cluster::PEER_FORMAT;
-use drover_cluster::storage::state;
+use drover_cluster::storage::{Storage as _, state};
 use drover_core::ids::NodeId;
 use drover_core::level;
 use drover_proto::admin::members_client::MembersClient;

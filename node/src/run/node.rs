@@ -76,7 +76,7 @@ impl RunningNode {
         let mqtt = mqtt_config(config, ports.devices, host_names.clone());
         let mqtt = mqtt::Server::new(cluster.clone(), mqtt);
         serve_mqtt(&mqtt, &devices, (sockets.mqtts, sockets.mqtt), &certificates.server);
-        start_sinks(&cluster, &host_names, &mqtt, &stop);
+        start_sinks(&cluster, config, &host_names, &mqtt, &stop);
         let amqp = amqp_server(config, &cluster, &mqtt, &host_names);
         serve_amqp(&amqp, &devices, (sockets.amqps, sockets.amqp), &certificates.server);
         tokio::spawn(Arc::clone(&certificates).show_expiry(stop.clone()));
@@ -89,6 +89,7 @@ impl RunningNode {
             host_names: host_names.clone().into(),
             clients: certificates.clients.clone(),
             time_zone: config.node.time_zone.as_str().into(),
+            map: config.map.clone().into(),
         };
         let back_ends =
             service::Server::start(&cluster, &host_names, config, &stop).map_err(Error::Failed)?;
@@ -178,6 +179,8 @@ async fn start_cluster(
     devices: &Threads,
 ) -> Result<(Cluster, Arc<Certificates>, Threads), Error> {
     let storage = crate::store::open(config).await?;
+    let key_file = config.storage.key_file.clone();
+    tokio::spawn(crate::store::keep_encrypted(Arc::downgrade(&storage), key_file));
     let artifacts = crate::artifacts::open(config, devices.handle().clone())?;
     let loaded = Certificates::load(&config.tls, listener, limiter);
     let (certificates, network) = loaded.map_err(|error| Error::Failed(error.to_string()))?;
@@ -221,15 +224,18 @@ fn serve_mqtt(
     }
 }
 
-/// Starts what calls other systems: routes, and the downlinks for The Things Stack.
+/// Starts what calls other systems: routes, notifications, and the downlinks for The Things Stack.
 fn start_sinks(
     cluster: &Cluster,
+    config: &Config,
     host_names: &[String],
     mqtt: &mqtt::Server,
     stop: &CancellationToken,
 ) {
     let hub = host_names.first().map_or("localhost", String::as_str);
     cluster.follow_routes(hub, drover_sinks::sinks(hub));
+    let console = drover_edge::origin::https_url(hub, other_ports(config).https.unwrap_or(443));
+    cluster.notify_contacts(drover_sinks::messengers(hub, console));
     let pushing = drover_sinks::ttn::push_downlinks(cluster.clone(), mqtt.authenticator());
     let stop = stop.clone();
     tokio::spawn(async move { stop.run_until_cancelled(pushing).await });
@@ -328,7 +334,7 @@ fn landing_page(config: &Config) -> Router {
         mqtts: other_ports(config).mqtts,
         amqps: other_ports(config).amqps,
         grpc: config.listen.grpc.port(),
-        page: console::page,
+        page: console::page(&config.map),
     })
 }
 
@@ -449,6 +455,10 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
         },
         disk_percent: Some(config.retention.disk_percent),
         source_limits: source_limits(config),
+        audit: drover_core::audit::Limits {
+            age_ms_max: config.audit.age.as_millis(),
+            bytes_max: config.audit.bytes.bytes(),
+        },
         sealing: sealing(config),
         ..cluster_config::Config::new(config.node_id())
     }

@@ -27,17 +27,6 @@ impl PushTarget {
         given(document).is_some()
     }
 
-    /// The document of a type without the key.
-    pub fn concealed(document: &Object) -> Object {
-        let mut document = document.clone();
-        if let Some(Value::Object(settings)) = document.get_mut(SETTINGS)
-            && let Some(Value::Object(downlinks)) = settings.get_mut(DOWNLINKS)
-        {
-            downlinks.remove(KEY);
-        }
-        document
-    }
-
     pub(crate) fn of(document: &Object) -> Result<Option<Self>, Violation> {
         given(document).map(|it| within("settings.downlinks", it, Self::read)).transpose()
     }

@@ -33,6 +33,12 @@ function observe() {
   new PerformanceObserver((list) => window.longTasks.push(...list.getEntries().map(({ startTime }) => performance.timeOrigin + startTime))).observe({ type: 'longtask' });
 }
 
+/** Runs in the page: whether the Overview has its answer, and has drawn areas that add up to this many devices. */
+function showsFleet(devices) {
+  const drawn = [...document.querySelectorAll('.plant [role=img]')].filter((area) => area.querySelector('canvas').width !== 300);
+  return /\d/.test(document.querySelector('h1')?.textContent) && drawn.reduce((sum, { ariaLabel }) => sum + Number(/: (\d+) devices/.exec(ariaLabel)[1]), 0) === devices;
+}
+
 /** The cookie of a session, for browsers that have nothing in their cache. */
 async function session(browser, given) {
   const context = (await signedIn(browser, given)).context(), storageState = await context.storageState();
@@ -79,6 +85,39 @@ module.exports = {
     for (const page of pages) assert.ok(await page.evaluate(() => !document.hidden && !document.querySelector('.broken')), 'each console is live');
   },
 
+  /** Opens a board with a map, then drags it and zooms in and out. Long tasks count from the moment that the console asks for the board. */
+  async map(browser, given) {
+    const options = { ...(await session(browser, given)), viewport: { width: 1920, height: 1080 } }, runs = { longTasks: [], shown: [], calls: [] };
+    const frames = (page) => page.evaluate(() => new Promise(requestAnimationFrame).then(() => new Promise(requestAnimationFrame)));
+    const calls = (page) => page.evaluate(() => window.calls.filter(({ name }) => name.startsWith('Positions/')).length);
+    while (runs.shown.length < given.repeats) {
+      const page = await person(browser, given, options), map = page.getByRole('application', { name: `Map: ${given.devices.toLocaleString('en')} devices` });
+      await page.at('/boards');
+      await page.settled();
+      await page.evaluate(observe);
+      const begun = Date.now();
+      await page.locator('a[href="/boards/map"]').click();
+      await map.waitFor();
+      await frames(page);
+      runs.shown.push(Date.now() - begun);
+      runs.calls.push(await calls(page));
+      for (const name of [...Array(4).fill('Zoom in'), ...Array(6).fill('Zoom out')]) {
+        await page.button(name).click();
+        await page.mouse.move(900, 500);
+        await page.mouse.down();
+        await page.mouse.move(940, 520, { steps: 10 });
+        await page.mouse.up();
+        await frames(page);
+      }
+      // One refresh of all positions counts, too.
+      await page.waitForFunction((least) => window.calls.filter(({ name, isAnswered }) => name.startsWith('Positions/') && isAnswered).length >= least, 2 * runs.calls.at(-1) - 1);
+      await page.settled();
+      runs.longTasks.push(await page.evaluate(() => window.longTasks.length));
+      await page.context().close();
+    }
+    say(JSON.stringify(runs));
+  },
+
   /** Opens the Overview with an empty cache and a quarter of the CPU. The time runs until the frame after the fleet is drawn. */
   async opens(browser, given) {
     const options = await session(browser, given), runs = { load: [], paint: [] };
@@ -86,7 +125,7 @@ module.exports = {
       const page = await person(browser, given, options);
       await (await page.context().newCDPSession(page)).send('Emulation.setCPUThrottlingRate', { rate: 4 });
       await page.at('/');
-      await page.waitForFunction(() => document.querySelector('.plant canvas') && /\d/.test(document.querySelector('h1').textContent), null, { timeout: 120_000 });
+      await page.waitForFunction(showsFleet, given.devices, { timeout: 120_000 });
       runs.paint.push(await page.evaluate(() => new Promise(requestAnimationFrame).then(() => performance.now())));
       await page.settled();
       runs.load.push(await loadedKb(page));

@@ -23,8 +23,8 @@ module.exports = {
     await page.button('Edit').click();
     await page.getByLabel('Device', { exact: true }).fill('pump-1');
     await page.getByLabel('Reading', { exact: true }).fill('temperature');
+    await page.getByLabel('Shown as').selectOption('figure');
     await page.button('Add tile').click();
-    await page.getByLabel('Shown as').last().selectOption('figure');
     await page.button('Move up').last().click();
     drover(given, 'definitions', 'put', 'board', 'night-shift', { tiles: [] });
     await page.button('Save').click();

@@ -57,7 +57,16 @@ async function person(browser, { url, shots }, options = {}) {
       assert.fail(`${page.url()} does not answer ${wanted}, but: ${await page.locator('body').innerText()} ${page.errors}`);
     });
   };
-  page.settled = () => page.answer('\\w').then(() => page.evaluate(settle));
+  // Code that is loaded on demand may make further calls.
+  const scripts = new Set();
+  page.on('request', (request) => request.resourceType() === 'script' && scripts.add(request));
+  page.settled = async () => {
+    await page.answer('\\w');
+    do {
+      await Promise.all([...scripts].map((request) => scripts.delete(request) && request.response().catch(() => undefined)));
+      await page.evaluate(settle);
+    } while (scripts.size);
+  };
   page.button = (name) => page.getByRole('button', { name, exact: true });
   page.link = (name) => page.getByRole('link', { name, exact: true });
   page.picture = (name) => page.settled().then(() => page.screenshot({ path: path.join(shots, `${name}.png`) }));
@@ -66,11 +75,20 @@ async function person(browser, { url, shots }, options = {}) {
 
 async function signIn(page, { policy, key }) {
   await page.at('/');
+  await page.button('Sign in').waitFor();
+  if (await page.button('Use a key instead').count()) await page.button('Use a key instead').click();
   if (policy) await page.getByLabel('Access policy').fill(policy);
   await page.getByLabel('Key, or a whole connection string').fill(key);
   await page.button('Sign in').click();
   await page.getByRole('navigation', { name: 'Pages' }).waitFor();
   return page;
+}
+
+/** Fills in the sign-in form that the page shows. */
+async function signInWithPassword(page, user, password) {
+  await page.getByLabel('User name').fill(user);
+  await page.getByLabel('Password', { exact: true }).fill(password);
+  await page.button('Sign in').click();
 }
 
 const signedIn = async (browser, given, options) => signIn(await person(browser, given, options), given);
@@ -125,4 +143,4 @@ function drover({ program, hub }, ...words) {
 /** The KB of all files that the page has loaded, as they were sent. */
 const loadedKb = (page) => page.evaluate(() => performance.getEntries().reduce((sum, { initiatorType, encodedBodySize = 0 }) => sum + (initiatorType === 'fetch' ? 0 : encodedBodySize), 0) / 1_000);
 
-module.exports = { DESK, drover, eachPage, inspect, launch, loadedKb, overflow, person, say, signedIn, signIn, STREAM };
+module.exports = { DESK, drover, eachPage, inspect, launch, loadedKb, overflow, person, say, signedIn, signIn, signInWithPassword, STREAM };

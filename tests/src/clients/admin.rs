@@ -20,6 +20,8 @@ use drover_proto::admin::methods_client::MethodsClient;
 use drover_proto::admin::modules_client::ModulesClient;
 use drover_proto::admin::past_client::PastClient;
 use drover_proto::admin::read_stream_request::From as ReadFrom;
+use drover_proto::admin::readings_client::ReadingsClient;
+use drover_proto::admin::sign_in_client::SignInClient;
 use drover_proto::admin::twins_client::TwinsClient;
 use drover_proto::admin::{
     Acknowledgement, Authentication, ClusterStatus, Command, CreateAuthorityRequest,
@@ -67,7 +69,9 @@ pub struct Admin {
     pub cluster: ClusterClient<Service>,
     pub definitions: DefinitionsClient<Service>,
     pub past: PastClient<Service>,
+    pub readings: ReadingsClient<Service>,
     pub members: MembersClient<Service>,
+    pub sign_in: SignInClient<Service>,
     token: Option<String>,
 }
 
@@ -119,12 +123,14 @@ impl Admin {
             twins: TwinsClient::new(service.clone()),
             definitions: DefinitionsClient::new(service.clone()),
             past: PastClient::new(service.clone()),
+            readings: ReadingsClient::new(service.clone()),
             messages: MessagesClient::new(service.clone()),
             commands: CommandsClient::new(service.clone()),
             authorities: AuthoritiesClient::new(service.clone()),
             firmware: FirmwareImagesClient::new(service.clone()),
             methods: MethodsClient::new(service.clone()),
             cluster: ClusterClient::new(service.clone()),
+            sign_in: SignInClient::new(service.clone()),
             members: MembersClient::new(service),
             token,
         })

@@ -128,13 +128,14 @@ async fn restoring(nodes: &Nodes, members: &[String], folder: &Path) -> Result<C
     for member in members {
         drover.args(["--member", member]);
     }
-    drover.args(nodes.endpoint_arguments(0));
+    drover.args(nodes.endpoint_arguments(0)).env("DROVER_KEY_FILE", nodes.key_file());
     Ok(drover)
 }
 
 fn backing_up(nodes: &Nodes, command: &[&str], folder: &Path) -> Result<Command> {
     let mut drover = Command::new(program()?);
     drover.args(["cluster", "backup"]).args(command).arg(folder).args(nodes.cli_arguments(0)?);
+    drover.env("DROVER_KEY_FILE", nodes.key_file());
     Ok(drover)
 }
 
@@ -393,7 +394,7 @@ async fn a_backup_into_a_full_disk_fails_with_the_reason_and_is_no_backup() -> R
     let location: PathBuf = folder.path().join("monday");
     let mut both = mounting("1m", folder.path());
     both.args(["sh", "-c", script]).arg(program()?).arg(location).args(nodes.cli_arguments(0)?);
-    let output = both.output()?;
+    let output = both.env("DROVER_KEY_FILE", nodes.key_file()).output()?;
     let results = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(results.contains("create 1\nverify 1\n"), "{results} {}", said(&output));
     assert!(said(&output).contains("No space left on device"), "{}", said(&output));

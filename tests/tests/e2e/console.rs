@@ -64,7 +64,7 @@ async fn looks_at_all(person: &mut Running) -> Result<()> {
 }
 
 /// A connected device that has sent a reading.
-async fn pump(nodes: &Nodes) -> Result<Device> {
+pub(crate) async fn pump(nodes: &Nodes) -> Result<Device> {
     let key = nodes.admin(0)?.create_device("pump-1").await?;
     let mut pump = Device::connect(nodes.mqtt(0), "pump-1", &key).await?;
     pump.send(READING).await?;
@@ -72,7 +72,7 @@ async fn pump(nodes: &Nodes) -> Result<Device> {
 }
 
 /// Raises a critical alarm above 20 degrees, until it is below 18.
-async fn put_rule(nodes: &Nodes) -> Result<()> {
+pub(crate) async fn put_rule(nodes: &Nodes) -> Result<()> {
     let conditions = ["--when", "temperature > 20", "--until", "temperature < 18", "--enable"];
     let texts = ["--text", "The pump is too warm", "--advice", "Open the valve."];
     let put = ["rules", "put", "too-warm", "--alarm", "critical"];
@@ -80,7 +80,7 @@ async fn put_rule(nodes: &Nodes) -> Result<()> {
 }
 
 /// Sends this reading until there is an alarm: a new rule begins within moments.
-async fn raise(nodes: &Nodes, device: &mut Device, reading: &str) -> Result<()> {
+pub(crate) async fn raise(nodes: &Nodes, device: &mut Device, reading: &str) -> Result<()> {
     while nodes.drover(0, &["alarms", "list", "--json"]).await?.is_empty() {
         device.send(reading).await?;
     }

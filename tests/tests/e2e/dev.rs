@@ -21,13 +21,13 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 /// A hub started by `drover dev`, and its output until a device could connect.
-struct Hub {
+pub(crate) struct Hub {
     process: Child,
     said: String,
 }
 
 /// `first_port` keeps this test's hubs apart from those of the others.
-async fn dev(folder: &Path, first_port: u16, more: &[&str]) -> Result<Hub> {
+pub(crate) async fn dev(folder: &Path, first_port: u16, more: &[&str]) -> Result<Hub> {
     dev_with(folder, first_port, more, &[]).await
 }
 

@@ -14,8 +14,8 @@ use drover_core::definitions::Kind;
 use drover_core::level::FeatureLevel;
 use drover_proto::admin::{
     CommandState, CommitCursorRequest, GetDefinitionRequest, ListCommandsRequest,
-    ListCursorsRequest, ListDefinitionsRequest, PutDefinitionRequest, SymmetricKeys,
-    authentication,
+    ListCursorsRequest, ListDefinitionsRequest, PutDefinitionRequest, SignInWithPasswordRequest,
+    SymmetricKeys, authentication,
 };
 use drover_tests::certificates::Authority;
 use drover_tests::clients::{Admin, Device};
@@ -31,9 +31,9 @@ use crate::backup::restore;
 /// 2026-01-01T00:00:00Z.
 const WRITTEN_S: i64 = 1_767_225_600;
 /// Before the commands expire.
-const READ_S: i64 = WRITTEN_S + 20 * 60;
+pub(crate) const READ_S: i64 = WRITTEN_S + 20 * 60;
 /// The key of the device and of the policy.
-const KEY: &str = "AAAAAAAAAAAAAAAAAAAAAAAA";
+pub(crate) const KEY: &str = "AAAAAAAAAAAAAAAAAAAAAAAA";
 const SEALED_MESSAGES: u32 = 100;
 /// Kind, name and document, one definition on each line.
 const DEFINITIONS: &str = include_str!("../../data/fixtures/definitions.txt");
@@ -100,7 +100,7 @@ mod on_demand {
     }
 }
 
-async fn copy(from: &Path, to: &Path) -> Result<()> {
+pub(crate) async fn copy(from: &Path, to: &Path) -> Result<()> {
     programs::run(Command::new("cp").args(["-R", "--no-preserve=mode"]).arg(from).arg(to))
         .await
         .map(drop)
@@ -156,7 +156,7 @@ async fn write(fixture: &Path) -> Result<()> {
         .drover(0, &["cluster", "backup", "create", &fixture.join("backup").to_string_lossy()])
         .await?;
     nodes.kill(0)?;
-    let has_segment = crate::history::has(&fixture.join("backup"), b"PAR1");
+    let has_segment = crate::history::has(&nodes.data(0), b"PAR1");
     ensure!(has_segment, "the restarted node has no segment");
 
     copy(&nodes.data(0).join("store"), &fixture.join("store")).await?;
@@ -204,6 +204,13 @@ async fn write_definitions(admin: &Admin) -> Result<()> {
         let request = PutDefinitionRequest { kind, name, document, if_match: String::new() };
         admin.definitions.clone().put_definition(request).await?;
     }
+    // Only a sign-in creates a session.
+    let (user, password) = ("ada".to_owned(), "correct horse battery".to_owned());
+    admin
+        .sign_in
+        .clone()
+        .sign_in_with_password(SignInWithPasswordRequest { user, password })
+        .await?;
     for kind in Kind::ALL.iter().map(|kind| kind.name()) {
         let request = ListDefinitionsRequest { kind: kind.to_owned(), ..Default::default() };
         let listed = admin.definitions.clone().list_definitions(request).await?.into_inner();
@@ -289,12 +296,18 @@ async fn check_definitions(admin: &Admin, written: &str) -> Result<()> {
     let authority =
         ("authority".to_owned(), "factory".to_owned(), r#"{"enabled":true}"#.to_owned());
     for (kind, name, document) in definitions(written).chain([authority]) {
+        let mut written: Value = serde_json::from_str(&document)?;
+        // The hub keeps only the hash of a user's password.
+        if kind == "user"
+            && let Some(Value::String(password)) =
+                written.as_object_mut().and_then(|it| it.remove("password"))
+        {
+            let request = SignInWithPasswordRequest { user: name.clone(), password };
+            admin.sign_in.clone().sign_in_with_password(request).await?;
+        }
         let request = GetDefinitionRequest { kind, name };
         let stored = admin.definitions.clone().get_definition(request).await?.into_inner().document;
-        assert!(
-            includes(&serde_json::from_str(&stored)?, &serde_json::from_str(&document)?),
-            "{stored} lacks {document}"
-        );
+        assert!(includes(&serde_json::from_str(&stored)?, &written), "{stored} lacks {document}");
     }
     Ok(())
 }

@@ -177,6 +177,7 @@ async fn cluster() -> Result<([Machine; 3], String)> {
 #[tokio::test]
 async fn a_single_node_serves_and_grows_by_a_token() -> Result<()> {
     let [mut first, mut second] = machines();
+    second.set("DROVER_KEY_FILE", "keys/encryption.key");
     first.start()?;
     second.start()?;
     let ca = first.provision().await?;
@@ -194,6 +195,9 @@ async fn a_single_node_serves_and_grows_by_a_token() -> Result<()> {
     second.kill().await?;
     second.start()?;
     second.serves(&ca).await?;
+    // The second machine has created a key of its own.
+    assert!(second.drover("policies connection-string iothubowner").await?.contains(key));
+    assert!(!crate::history::has(&second.path("data"), key.as_bytes()));
 
     // The founder has no list, but its former peer calls it. It remembers that call.
     first.lose_disk().await?;

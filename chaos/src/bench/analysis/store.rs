@@ -15,7 +15,7 @@ use drover_cluster::raft::types::{Entry, EntryPayload, Proposal, log_id};
 use drover_cluster::storage::segments::rewrite;
 use drover_cluster::storage::segments::seal::{self, Seal, Sealing};
 use drover_cluster::storage::{
-    self, Order, RocksStorage, ScanLimit, Settings, Storage, Table, Write, keys, state,
+    self, MasterKey, Order, RocksStorage, ScanLimit, Settings, Storage, Table, Write, keys, state,
 };
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::record;
@@ -49,7 +49,10 @@ pub(super) struct Sizes {
 
 /// Creates the devices and stores their messages. The store must have no devices, and its node must be stopped.
 pub(super) async fn fill(folder: &Path, traffic: Traffic) -> anyhow::Result<Sizes> {
-    let storage: Arc<dyn Storage> = Arc::new(RocksStorage::open(Settings::new(folder.to_owned()))?);
+    let id = storage::needed_key(folder)?.unwrap_or_default();
+    let keys = vec![MasterKey { id, bytes: crate::nodes::ENCRYPTION_KEY }];
+    let settings = Settings { keys, ..Settings::new(folder.to_owned()) };
+    let storage: Arc<dyn Storage> = Arc::new(RocksStorage::open(settings)?);
     let shards = ShardCount::new(traffic.shards).context("there are no shards")?;
     let (mut cleared, mut positions) = (Vec::new(), Vec::new());
     for shard in shards.shards() {

@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::figures::System;
-use super::hub::{DEVICES, SHARDS, groups};
+use super::hub::{DEVICES, SHARDS};
+use crate::nodes::status::groups;
 use super::sealing::counter;
 use super::{Options, Row, Sitting, input};
 use crate::fleet::Fleet;

@@ -65,7 +65,8 @@ impl Connection {
     async fn open(engine: &Engine, open: Open, outputs: Outputs) -> io::Result<Self> {
         let saved = SessionState::decode(open.state)?;
         let status = TransactionStatus::try_from(open.transaction as u8)?;
-        let mut client = Client::new(engine.session(&open.user), Socket::new(outputs), status);
+        let session = engine.session(&open.user, open.may_audit);
+        let mut client = Client::new(session, Socket::new(outputs), status);
         for (name, message) in saved.statements.clone() {
             client.store.statements.insert(name, Statement { message, prepared: None });
         }

@@ -1,5 +1,6 @@
 //! The tables, as DataFusion reads them: one partition for each shard, which reads only the rows that can match.
 
+mod audit;
 mod batch;
 mod bounds;
 mod columnar;
@@ -43,7 +44,7 @@ use self::scan::{Page, Scan};
 use crate::store::Store;
 use crate::values::Type;
 
-const TABLES: [(&str, Content); 9] = [
+const TABLES: [(&str, Content); 10] = [
     ("devices", Content::Fleet(Fleet::Devices)),
     ("modules", Content::Fleet(Fleet::Modules)),
     ("messages", Content::Items(Items::Messages)),
@@ -53,24 +54,32 @@ const TABLES: [(&str, Content); 9] = [
     ("readings_hourly", Content::Summary(Summary::Hours)),
     ("latest", Content::Summary(Summary::Latest)),
     ("alarms", Content::Summary(Summary::Alarms)),
+    ("audit", Content::Audit),
 ];
 
 /// A table with the types of its columns, which Arrow's types do not determine.
 pub(crate) type Source = (Arc<dyn TableProvider>, Vec<Type>);
-/// All tables with their names.
-pub(crate) type Tables = [(&'static str, Source); TABLES.len()];
+/// Tables with their names.
+pub(crate) type Tables = [(&'static str, Source)];
 
-pub(crate) fn all(store: &Store, quota: &CpuQuota) -> Tables {
-    TABLES.map(|(name, content)| {
+/// All tables. The last one is `audit`.
+pub(crate) fn all(store: &Store, quota: &CpuQuota) -> Box<Tables> {
+    Box::new(TABLES.map(|(name, content)| {
         let (schema, types) = match content {
             Content::Fleet(fleet) => describe(&fleet.columns()),
             Content::Items(items) => describe(items.columns()),
             Content::Summary(summary) => describe(summaries::columns(summary)),
+            Content::Audit => describe(&audit::COLUMNS),
         };
         let (store, quota) = (store.clone(), quota.clone());
         let table = Table { store, quota, content, schema, numbers: None };
         (name, (Arc::new(table) as Arc<dyn TableProvider>, types))
-    })
+    }))
+}
+
+/// The tables of [`all`] that a session has.
+pub(crate) fn visible(all: &Tables, may_audit: bool) -> &Tables {
+    if may_audit { all } else { &all[..all.len() - 1] }
 }
 
 /// Whether an optimized plan reads tables, and of each only one device.
@@ -95,6 +104,7 @@ enum Content {
     Fleet(Fleet),
     Items(Items),
     Summary(Summary),
+    Audit,
 }
 
 #[derive(Debug, Clone)]
@@ -173,6 +183,9 @@ impl Table {
                     schema,
                     numbered,
                 })
+            }
+            Content::Audit => {
+                Arc::new(audit::Part::new(store, shard, picked(&audit::COLUMNS, wanted), bounds))
             }
             Content::Summary(summary) => {
                 let columns = picked(summaries::columns(summary), wanted);

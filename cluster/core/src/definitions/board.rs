@@ -1,21 +1,37 @@
-//! Boards: pages of the console that people put together, with charts and figures on a grid of twelve columns.
+//! Boards: pages of the console that people put together, with tiles on a grid of twelve columns.
 //!
 //! ```json
 //! {"title": "The cold store stays below 7 °C.",
-//!  "tiles": [{"device": "cold-room-3", "reading": "temperature", "show": "chart", "width": 8, "label": "Fish"}]}
+//!  "tiles": [{"device": "cold-room-3", "reading": "temperature", "show": "chart", "width": 8, "label": "Fish"},
+//!            {"show": "table", "devices": "tags.area = 'Cold store'", "readings": ["temperature"]}]}
 //! ```
+//!
+//! A board with `deviceType` serves all devices of that type. Its tiles may leave out `device`, and then show the one that the
+//! viewer has chosen. `docs/guides/boards.md` lists the members of each tile.
+
+use std::collections::BTreeSet;
 
 use super::{Define, Existing, Kind, Members, check_room, violation};
+use crate::alarm::Severity;
 use crate::document::{Object, Value, Violation};
 use crate::ids::{DeviceId, ModuleId};
-use crate::meta::MetaRefusal;
+use crate::meta::{MetaRefusal, is_legal_name};
+use crate::query::fleet::Attribute;
+use crate::query::{Expression, Path, number_of};
 
 /// Back ends may make them, and must not use up the room of other definitions.
 const BOARDS_MAX: usize = 200;
 
-/// One live stream can follow the devices of this many tiles.
 const TILES_MAX: usize = 48;
+/// One live stream can follow this many devices and modules.
+const NAMED_DEVICES_MAX: usize = 64;
+/// The lines of a chart, and the columns of a table.
+const TILE_READINGS_MAX: usize = 8;
+/// The values on one drawing.
+const POINTS_MAX: usize = 64;
 const COLUMNS: u32 = 12;
+/// The height of a tile. A row has about 110 pixels.
+const TILE_ROWS_MAX: u32 = 8;
 
 /// A valid board. Only the console uses its content, and reads it from the document.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,52 +45,245 @@ impl Define for Board {
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         members.text("title")?;
+        let has_type = definition_name(&mut members, "deviceType")?.is_some();
         let Some(Value::Array(tiles)) = members.take("tiles") else {
             return Err(violation("tiles", "give an array, which may be empty"));
         };
         if tiles.len() > TILES_MAX {
             return Err(violation("tiles", format!("use at most {TILES_MAX}, or a second board")));
         }
-        for (place, tile) in tiles.iter().enumerate() {
-            let here = format!("tiles[{place}]");
-            let Value::Object(tile) = tile else { return Err(violation(&here, "use an object")) };
-            check_tile(tile)
-                .map_err(|wrong| violation(&format!("{here}.{}", wrong.path), wrong.problem))?;
-        }
+        let mut checker = Checker { has_type, named: BTreeSet::new() };
+        each("tiles", tiles, |tile| checker.tile(tile))?;
         members.end()?;
         Ok(Self)
     }
 }
 
-fn check_tile(tile: &Object) -> Result<(), Violation> {
-    let mut members = Members::of(tile);
-    let device = members.text("device")?.ok_or_else(|| violation("device", "give its id"))?;
-    device.parse::<DeviceId>().map_err(|wrong| violation("device", wrong.to_string()))?;
-    if let Some(module) = members.text("module")? {
-        module.parse::<ModuleId>().map_err(|wrong| violation("module", wrong.to_string()))?;
+/// Checks the tiles of one board.
+struct Checker<'a> {
+    has_type: bool,
+    /// The devices and modules that the tiles name. A device of `None` is the chosen one.
+    named: BTreeSet<(Option<&'a str>, Option<&'a str>)>,
+}
+
+impl<'a> Checker<'a> {
+    fn tile(&mut self, tile: &mut Members<'a>) -> Result<(), Violation> {
+        match tile.text("show")?.unwrap_or("chart") {
+            "chart" => self.chart(tile)?,
+            "figure" => self.source(tile)?,
+            "fleet" => check_condition(tile).and_then(|()| check_reading(tile))?,
+            "table" => check_table(tile)?,
+            "alarms" => check_alarms(tile)?,
+            "switch" => self.switch(tile)?,
+            "setpoint" => self.setpoint(tile)?,
+            "drawing" => self.drawing(tile)?,
+            "map" => check_map(tile)?,
+            _ => {
+                let all = "chart, figure, fleet, table, alarms, switch, setpoint, drawing or map";
+                return Err(violation("show", format!("use {all}")));
+            }
+        }
+        tile.text("label")?;
+        tile.number("width", COLUMNS, 1..=COLUMNS)?;
+        tile.number("height", 2, 1..=TILE_ROWS_MAX)?;
+        Ok(())
     }
+
+    fn sender(&mut self, members: &mut Members<'a>) -> Result<(), Violation> {
+        let (device, module) = (members.text("device")?, members.text("module")?);
+        if let Some(device) = device {
+            device.parse::<DeviceId>().map_err(|wrong| violation("device", wrong.to_string()))?;
+        } else if !self.has_type {
+            return Err(violation("device", "give its id, or give the board a deviceType"));
+        }
+        if let Some(module) = module {
+            module.parse::<ModuleId>().map_err(|wrong| violation("module", wrong.to_string()))?;
+        }
+        self.named.insert((device, module));
+        if self.named.len() > NAMED_DEVICES_MAX {
+            let problem = format!("a board names at most {NAMED_DEVICES_MAX} devices: use a table");
+            return Err(violation("device", problem));
+        }
+        Ok(())
+    }
+
+    /// One reading of one device.
+    fn source(&mut self, members: &mut Members<'a>) -> Result<(), Violation> {
+        self.sender(members)?;
+        check_reading(members)
+    }
+
+    /// The tile itself names the first line, and `lines` the further ones.
+    fn chart(&mut self, tile: &mut Members<'a>) -> Result<(), Violation> {
+        self.source(tile)?;
+        let lines = tile.list("lines")?;
+        if lines.len() >= TILE_READINGS_MAX {
+            let problem = format!("a chart has at most {TILE_READINGS_MAX} readings in all");
+            return Err(violation("lines", problem));
+        }
+        each("lines", lines, |line| self.source(line))
+    }
+
+    /// A desired property, and the reported one that answers it.
+    fn control(&mut self, tile: &mut Members<'a>) -> Result<(), Violation> {
+        self.sender(tile)?;
+        let desired = tile.text("property")?;
+        let reported = tile.text("reported")?;
+        // The keys of a twin have no dots, and those that begin with $ are the hub's.
+        let is_legal = |key: &str| !key.is_empty() && !key.starts_with('$');
+        for (key, path) in [("property", desired.or(Some(""))), ("reported", reported)] {
+            if path.is_some_and(|path| !path.split('.').all(is_legal)) {
+                return Err(violation(key, "give the name of a property, such as fan.speed"));
+            }
+        }
+        Ok(())
+    }
+
+    fn switch(&mut self, tile: &mut Members<'a>) -> Result<(), Violation> {
+        self.control(tile)?;
+        let mut state = |key, otherwise| match tile.take(key) {
+            None => Ok(Value::Bool(otherwise)),
+            Some(Value::Null | Value::Array(_) | Value::Object(_)) => {
+                Err(violation(key, "use a boolean, a number or a string"))
+            }
+            Some(value) => Ok(value.clone()),
+        };
+        if state("on", true)? == state("off", false)? {
+            return Err(violation("off", "use another value than for on"));
+        }
+        Ok(())
+    }
+
+    fn setpoint(&mut self, tile: &mut Members<'a>) -> Result<(), Violation> {
+        self.control(tile)?;
+        tile.text("unit")?;
+        if decimal(tile, "min")?.zip(decimal(tile, "max")?).is_some_and(|(min, max)| min >= max) {
+            return Err(violation("max", "use a number above min"));
+        }
+        if decimal(tile, "step")?.is_some_and(|step| step <= 0.0) {
+            return Err(violation("step", "use a number above 0"));
+        }
+        Ok(())
+    }
+
+    fn drawing(&mut self, tile: &mut Members<'a>) -> Result<(), Violation> {
+        if definition_name(tile, "drawing")?.is_none() {
+            return Err(violation("drawing", "give the name of an uploaded drawing"));
+        }
+        let points = tile.list("points")?;
+        if points.len() > POINTS_MAX {
+            return Err(violation("points", format!("use at most {POINTS_MAX}")));
+        }
+        each("points", points, |point| {
+            self.source(point)?;
+            point.text("label")?;
+            for key in ["x", "y"] {
+                if !decimal(point, key)?.is_some_and(|percent| (0.0..=100.0).contains(&percent)) {
+                    return Err(violation(key, "give a percentage of the drawing, from 0 to 100"));
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Checks each object of a list. An error names the object's place.
+fn each<'a>(
+    key: &str,
+    items: &'a [Value],
+    mut check: impl FnMut(&mut Members<'a>) -> Result<(), Violation>,
+) -> Result<(), Violation> {
+    for (place, item) in items.iter().enumerate() {
+        let here = format!("{key}[{place}]");
+        let Value::Object(item) = item else { return Err(violation(&here, "use an object")) };
+        let mut members = Members::of(item);
+        check(&mut members).and_then(|()| members.end()).map_err(|wrong| wrong.under(&here))?;
+    }
+    Ok(())
+}
+
+fn check_reading(members: &mut Members<'_>) -> Result<(), Violation> {
     if members.text("reading")?.is_none_or(str::is_empty) {
         return Err(violation("reading", "give its name, such as temperature"));
     }
-    if !matches!(members.text("show")?, None | Some("chart" | "figure")) {
-        return Err(violation("show", "use chart or figure"));
+    Ok(())
+}
+
+fn check_condition(tile: &mut Members<'_>) -> Result<(), Violation> {
+    let condition = Expression::<Attribute>::condition(tile.text("devices")?.unwrap_or_default());
+    condition.map(drop).map_err(|wrong| violation("devices", wrong.to_string()))
+}
+
+fn check_path(key: &str, name: &str) -> Result<(), Violation> {
+    Path::parse(name).map(drop).map_err(|wrong| violation(key, wrong.to_string()))
+}
+
+fn check_table(tile: &mut Members<'_>) -> Result<(), Violation> {
+    check_condition(tile)?;
+    let names = tile.texts("readings")?;
+    if !(1..=TILE_READINGS_MAX).contains(&names.len()) {
+        return Err(violation("readings", format!("give 1 to {TILE_READINGS_MAX} names")));
     }
-    members.text("label")?;
-    members.number("width", COLUMNS, 1..=COLUMNS)?;
-    members.end()
+    names.iter().try_for_each(|name| check_path("readings", name))
+}
+
+fn check_alarms(tile: &mut Members<'_>) -> Result<(), Violation> {
+    check_condition(tile)?;
+    if tile.text("severity")?.is_some_and(|name| Severity::from_name(name).is_none()) {
+        let names = Severity::ALL.map(Severity::name).join(", ");
+        return Err(violation("severity", format!("use one of {names}")));
+    }
+    Ok(())
+}
+
+fn check_map(tile: &mut Members<'_>) -> Result<(), Violation> {
+    check_condition(tile)?;
+    for key in ["latitude", "longitude"] {
+        tile.text(key)?.map_or(Ok(()), |name| check_path(key, name))?;
+    }
+    tile.flag("tracks", false).map(drop)
+}
+
+fn definition_name<'a>(members: &mut Members<'a>, key: &str) -> Result<Option<&'a str>, Violation> {
+    let name = members.text(key)?;
+    if name.is_some_and(|name| !is_legal_name(name)) {
+        return Err(violation(key, "use a name of 1 to 64 letters, digits, -, . and _"));
+    }
+    Ok(name)
+}
+
+fn decimal(members: &mut Members<'_>, key: &str) -> Result<Option<f64>, Violation> {
+    let number = |value| number_of(value).ok_or_else(|| violation(key, "use a number"));
+    members.take(key).map(number).transpose()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::definitions::additions;
     use crate::testing::object;
 
     const TILE: &str = "{device:pump,module:ai,reading:flow,show:figure,width:3,label:Flow}";
+    /// Tiles that builds before the control room do not know.
+    const LATER: [&str; 9] = [
+        "{device:pump,reading:flow,height:3}",
+        "{device:pump,reading:flow,lines:[{device:fan,reading:speed}]}",
+        "{show:fleet,reading:flow}",
+        "{show:table,devices:*,readings:[flow,cells.voltage]}",
+        "{show:alarms,severity:high}",
+        "{show:switch,device:pump,property:motor.mode,on:run,off:stop}",
+        "{show:setpoint,device:pump,property:flow,reported:target,min:0,max:9.5,step:0.5}",
+        "{show:drawing,drawing:plant,points:[{device:pump,reading:flow,x:0,y:99.5}]}",
+        "{show:map,latitude:gps.lat,longitude:gps.lon,tracks:true}",
+    ];
+
+    fn board(tiles: &[&str]) -> Object {
+        let tiles = tiles.iter().map(|tile| Value::Object(object(tile))).collect();
+        Object::from([("tiles".to_owned(), Value::Array(tiles))])
+    }
 
     fn read(tiles: &[&str]) -> Result<Board, String> {
-        let tiles = tiles.iter().map(|tile| Value::Object(object(tile))).collect();
-        let board = Object::from([("tiles".to_owned(), Value::Array(tiles))]);
-        Board::read(&board).map_err(|wrong| wrong.path)
+        Board::read(&board(tiles)).map_err(|wrong| wrong.path)
     }
 
     #[test]
@@ -86,9 +295,45 @@ mod tests {
             ("{device:pump}", "reading"),
             ("{device:pump,reading:flow,show:pie}", "show"),
             ("{device:pump,reading:flow,width:13}", "width"),
+            ("{device:pump,reading:flow,height:9}", "height"),
             ("{device:pump,reading:flow,colour:red}", "colour"),
+            ("{device:pump,reading:flow,lines:[{device:fan}]}", "lines[0].reading"),
+            ("{show:fleet,reading:flow,devices:site}", "devices"),
+            ("{show:table,readings:[]}", "readings"),
+            ("{show:alarms,severity:dire}", "severity"),
+            ("{show:switch,device:pump}", "property"),
+            ("{show:switch,device:pump,property:run,reported:$version}", "reported"),
+            ("{show:switch,device:pump,property:run,off:true}", "off"),
+            ("{show:setpoint,device:pump,property:flow,min:2,max:1}", "max"),
+            ("{show:setpoint,device:pump,property:flow,step:0}", "step"),
+            ("{show:drawing,drawing:a,points:[{device:b,reading:c,x:101,y:0}]}", "points[0].x"),
         ] {
             assert_eq!(read(&[TILE, tile]), Err(format!("tiles[1].{member}")));
         }
+    }
+
+    #[test]
+    fn only_the_tiles_of_the_control_room_need_its_feature_level() {
+        let level = |tile| additions::level(additions::ALL, Kind::Board, Some(&board(&[tile])));
+        assert_eq!(level(TILE).get(), 1);
+        for tile in LATER {
+            assert_eq!((read(&[tile]), level(tile)), (Ok(Board), crate::access::LEVEL), "{tile}");
+        }
+    }
+
+    #[test]
+    fn the_tiles_of_a_board_for_a_type_need_no_device() {
+        let document =
+            object("{deviceType:pump,tiles:[{reading:flow},{show:switch,property:run}]}");
+        assert_eq!(Board::read(&document), Ok(Board));
+    }
+
+    #[test]
+    fn a_board_names_no_more_devices_than_one_stream_follows() {
+        let chart = |n| format!("{{device:a{n},reading:t,lines:[{{device:b{n},reading:t}}]}}");
+        let charts: Vec<_> = (0..=NAMED_DEVICES_MAX / 2).map(chart).collect();
+        let charts: Vec<_> = charts.iter().map(String::as_str).collect();
+        assert_eq!(read(&charts[1..]), Ok(Board));
+        assert_eq!(read(&charts), Err("tiles[32].device".to_owned()));
     }
 }

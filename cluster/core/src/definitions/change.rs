@@ -128,8 +128,8 @@ fn check_condition(change: &Change, current: Option<Etag>) -> Result<(), MetaRef
 }
 
 pub(super) fn checked(kind: Kind, document: &Object) -> Result<Content, Violation> {
-    if kind == Kind::Codec {
-        // It has limits of its own, and its examples have any keys.
+    if matches!(kind, Kind::Codec | Kind::Drawing) {
+        // They have limits of their own, and the examples of a codec have any keys.
         return Content::read(kind, document.clone());
     }
     if kind == Kind::DeviceType {

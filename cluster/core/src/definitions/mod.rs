@@ -13,7 +13,9 @@ mod campaign;
 mod change;
 mod codec;
 mod configuration;
+mod contact;
 mod device_type;
+mod drawing;
 mod enrichment;
 mod enrollment;
 mod firmware;
@@ -22,9 +24,11 @@ mod group;
 mod guard;
 mod halt;
 mod health;
+mod identity_provider;
 mod issuer;
 mod job;
 mod mqtt_user;
+mod notification;
 mod policy;
 mod receiver;
 mod revocations;
@@ -32,9 +36,13 @@ mod route;
 mod rule;
 mod saved_query;
 mod schedule;
+mod scope;
+pub mod secrets;
+mod session;
 mod signing_key;
 mod text;
 mod transfer;
+mod user;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -49,7 +57,9 @@ pub use campaign::{Campaign, OnHarm, PhaseSize, Plan};
 pub use change::{Change, Unreadable, admit, admit_and_apply, apply};
 pub use codec::Codec;
 pub use configuration::{CONFIGURATIONS_MAX, Configuration, Ranking};
+pub use contact::{Channel, Contact, PASSWORD_IN_URL};
 pub use device_type::{DeviceType, ReadingType};
+pub use drawing::{DRAWING_BYTES_MAX, Drawing};
 pub use enrichment::{ENRICHMENTS_MAX, Enrichment};
 pub use enrollment::{Enrollment, EnrollmentGroup, GROUPS_MAX, Terms};
 pub use firmware::{Delta, Firmware, Manifest, Signature};
@@ -57,9 +67,11 @@ pub use group::GroupBy;
 pub use guard::{Guard, KindVersion};
 pub use halt::Halt;
 pub use health::{Delivery, Health};
+pub use identity_provider::IdentityProvider;
 pub use issuer::Issuer;
 pub use job::{Action, Job, JobCall, JobEnd, JobStatus};
 pub use mqtt_user::{Access, Fleet, MQTT_USERS_MAX, MqttUser, Role, TopicGrants};
+pub use notification::Notification;
 pub use policy::{OWNER, POLICIES_MAX, Policy};
 pub use receiver::{BUILT_IN_URL, Receiver};
 pub use revocations::Revocations;
@@ -68,8 +80,11 @@ pub(crate) use rule::PART_BYTES;
 pub use rule::{ACTIONS_BYTES_MAX, RULES_MAX, Rule, STATES_MAX, Share};
 pub use saved_query::SavedQuery;
 pub use schedule::{Schedule, Zones};
+pub use scope::Scope;
+pub use session::Session;
 pub use signing_key::{SIGNING_KEYS_MAX, SigningKey};
 pub use transfer::{Transfer, TransferStatus};
+pub use user::{Rights, User, UserRole};
 
 use self::guard::Existing;
 use minicbor::{Decode, Decoder, Encode, Encoder};
@@ -82,7 +97,7 @@ use crate::meta::{MetaRefusal, is_legal_name};
 
 /// How many definitions a cluster may have, of all kinds together. All of them are in the memory of each node.
 pub const DEFINITIONS_MAX: usize = 100_000;
-/// The largest definition other than a codec, keys and values together.
+/// The largest definition other than a codec or a drawing, keys and values together.
 pub const DEFINITION_BYTES_MAX: usize = 64 * 1024;
 /// Condition of a create that must not replace an existing definition.
 pub const ABSENT: Condition = Condition::Match(Etag::new(0));
@@ -190,6 +205,11 @@ kinds! {
     DeviceType = "device-type",
     Codec = "codec",
     MqttUser = "mqtt-user",
+    Drawing = "drawing",
+    User = "user",
+    IdentityProvider = "identity-provider",
+    Session = "session",
+    Notification = "notification",
 }
 
 impl Kind {

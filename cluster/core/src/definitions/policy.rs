@@ -1,12 +1,12 @@
 //! Shared access policies: either key of a policy signs tokens that carry its permissions.
 //!
 //! ```json
-//! {"permissions": ["service-read"], "primaryKey": "…", "secondaryKey": "…"}
+//! {"permissions": ["service-read"], "scope": "tags.site = 'north'", "primaryKey": "…", "secondaryKey": "…"}
 //! ```
 
 use std::collections::BTreeSet;
 
-use super::{Define, Existing, Kind, Members, text, violation};
+use super::{Define, Existing, Kind, Members, Scope, text, violation};
 use crate::access::Permission;
 use crate::device::Key;
 use crate::document::{Object, Value, Violation};
@@ -22,6 +22,8 @@ pub struct Policy {
     pub primary: Key,
     pub secondary: Key,
     pub permissions: BTreeSet<Permission>,
+    /// `None`: the whole fleet.
+    pub scope: Option<Scope>,
 }
 
 impl Policy {
@@ -32,11 +34,13 @@ impl Policy {
     pub fn document(&self) -> Object {
         let permissions =
             self.permissions.iter().map(|permission| Value::Text(permission.name().to_owned()));
-        Object::from([
+        let mut document = Object::from([
             ("permissions".to_owned(), Value::Array(permissions.collect())),
             ("primaryKey".to_owned(), Value::Text(text::from_bytes(self.primary.as_bytes()))),
             ("secondaryKey".to_owned(), Value::Text(text::from_bytes(self.secondary.as_bytes()))),
-        ])
+        ]);
+        document.extend(self.scope.as_ref().map(Scope::member));
+        document
     }
 }
 
@@ -50,8 +54,10 @@ impl Define for Policy {
         };
         let permission = |value: &Value| Permission::from_name(value.as_text()?);
         let permissions = permissions.iter().map(permission).collect::<Option<BTreeSet<_>>>();
+        let permissions = permissions.filter(|some| !some.is_empty()).ok_or_else(problem)?;
         let policy = Self {
-            permissions: permissions.filter(|some| !some.is_empty()).ok_or_else(problem)?,
+            scope: Scope::take(&mut members, &permissions)?,
+            permissions,
             primary: text::key(&mut members, "primaryKey")?,
             secondary: text::key(&mut members, "secondaryKey")?,
         };
@@ -95,7 +101,7 @@ mod tests {
 
     fn put(all: &mut All, name: &str, permission: Permission) -> Result<(), MetaRefusal> {
         let permissions = BTreeSet::from([permission]);
-        let policy = Policy { primary: key(1), secondary: key(2), permissions };
+        let policy = Policy { primary: key(1), secondary: key(2), permissions, scope: None };
         change(all, name, Some(policy.document()))
     }
 
@@ -112,8 +118,17 @@ mod tests {
     #[test]
     fn a_policy_is_read_back_as_it_was_written() {
         let permissions = Permission::ALL.into_iter().collect();
-        let policy = Policy { primary: key(1), secondary: key(2), permissions };
-        assert_eq!(Policy::read(&policy.document()), Ok(policy));
+        let policy = Policy { primary: key(1), secondary: key(2), permissions, scope: None };
+        assert_eq!(Policy::read(&policy.document()), Ok(policy.clone()));
+        let scope = Scope::parse("tags.site = 'north'").ok();
+        let mut scoped = Policy { scope, ..policy };
+        let refused = Policy::read(&scoped.document()).expect_err("an administrator has no scope");
+        assert!(refused.problem.ends_with("not both"), "{}", refused.problem);
+        scoped.permissions.remove(&Permission::ClusterAdmin);
+        let refused = Policy::read(&scoped.document()).expect_err("nor has a gateway");
+        assert!(refused.problem.starts_with("device-connect"), "{}", refused.problem);
+        scoped.permissions.remove(&Permission::DeviceConnect);
+        assert_eq!(Policy::read(&scoped.document()), Ok(scoped));
     }
 
     #[test]

@@ -19,12 +19,14 @@ pub enum Receiver {
     Mqtt,
     /// Apache Kafka, or what speaks its protocol, such as Azure Event Hubs.
     Kafka,
+    /// A mail server. Only contacts use one.
+    Mail,
     /// The hub's own Event Hubs endpoint. It has no sink: its consumers fetch the messages.
     BuiltIn,
 }
 
 /// `file:` names a folder of the node that leads the shard.
-const SCHEMES: [(&str, Receiver); 16] = [
+const SCHEMES: [(&str, Receiver); 19] = [
     ("https", Receiver::Webhook),
     ("http", Receiver::Webhook),
     ("s3", Receiver::Files),
@@ -40,6 +42,9 @@ const SCHEMES: [(&str, Receiver); 16] = [
     ("mqtt", Receiver::Mqtt),
     ("kafka+ssl", Receiver::Kafka),
     ("kafka", Receiver::Kafka),
+    ("smtp", Receiver::Mail),
+    ("smtps", Receiver::Mail),
+    ("smtp+plain", Receiver::Mail),
     ("builtin", Receiver::BuiltIn),
 ];
 

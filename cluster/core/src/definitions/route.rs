@@ -8,9 +8,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::{BUILT_IN_URL, Define, Enrichment, Members, Receiver, violation};
+use super::{
+    BUILT_IN_URL, Contact, Define, Enrichment, Existing, Members, Notification, Receiver, violation,
+};
 use crate::document::{Object, Value, Violation};
 use crate::message::Source;
+use crate::meta::MetaRefusal;
 use crate::named::named;
 use crate::query::routing::Condition;
 
@@ -31,7 +34,7 @@ pub struct Route {
     pub password: Option<Password>,
     /// How events are written into files.
     pub format: Format,
-    /// How many seconds of events go into one file, at most. 1 to 3600.
+    /// How many seconds of events go into one file, or into one digest of a contact, at most. 1 to 3600.
     pub every_s: u32,
     pub start: Start,
     /// How long a web address may take to answer, in seconds. 1 to 300.
@@ -50,6 +53,8 @@ pub struct Route {
     /// It sends the bytes that the device sent, even if its type has decoded them.
     pub is_raw: bool,
     pub is_enabled: bool,
+    /// `Some`: it sends messages for people, about the alarms that notifications choose.
+    pub contact: Option<Box<Contact>>,
 }
 
 /// A password. Its `Debug` output hides it.
@@ -101,8 +106,11 @@ impl Format {
 }
 
 fn source(name: &str) -> Result<Source, Violation> {
-    let names = || Source::ALL.map(Source::name).join(", ");
-    Source::from_name(name).ok_or_else(|| violation("source", format!("use one of {}", names())))
+    let all = || Source::ALL.into_iter().chain([Source::Audit]);
+    all().find(|source| source.name() == name).ok_or_else(|| {
+        let names: Vec<_> = all().map(Source::name).collect();
+        violation("source", format!("use one of {}", names.join(", ")))
+    })
 }
 
 impl Define for Route {
@@ -116,6 +124,7 @@ impl Define for Route {
         let receiver = Receiver::check(url)?;
         // Files take large batches, and an archive may begin with years of events.
         let catch_up = if receiver == Receiver::Files { CATCH_UP_MAX } else { CATCH_UP };
+        let contact = members.object("contact")?.map(Contact::read).transpose();
         let route = Self {
             source,
             condition: members.text("condition")?.map(condition).transpose()?,
@@ -134,8 +143,10 @@ impl Define for Route {
             is_fallback: members.flag("fallback", false)?,
             is_raw: members.flag("raw", false)?,
             is_enabled: members.flag("enabled", true)?,
+            contact: contact.map_err(|wrong| wrong.under("contact"))?.map(Box::new),
         };
         members.end()?;
+        Contact::check(&route)?;
         if !receiver.uses_http() && !route.headers.is_empty() {
             let problem =
                 "only web addresses get headers: use enrich to add properties to messages";
@@ -143,6 +154,11 @@ impl Define for Route {
         }
         if route.is_raw && receiver == Receiver::BuiltIn {
             return Err(violation("raw", "the built-in endpoint has the decoded bodies"));
+        }
+        if source == Source::Audit && receiver == Receiver::BuiltIn {
+            let problem =
+                "every back end can read the built-in endpoint: send the audit log elsewhere";
+            return Err(violation("url", problem));
         }
         let takes_the_rest = source == Source::Telemetry && route.condition.is_none();
         if route.is_fallback && !(receiver == Receiver::BuiltIn && takes_the_rest) {
@@ -152,6 +168,14 @@ impl Define for Route {
             return Err(violation("fallback", problem));
         }
         Ok(route)
+    }
+
+    fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        if self.contact.is_some() { Ok(()) } else { Notification::release_contact(name, all) }
+    }
+
+    fn dismiss(name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        Notification::release_contact(name, all)
     }
 }
 

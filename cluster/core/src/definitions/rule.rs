@@ -251,7 +251,8 @@ impl Rule {
             | Source::Uploads
             | Source::Firmware
             | Source::Imports
-            | Source::Publications => false,
+            | Source::Publications
+            | Source::Audit => false,
         }
     }
 
@@ -331,7 +332,7 @@ fn source(name: &str) -> Result<Source, Violation> {
     allowed.into_iter().find(|source| source.name() == name).ok_or_else(problem)
 }
 
-fn severity(key: &str, name: &str) -> Result<Severity, Violation> {
+pub(super) fn severity(key: &str, name: &str) -> Result<Severity, Violation> {
     let names = || Severity::ALL.map(Severity::name).join(", ");
     Severity::from_name(name).ok_or_else(|| violation(key, format!("use one of {}", names())))
 }

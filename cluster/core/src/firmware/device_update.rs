@@ -8,7 +8,7 @@ use crate::documents::{members, text};
 use crate::json;
 use crate::twin::Section;
 
-const COMPONENT: &str = "deviceUpdate";
+pub(super) const COMPONENT: &str = "deviceUpdate";
 /// Values of `workflow.action`.
 const INSTALL: i64 = 3;
 const CANCEL: i64 = 255;

@@ -30,7 +30,10 @@ named! {
         /// Allows reading what a dashboard shows: telemetry, twins, presence, results of commands. Allows no changes, and hides keys.
         /// Azure IoT Hub has no such permission.
         ServiceRead = "service-read",
-        /// Includes `ServiceRead`.
+        /// Allows handling alarms, sending commands, calling methods and patching desired properties. Includes `ServiceRead`.
+        /// Azure IoT Hub has no such permission, so its REST and AMQP APIs treat it as `ServiceRead`.
+        ServiceOperate = "service-operate",
+        /// Includes `ServiceOperate`.
         ServiceConnect = "service-connect",
         DeviceConnect = "device-connect",
         /// Members, placement, policies with their keys.
@@ -43,12 +46,13 @@ impl Permission {
     pub fn implies(self, needed: Self) -> bool {
         let includes = match self {
             Self::RegistryWrite => Some(Self::RegistryRead),
-            Self::ServiceConnect => Some(Self::ServiceRead),
+            Self::ServiceConnect => Some(Self::ServiceOperate),
+            Self::ServiceOperate => Some(Self::ServiceRead),
             Self::RegistryRead | Self::ServiceRead | Self::DeviceConnect | Self::ClusterAdmin => {
                 None
             }
         };
-        self == needed || includes == Some(needed)
+        self == needed || includes.is_some_and(|included| included.implies(needed))
     }
 }
 
@@ -66,6 +70,8 @@ mod tests {
         let included = [
             (Permission::RegistryWrite, Permission::RegistryRead),
             (Permission::ServiceConnect, Permission::ServiceRead),
+            (Permission::ServiceConnect, Permission::ServiceOperate),
+            (Permission::ServiceOperate, Permission::ServiceRead),
         ];
         for granted in Permission::ALL {
             for needed in Permission::ALL {

@@ -5,8 +5,9 @@
 
 use minicbor::{Decode, Encode};
 
+use crate::audit::Audited;
 use crate::definitions;
-use crate::ids::LogTime;
+use crate::ids::{Etag, LogTime};
 use crate::level::{self, FeatureLevel, LevelChange};
 use crate::membership::{self, MembershipChange};
 use crate::meta::{Meta, MetaRefusal, NAME_CHARACTERS_MAX};
@@ -48,6 +49,14 @@ pub enum MetaChange {
     /// Puts a definition of a backup. It was admitted once, so it is not checked against the others again.
     #[n(7)]
     RestoreDefinition(#[n(0)] definitions::Change),
+    /// Removes the records with these indexes, both included, from the outbox of the audit log. The first shard has them.
+    #[n(8)]
+    ForgetAudit {
+        #[n(0)]
+        first: Etag,
+        #[n(1)]
+        last: Etag,
+    },
 }
 
 impl MetaChange {
@@ -66,6 +75,7 @@ impl MetaChange {
             | Self::Level(_)
             | Self::EndRestore => FeatureLevel::FIRST,
             Self::Define(change, _) | Self::RestoreDefinition(change) => change.level(),
+            Self::ForgetAudit { .. } => crate::access::LEVEL,
         }
     }
 }
@@ -85,6 +95,9 @@ pub struct MetaEntry {
     pub at: LogTime,
     #[n(1)]
     pub change: MetaChange,
+    /// If the change is accepted, this goes to the outbox of the audit log.
+    #[n(2)]
+    pub audit: Option<Box<Audited>>,
 }
 
 /// Applies one change. The result is the new version; a refusal changes nothing.
@@ -114,7 +127,8 @@ impl Meta {
             // `Initialize` is handled by the other `apply`. `Define` changes definitions, which have records of their own.
             MetaChange::Initialize(..)
             | MetaChange::Define(..)
-            | MetaChange::RestoreDefinition(_) => Ok(()),
+            | MetaChange::RestoreDefinition(_)
+            | MetaChange::ForgetAudit { .. } => Ok(()),
             MetaChange::Place { expected_version, placement } => {
                 self.place(*expected_version, placement)
             }

@@ -320,7 +320,7 @@ refusals! {
             => Precondition, "NO_SUCH_SPLIT",
             "no group can be split at shard {shard}: name a shard of the cluster that is not the first of its group";
         GroupChanges { shard: ShardId }
-            => Conflict, "GROUP_CHANGES",
+            => Unavailable, "GROUP_CHANGES",
             "the group of shard {shard} is being moved, split or restored: try again when that has ended";
         TooManyGroups { limit: usize }
             => Exhausted, "TOO_MANY_GROUPS",

@@ -23,6 +23,9 @@ refusals! {
         LastAdministrator { name: String }
             => Precondition, "LAST_ADMINISTRATOR",
             "policy {name} is the last one that may administer the cluster: create another one first";
+        LastAdministratorUser { name: String }
+            => Precondition, "LAST_ADMINISTRATOR",
+            "{name} is the last administrator: make another user an administrator first";
         AuthorityAlreadyExists { name: String }
             => AlreadyExists, "AUTHORITY_ALREADY_EXISTS",
             "the certificate is registered already, as that of the authority {name}";

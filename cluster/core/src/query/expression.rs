@@ -215,8 +215,8 @@ impl<N> Expression<N> {
     }
 
     /// Whether `is_wanted` returns true for the expression, or for one within it.
-    pub(super) fn any(&self, is_wanted: &dyn Fn(&Self) -> bool) -> bool {
-        let any = |parts: &[Self]| parts.iter().any(|part| part.any(is_wanted));
+    pub(super) fn any<'a>(&'a self, is_wanted: &dyn Fn(&'a Self) -> bool) -> bool {
+        let any = |parts: &'a [Self]| parts.iter().any(|part| part.any(is_wanted));
         is_wanted(self)
             || match self {
                 Self::Undefined | Self::Literal(_) | Self::Name(_) | Self::Window(_) => false,

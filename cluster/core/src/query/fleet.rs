@@ -8,7 +8,7 @@ use crate::ids::LogTime;
 use crate::twin::{Configured, Metadata, Section, Twin};
 
 /// The last activity of a device that has never been active, as Azure IoT Hub writes it.
-const NEVER: &str = "0001-01-01T00:00:00Z";
+pub(super) const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// A device, or a module, as queries see it.
 #[derive(Debug, Clone, Copy)]
@@ -169,6 +169,13 @@ impl Attribute {
 
     pub(crate) fn is_activity(&self) -> bool {
         self.fact == Fact::LastActivityTime
+    }
+
+    /// Whether its value comes from the record of the twin.
+    pub(super) fn needs_twin(&self) -> bool {
+        self.is_of_twin()
+            || matches!(self.fact, Fact::Etag | Fact::Version)
+            || matches!(self.fact, Fact::Configurations | Fact::Firmware)
     }
 
     /// Whether it leads into the twin: to tags or properties.

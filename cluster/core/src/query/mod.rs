@@ -16,6 +16,7 @@ mod jobs;
 pub mod latest;
 mod parser;
 mod path;
+pub mod plan;
 pub mod records;
 pub mod routing;
 mod rows;

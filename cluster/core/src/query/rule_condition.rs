@@ -169,6 +169,11 @@ impl Condition {
         self.signals().iter().any(Signal::is_of_twin)
     }
 
+    /// The names of the readings that it looks at, even if it needs other parts of a message, too.
+    pub fn reading_names(&self) -> BTreeSet<String> {
+        self.signals().iter().filter_map(Signal::reading).collect()
+    }
+
     /// The names of the readings that it looks at. `None`: it also needs other parts of a message.
     pub fn readings(&self) -> Option<BTreeSet<String>> {
         self.signals().iter().filter(|signal| !signal.is_of_twin()).map(Signal::reading).collect()

@@ -4,6 +4,7 @@ pub mod clock;
 pub mod import;
 pub mod layout;
 pub mod lenient;
+pub mod position;
 pub mod rollup;
 pub mod samples;
 

@@ -4,10 +4,13 @@
 //! person clears it. A rule that has raised an alarm does nothing more until its condition has ended, even if a person has cleared
 //! the alarm before.
 
+pub mod notices;
+
 use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
+use self::notices::Notices;
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
 use crate::named::named;
 use crate::refusal::Refusal;
@@ -71,6 +74,9 @@ pub struct Alarm {
     /// The first offset of the last backlog whose alarms were recorded. A repeat of that decision has no effect.
     #[n(18)]
     pub recorded: Option<Offset>,
+    /// `None`: no notification has chosen it.
+    #[n(19)]
+    pub notices: Option<Box<Notices>>,
 }
 
 /// How the hub has learnt of a late alarm.
@@ -273,6 +279,12 @@ named! {
         /// The alarm of a group stands for other devices than before, or the actions of a late alarm have stopped waiting.
         #[n(9)]
         Updated = "updated",
+        /// A notification has called contacts for it. Their messages are pending.
+        #[n(10)]
+        Notifying = "notifying",
+        /// A contact has got a message about it.
+        #[n(11)]
+        Notified = "notified",
     }
 }
 
@@ -299,6 +311,7 @@ impl Alarm {
             grouping: Grouping::Alone,
             late: None,
             recorded: None,
+            notices: None,
         }
     }
 
@@ -405,6 +418,9 @@ impl Alarm {
             }
             Handling::Shelve { until } => {
                 self.shelved_until = *until;
+                if until.is_some() {
+                    self.lapse_calls();
+                }
                 Step::Shelved
             }
             Handling::Assign { to } => {

@@ -4,6 +4,7 @@
 
 use minicbor::{Decode, Encode};
 
+use crate::audit::Record;
 pub use crate::device::{Condition, DeviceSpec, Sender};
 use crate::ids::{DeviceId, LogTime, ShardId};
 use crate::level::FeatureLevel;
@@ -50,6 +51,11 @@ pub enum Change {
     Device(#[n(0)] DeviceId, #[n(1)] DeviceChange),
     #[n(1)]
     Stream(#[n(0)] StreamChange),
+    /// If the change is accepted, the record goes to the shard's audit log.
+    #[n(2)]
+    AuditedDevice(#[n(0)] DeviceId, #[n(1)] DeviceChange, #[n(2)] Box<Record>),
+    #[n(3)]
+    AuditedStream(#[n(0)] StreamChange, #[n(1)] Box<Record>),
 }
 
 impl Change {
@@ -61,6 +67,8 @@ impl Change {
             }
             Self::Device(_, change) => change.level(),
             Self::Stream(change) => change.level(),
+            Self::AuditedDevice(_, change, _) => change.level().max(crate::access::LEVEL),
+            Self::AuditedStream(change, _) => change.level().max(crate::access::LEVEL),
         }
     }
 }

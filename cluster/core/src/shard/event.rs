@@ -139,6 +139,11 @@ pub struct Written {
 }
 
 impl Event {
+    /// Whether it is a write of tags.
+    pub fn changes_tags(&self) -> bool {
+        matches!(self, Self::TwinChanged(change) if change.tags.is_some())
+    }
+
     pub fn source(&self) -> Source {
         match self {
             Self::Created(_) | Self::Updated { .. } | Self::Deleted(_) => Source::Lifecycle,

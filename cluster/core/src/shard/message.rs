@@ -120,6 +120,10 @@ named! {
         /// MQTT messages that their sender does not own the topic of. Their device is the key of the topic.
         #[n(9)]
         Publications = "publications",
+        ;
+        /// Records of the audit log. They are in no stream, and only a route can name them.
+        #[n(10)]
+        Audit = "audit",
     }
 }
 

@@ -126,7 +126,7 @@ impl Cluster {
         let formed = first.groups.form_meta(&meta.members, &meta.membership.stores);
         first.run(formed).expect("a group is formed once");
         let change = MetaChange::Initialize(Box::new(meta), Vec::new());
-        let entry = record::encode(&MetaEntry { at: LogTime::new(1), change });
+        let entry = record::encode(&MetaEntry { at: LogTime::new(1), change, audit: None });
         let leader = cluster.leader_of(GroupId::Meta);
         let group = leader.groups.get(GroupId::Meta).expect("it leads the group");
         leader.run(group.propose(entry)).expect("the first state");

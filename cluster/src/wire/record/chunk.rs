@@ -124,6 +124,7 @@ pub fn source_to_record(source: Source) -> record::Source {
         Source::Firmware => record::Source::Firmware,
         Source::Imports => record::Source::Imports,
         Source::Publications => record::Source::Publications,
+        Source::Audit => unreachable!("no event has this source, and no stream an item of it"),
     }
 }
 

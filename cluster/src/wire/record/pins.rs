@@ -159,6 +159,8 @@ fn the_pinned_bytes_of_every_record_keep_their_meaning() {
         "mqtt-checkpoint",
         [subscription::Checkpoint { positions: vec![(shard, at)], open, origin }],
     );
+    samples.check("audited", testing::audit::changes());
+    samples.check("audit-log", [testing::audit::stored()]);
     samples.check::<Meta>("meta", [tests::meta()]);
     samples.check::<MetaEntry>("meta-entry", tests::meta_entries());
     let definition = tests::definition();

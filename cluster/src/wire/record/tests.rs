@@ -228,7 +228,8 @@ pub(super) fn meta_entries() -> Vec<MetaEntry> {
     ];
     let all =
         changes.into_iter().chain(membership_changes().into_iter().map(MetaChange::Membership));
-    all.map(|change| MetaEntry { at: LogTime::new(9), change }).collect()
+    let entries = all.map(|change| MetaEntry { at: LogTime::new(9), change, audit: None });
+    entries.chain([testing::audit::meta_entry()]).collect()
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use drover_core::alarm::notices::{Call, Details, News, Notices, Told};
 use drover_core::alarm::{
     Alarm, Alarms, Budget, Common, Escalation, Grouping, Handling, Late, Note, Response, Severity,
     Spending, Step,
@@ -10,7 +11,9 @@ use drover_core::change::{DeviceChange, StreamChange};
 use drover_core::document::Value;
 use drover_core::event::Event;
 use drover_core::ids::{Etag, LogTime, Offset};
-use drover_core::operations::{Decide, Gather, HandleAlarm, Raise, Recorded, Verdict};
+use drover_core::operations::{
+    Decide, Gather, HandleAlarm, Notify, Raise, RecordTold, Recorded, Verdict,
+};
 use drover_core::query::baseline::extremes::Tuning;
 use drover_core::query::baseline::{Baseline, FACTOR, Finding, Peak};
 use drover_core::query::latest::{Kept, Latest};
@@ -53,6 +56,24 @@ fn common() -> impl Strategy<Value = Common> {
         .prop_map(|([revision, count], devices)| Common { revision, count, devices })
 }
 
+fn told() -> impl Strategy<Value = Told> {
+    (".{0,3}", prop::sample::select(&News::ALL[..]), severity(), time(), any::<u32>()).prop_map(
+        |(contact, news, severity, at, among)| Told { contact, news, severity, at, among },
+    )
+}
+
+fn notices() -> BoxedStrategy<Notices> {
+    (".{0,3}", any::<(u32, bool)>(), time(), told())
+        .prop_map(|(name, (step, is_lapsed), at, told)| {
+            let pairs = vec![(name.clone(), told.contact.clone())];
+            let contacts = vec![told.contact.clone()];
+            let calls = vec![Call { notification: name, step, contacts, at, is_lapsed }];
+            let details = Details { values: pairs.clone(), tags: pairs };
+            Notices { details, calls, told: vec![told] }
+        })
+        .boxed()
+}
+
 pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
     let names = (".{0,4}", ".{0,4}", ".{0,4}", ".{0,4}", severity(), response());
     let notes =
@@ -71,8 +92,8 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
     let late = (time(), any::<bool>(), prop::option::of(time()))
         .prop_map(|(noticed, is_recorded, acted)| Late { noticed, is_recorded, acted });
     let rest = (escalation, grouping, prop::option::of(late), any::<Option<u64>>());
-    let all = (names, notes, numbers, rest.boxed());
-    all.prop_map(|(names, notes, numbers, (escalation, grouping, late, recorded))| {
+    let all = (names, notes, numbers, rest.boxed(), prop::option::of(notices()));
+    all.prop_map(|(names, notes, numbers, (escalation, grouping, late, recorded), notices)| {
         let (rule, text, advice, assignee, severity, response) = names;
         let (cleared, acknowledged, comments) = notes;
         let ([origin, raised, cause, since], (is_active, count), shelved_until) = numbers;
@@ -96,6 +117,7 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             grouping,
             late,
             recorded: recorded.map(Offset::new),
+            notices: notices.map(Box::new),
         }
     })
 }
@@ -178,7 +200,17 @@ pub(super) fn change() -> impl Strategy<Value = DeviceChange> {
         by,
         handling,
     });
-    prop_oneof![decide().prop_map(DeviceChange::Decide), handle.prop_map(DeviceChange::HandleAlarm),]
+    let notify = (".{0,3}", time(), notices()).prop_map(|(rule, raised, notices)| {
+        Box::new(Notify { rule, raised, calls: notices.calls, details: notices.details })
+    });
+    let record = (".{0,3}", time(), told())
+        .prop_map(|(rule, raised, told)| Box::new(RecordTold { rule, raised, told }));
+    prop_oneof![
+        decide().prop_map(DeviceChange::Decide),
+        handle.prop_map(DeviceChange::HandleAlarm),
+        notify.prop_map(DeviceChange::Notify),
+        record.prop_map(DeviceChange::RecordTold),
+    ]
 }
 
 fn state() -> impl Strategy<Value = State> {

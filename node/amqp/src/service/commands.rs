@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use drover_cluster::Cluster;
 use drover_cluster::hub::commands::SendCommand;
+use drover_core::audit::Protocol;
 use drover_core::change::Refusal;
 use drover_core::documents::iso_time;
 use drover_core::ids::{CommandId, DeviceId, LogTime};
 use drover_core::mailbox::Expiry;
+use drover_edge::service::audit::actor;
 use drover_edge::service::commands::{ack, message, unique_id};
 use futures::future::join_all;
 
@@ -29,18 +31,22 @@ struct Wanted {
 
 pub(crate) async fn serve(link: Link) {
     let work = async {
-        caller(&link.client, Need::Service)?;
+        caller(&link.client, Need::Commands)?;
         link.accept_messages();
         while let Some(transfers) = link.receive().await {
-            send_all(&link, transfers).await;
+            // The link may rest on the token of another policy by now.
+            let sender = caller(&link.client, Need::Commands)?;
+            let cluster = link.client.hub.cluster.within(sender.scope());
+            let actor = actor(&sender, link.client.peer.address, Protocol::Amqp);
+            cluster.acting(actor, send_all(&link, &cluster, transfers)).await;
         }
         Ok(())
     };
-    link.while_authorized(Need::Service, work).await;
+    link.while_authorized(Need::Commands, work).await;
 }
 
 /// The commands of one device keep their order. Those of different devices are sent at the same time.
-async fn send_all(link: &Link, transfers: Vec<Incoming>) {
+async fn send_all(link: &Link, cluster: &Cluster, transfers: Vec<Incoming>) {
     let mut by_device: BTreeMap<Vec<DeviceId>, Vec<_>> = BTreeMap::new();
     for Incoming { payload, receipt, .. } in transfers {
         match read(&payload) {
@@ -50,7 +56,7 @@ async fn send_all(link: &Link, transfers: Vec<Incoming>) {
     }
     let sending = by_device.into_iter().map(|(ids, commands)| async move {
         for (wanted, receipt) in commands {
-            link.settle(receipt, send(&link.client.hub.cluster, &ids, wanted).await.err().as_ref());
+            link.settle(receipt, send(cluster, &ids, wanted).await.err().as_ref());
         }
     });
     join_all(sending).await;

@@ -13,11 +13,18 @@ const PEERS_MAX: usize = 64;
 const DEVICE_BYTES_PER_SECOND_MIN: u64 = 32 * 1024;
 
 impl Config {
+    fn key_file_problem(&self) -> Option<String> {
+        let file = std::path::absolute(&self.storage.key_file).ok()?;
+        let problem = "storage.key_file is inside node.data, so each copy of the data would include its key: choose another folder";
+        file.starts_with(std::path::absolute(&self.node.data).ok()?).then(|| problem.to_owned())
+    }
+
     /// Problems that the single values do not show. Each text names the key and what to write instead.
     pub(super) fn problems(&self) -> Vec<String> {
         let mut problems = self.limit_problems();
         problems.extend(self.sql_problems());
         problems.extend(self.acme.problem(self.listen.https));
+        problems.extend(self.map.problem());
         problems.extend(self.command_problems());
         if !(60_000..=Span::days(1).as_millis()).contains(&self.uploads.time.as_millis()) {
             problems.push("uploads.time must be between 1min and 1day".to_owned());
@@ -37,6 +44,10 @@ impl Config {
         if self.node.number == 0 {
             problems.push("node.number is 0: number the nodes from 1".to_owned());
         }
+        // With 0, which means "no limit" elsewhere, the log would be deleted.
+        if self.audit.bytes.bytes() < 1 << 20 || self.audit.age.as_millis() < 3_600_000 {
+            problems.push("audit.bytes must be at least 1 MiB, and audit.age 1 hour".to_owned());
+        }
         if !(1..=90).contains(&self.retention.disk_percent) {
             problems.push("retention.disk_percent must be between 1 and 90".to_owned());
         }
@@ -46,6 +57,7 @@ impl Config {
             problems
                 .push(format!("retention.sources.{name}: there is no such source, only {known}"));
         }
+        problems.extend(self.key_file_problem());
         let span = self.storage.segment_span.as_millis();
         if span == 0 || !Span::days(1).as_millis().is_multiple_of(span) {
             problems.push(

@@ -250,6 +250,15 @@ settings! {
         sources: BTreeMap<String, SourceRetention> = BTreeMap::new(),
     }
 
+    /// The [audit log](../operate/audit.md). The limits of `retention` do not apply to it.
+    audit: Audit {
+        /// How long records are kept. The default covers a yearly review.
+        age: Span = Span::days(400),
+        /// The size of the whole log, before compression. Each of its eight categories has an equal share, and loses
+        /// its own oldest records first. A gigabyte holds about 800,000 records of each.
+        bytes: ByteSize = ByteSize::kib(1024 * 1024),
+    }
+
     /// Files that devices upload.
     uploads: Uploads {
         /// Where files of devices are kept: `file:///folder`, `s3://bucket/folder`, `az://container/folder` or
@@ -304,6 +313,15 @@ settings! {
         blob_host: String = String::new(),
     }
 
+    /// The background of the console's [maps](../guides/maps-and-drawings.md#the-tile-server).
+    map: Map {
+        /// URL of a server of raster tiles, such as `https://tile.openstreetmap.org/{z}/{x}/{y}.png`. Browsers load the
+        /// tiles directly, so the server learns which areas people look at. If empty, maps show positions on a grid.
+        tiles: String = String::new(),
+        /// The credit that the tile server requires, as plain text, such as `© OpenStreetMap contributors`.
+        attribution: String = String::new(),
+    }
+
     /// The budget of queries.
     sql: Sql {
         /// Clients of `listen.sql` that can be connected at once. One address can have half of them.
@@ -336,6 +354,10 @@ settings! {
         /// Maximum time that one segment covers. It must divide a day. A longer one compresses better if a shard has
         /// few messages.
         segment_span: Span = Span::seconds(3_600),
+        /// File with the [key that encrypts secrets](../operate/encryption.md) in the store, outside of `node.data`. The variable
+        /// `DROVER_KEY_FILE` sets it too. The node creates a missing file, but the default one only if its folder is a mounted
+        /// volume. Without a file, secrets are not encrypted.
+        key_file: PathBuf = PathBuf::from(crate::encryption::USUAL_FILE),
     }
 
     raft: Raft {

@@ -90,7 +90,7 @@ mod tests {
 
     fn trust() -> Trust {
         let permissions = [Permission::ClusterAdmin].into();
-        let policy = Policy { primary: key(b'a'), secondary: key(b'b'), permissions };
+        let policy = Policy { primary: key(b'a'), secondary: key(b'b'), permissions, scope: None };
         Trust { policies: [("owner".to_owned(), policy)].into(), ..Trust::default() }
     }
 

@@ -76,7 +76,7 @@ mod tests {
         let key = Key::new(vec![7; 32]).expect("32 bytes");
         let text = Key::new(STANDARD.encode(key.as_bytes()).into_bytes()).expect("44 bytes");
         let policy =
-            Policy { primary: key.clone(), secondary: key.clone(), permissions: BTreeSet::new() };
+            Policy { primary: key.clone(), secondary: key.clone(), permissions: BTreeSet::new(), scope: None };
         let trust =
             Trust { policies: BTreeMap::from([("p".to_owned(), policy)]), ..Trust::default() };
         let hosts = ["hub.example".to_owned()];

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use drover_base::clock::{self, timestamp};
+use drover_base::encryption::Wrapped;
 use drover_core::ids::LogTime;
 use drover_core::level::FeatureLevel;
 use drover_proto::admin::copy_group_response::Part;
@@ -15,7 +16,7 @@ use rand::RngCore as _;
 use tonic::Code;
 
 use super::artifacts;
-use super::manifest::{self, FORMAT, Group, Manifest};
+use super::manifest::{self, ENCRYPTED, FORMAT, Group, Manifest};
 use super::objects::Writer;
 use super::progress::Progress;
 use super::target::Target;
@@ -32,9 +33,11 @@ const ID_BYTES: usize = 8;
 /// The artifacts that a group names, by SHA-256.
 type Named = BTreeMap<String, Artifact>;
 
+/// `encryption` is the key of `target`, as the manifest keeps it.
 pub(super) async fn create(
     client: &Client,
     target: &Target,
+    encryption: Option<Wrapped>,
     progress: &Progress,
 ) -> Result<Manifest, Failure> {
     if !target.is_empty().await? {
@@ -52,13 +55,14 @@ pub(super) async fn create(
             status.active_level
         )));
     }
-    let written = progress.show(write(client, target, status, began, progress)).await;
+    let written = progress.show(write(client, target, encryption, status, began, progress)).await;
     written.map_err(|failure| unfinished(target, failure))
 }
 
 async fn write(
     client: &Client,
     target: &Target,
+    encryption: Option<Wrapped>,
     status: ClusterStatus,
     began: String,
     progress: &Progress,
@@ -80,7 +84,7 @@ async fn write(
     let mut id = [0; ID_BYTES];
     rand::rng().fill_bytes(&mut id);
     let manifest = Manifest {
-        format: FORMAT,
+        format: if encryption.is_some() { ENCRYPTED } else { FORMAT },
         backup: hex::encode(id),
         cluster: status.cluster_id,
         drover: env!("CARGO_PKG_VERSION").to_owned(),
@@ -89,6 +93,7 @@ async fn write(
         shards,
         groups,
         artifacts,
+        encryption,
     };
     manifest.check().map_err(Failure::Failed)?;
     manifest::write(target, &manifest).await?;

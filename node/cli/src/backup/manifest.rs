@@ -3,14 +3,17 @@
 //! It is written last, just after its own checksum. A backup without a manifest was not finished; if the manifest does
 //! not match its checksum, the backup is refused. Both are text files, and `sha256sum --check` can read the checksum.
 
+use drover_base::encryption::Wrapped;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::target::Target;
 use crate::Failure;
 
-/// The format that this program writes, and the newest that it can read.
+/// The format of a backup in plaintext.
 pub(super) const FORMAT: u32 = 2;
+/// The same with encrypted objects. An older program refuses this format; otherwise it would report the objects as damaged.
+pub(super) const ENCRYPTED: u32 = 3;
 const MANIFEST: &str = "manifest.json";
 const SUM: &str = "manifest.sha256";
 /// Enough for one line for each object of a backup of some terabytes.
@@ -36,6 +39,9 @@ pub struct Manifest {
     /// The images and deltas that the meta group names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) artifacts: Vec<Artifact>,
+    /// The key of the groups' objects, encrypted with the operator's key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) encryption: Option<Wrapped>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,7 +119,7 @@ impl Manifest {
 
     /// Checks that all groups are there, and that every object has the name that [`object_name`] gives it.
     pub(super) fn check(&self) -> Result<(), String> {
-        if self.format > FORMAT {
+        if self.format > ENCRYPTED {
             let (format, drover) = (self.format, &self.drover);
             return Err(format!(
                 "it has format {format}, of drover {drover}: use that version or a newer one"
@@ -214,6 +220,7 @@ mod tests {
             shards,
             groups: std::iter::once(None).chain((0..shards).map(Some)).map(group).collect(),
             artifacts: Vec::new(),
+            encryption: None,
         }
     }
 
@@ -236,7 +243,7 @@ mod tests {
         let objects = outside.groups.remove(1).objects;
         let artifacts = vec![Artifact { sha256: sum(b"x"), objects }];
         assert!(Manifest { artifacts, ..manifest(4) }.check().is_err());
-        assert!(Manifest { format: FORMAT + 1, ..manifest(4) }.check().is_err());
+        assert!(Manifest { format: ENCRYPTED + 1, ..manifest(4) }.check().is_err());
         let older = Manifest { format: FORMAT - 1, ..manifest(4) }.check().expect_err("older");
         assert!(older.contains("restore it with the build that made it"), "{older}");
         assert!(manifest(0).check().is_err());

@@ -7,13 +7,14 @@
 
 mod artifacts;
 mod create;
+mod key;
 pub mod manifest;
 mod objects;
 mod progress;
 mod restore;
 mod target;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -21,6 +22,7 @@ use serde_json::json;
 use super::Failure;
 use super::client::HubArguments;
 use super::cluster::MemberArgument;
+use super::encryption::KeyFileArgument;
 use super::files;
 use super::output::{Form, Output, counted};
 use manifest::Manifest;
@@ -38,18 +40,35 @@ pub(super) struct Location {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Back up the running cluster to an empty folder or bucket. The backup contains all keys, so keep it secret.
-    Create(Location),
-    /// Check that a backup is complete and undamaged.
-    Verify(Location),
+    /// Back up the running cluster to an empty folder or bucket.
+    Create(Create),
+    /// Check that a backup is complete and undamaged, and that the key file opens it.
+    Verify(Existing),
     /// Create a cluster from a backup, on nodes without data. Use it in place of `init`.
     Restore(Restore),
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Restore {
+pub(super) struct Create {
     #[command(flatten)]
     location: Location,
+    #[command(flatten)]
+    encryption: key::Choice,
+}
+
+/// A backup to read, and the file with its key.
+#[derive(Debug, Args)]
+pub(super) struct Existing {
+    #[command(flatten)]
+    location: Location,
+    #[command(flatten)]
+    key_file: KeyFileArgument,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Restore {
+    #[command(flatten)]
+    backup: Existing,
     /// A node, such as 1=10.0.0.1:7070,hub-1.example:7443. Repeat it for each. The new cluster may have more or fewer
     /// nodes than the old one.
     #[arg(
@@ -73,22 +92,26 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     let progress = Progress::default();
     match command {
-        Command::Create(location) => {
-            let target = Target::open(&location.url)?;
+        Command::Create(Create { location, encryption }) => {
+            let mut target = Target::open(&location.url)?;
             let client = connection.client()?;
-            let made = create::create(&client, &target, &progress).await?;
-            show(&made, "written", out)
+            let file = encryption.key_file(connection, &client.cluster_status().await?)?;
+            let (key, wrapped) = file.as_deref().map(key::generate).transpose()?.unzip();
+            target.key = key;
+            let made = create::create(&client, &target, wrapped, &progress).await?;
+            show(&made, "written", &file.unwrap_or_default(), out)
         }
-        Command::Verify(location) => {
-            let target = Target::open(&location.url)?;
-            let found = progress.show(verify(&target, &progress)).await?;
-            show(&found, "whole", out)
+        Command::Verify(Existing { location, key_file }) => {
+            let (mut target, file) = (Target::open(&location.url)?, key_file.path(connection));
+            let found = progress.show(verify(&mut target, &file, &progress)).await?;
+            show(&found, "whole", &file, out)
         }
         Command::Restore(arguments) => {
-            let target = Target::open(&arguments.location.url)?;
+            let Existing { location, key_file } = arguments.backup;
+            let (mut target, file) = (Target::open(&location.url)?, key_file.path(connection));
             let token = files::read_text(&arguments.token_file.to_string_lossy())?;
             let client = connection.bootstrap_client(token.trim())?;
-            let found = progress.show(verify(&target, &progress)).await?;
+            let found = progress.show(verify(&mut target, &file, &progress)).await?;
             let plan = restore::Plan {
                 members: arguments.members.into_iter().map(MemberArgument::member).collect(),
                 replicas: arguments.replicas,
@@ -100,9 +123,14 @@ pub(super) async fn call(
     }
 }
 
-/// Reads all objects and returns the manifest. Fails if an object is missing or has changed.
-async fn verify(target: &Target, progress: &Progress) -> Result<Manifest, Failure> {
+/// Gives `target` its key, reads all objects and returns the manifest. Fails if an object is missing or has changed.
+async fn verify(
+    target: &mut Target,
+    key_file: &Path,
+    progress: &Progress,
+) -> Result<Manifest, Failure> {
     let manifest = manifest::read(target).await?;
+    target.key = key::open(target, &manifest, key_file)?;
     progress.expect(manifest.groups.len());
     for group in &manifest.groups {
         let mut objects = objects::Reader::new(target, group, progress);
@@ -115,13 +143,19 @@ async fn verify(target: &Target, progress: &Progress) -> Result<Manifest, Failur
     Ok(manifest)
 }
 
-fn show(manifest: &Manifest, state: &str, out: &mut Output<'_>) -> Result<(), Failure> {
+fn show(
+    manifest: &Manifest,
+    state: &str,
+    key_file: &Path,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
     let Manifest { backup, cluster, shards, began, .. } = manifest;
     let (records, bytes) = (manifest.records(), manifest.bytes());
+    let key = manifest.encryption.as_ref().map(|wrapped| &wrapped.key);
     if out.form() == Form::Json {
         return out.json(&json!({
             "backup": backup, "cluster": cluster, "began": began, "shards": shards,
-            "records": records, "bytes": bytes,
+            "records": records, "bytes": bytes, "encryptionKey": key,
         }));
     }
     let (shards, records) = (counted(u64::from(*shards), "shard"), counted(records, "record"));
@@ -129,7 +163,14 @@ fn show(manifest: &Manifest, state: &str, out: &mut Output<'_>) -> Result<(), Fa
     out.line(&format!(
         "Backup {backup} of cluster {cluster} is {state}: {shards}, {records}, {mib} MiB"
     ))?;
-    out.line(&format!("It has everything that was acknowledged before {began}"))
+    out.line(&format!("It has everything that was acknowledged before {began}"))?;
+    out.line(&match key {
+        Some(key) => format!(
+            "It cannot be restored without key {key} of {}: keep a copy of that file on another machine",
+            key_file.display()
+        ),
+        None => "It is not encrypted, and contains all keys of the cluster: keep it secret".to_owned(),
+    })
 }
 
 fn restored(manifest: &Manifest, cluster: &str, out: &mut Output<'_>) -> Result<(), Failure> {

@@ -2,7 +2,8 @@
 //! read.
 //!
 //! An object has some megabytes: small enough to keep in memory and to send again, large enough that a bucket gets few
-//! requests. It contains whole messages, each preceded by its length.
+//! requests. It contains whole messages, each preceded by its length. Its name is the context of its encryption, and its
+//! checksum is that of the stored bytes.
 
 use bytes::{Buf as _, Bytes};
 use drover_proto::admin::GroupRecords;
@@ -49,7 +50,10 @@ impl<'a> Writer<'a> {
 
     async fn write(&mut self) -> Result<(), Failure> {
         let name = object_name(self.shard, self.written.len());
-        let bytes = std::mem::take(&mut self.gathered);
+        let mut bytes = std::mem::take(&mut self.gathered);
+        if let Some(key) = &self.target.key {
+            bytes = key.encrypt(&name, bytes);
+        }
         let (length, sha256) = (bytes.len() as u64, sum(&bytes));
         self.target.put(&name, bytes).await?;
         self.progress.moved(length);
@@ -83,7 +87,12 @@ impl<'a> Reader<'a> {
             };
         };
         self.next += 1;
-        let (name, found) = (&object.name, read(self.target, object, self.progress).await?);
+        let (name, mut found) = (&object.name, read(self.target, object, self.progress).await?);
+        if let Some(key) = &self.target.key {
+            let changed =
+                || self.target.broken(&format!("{name} was changed: it cannot be decrypted"));
+            found = key.decrypt(name, found.into()).ok_or_else(changed)?.into();
+        }
         let messages = decode(found)
             .map_err(|error| self.target.broken(&format!("{name} cannot be read: {error}")))?;
         self.records += messages.iter().map(|message| message.keys.len() as u64).sum::<u64>();
@@ -137,7 +146,8 @@ mod tests {
     #[tokio::test]
     async fn what_was_written_is_read_and_what_was_changed_is_named() {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let target = Target::open(folder.path().to_str().expect("text")).expect("a folder");
+        let mut target = Target::open(folder.path().to_str().expect("text")).expect("a folder");
+        target.key = Some(drover_base::encryption::Key::generate());
         let progress = Progress::default();
         let mut writer = Writer::new(&target, Some(5), &progress);
         let messages = [message(1, OBJECT_BYTES / 2), message(2, OBJECT_BYTES), message(3, 7)];
@@ -157,6 +167,10 @@ mod tests {
         std::fs::write(&second, &bytes).expect("writable");
         let refused = read_all(&target, &group).await.expect_err("a flipped bit");
         assert!(refused.contains("shard-0005/000001 was changed or damaged"), "{refused}");
+        let mut forged = group.clone();
+        forged.objects[1].sha256 = sum(&bytes);
+        let refused = read_all(&target, &forged).await.expect_err("its checksum was changed too");
+        assert!(refused.contains("it cannot be decrypted"), "{refused}");
         std::fs::remove_file(&second).expect("it is there");
         let refused = read_all(&target, &group).await.expect_err("no object");
         assert!(refused.contains("shard-0005/000001 is missing"), "{refused}");

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use drover_base::bucket;
+use drover_base::encryption::Key;
 use futures::StreamExt as _;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _};
@@ -19,6 +20,8 @@ pub(super) struct Target {
     folder: Path,
     /// For messages: without the URL's query, which may contain secrets.
     name: String,
+    /// Encrypts the objects of groups. `None` if the backup is not encrypted.
+    pub(super) key: Option<Key>,
 }
 
 impl Target {
@@ -46,7 +49,7 @@ impl Target {
         };
         let (store, folder) = bucket::open(&url, environment).map_err(|error| unusable(&error))?;
         let name = place.split('?').next().unwrap_or_default().to_owned();
-        Ok(Self { store, folder, name })
+        Ok(Self { store, folder, name, key: None })
     }
 
     /// Whether the place has no objects.

@@ -12,6 +12,7 @@ use super::signals::{
     BOILER, CAPPER, COLD_ROOM, CURTAIN, GAS, LABELLER, MAST, METER, PUMP, SCALE, Signal, TANK,
     TRUCK, rounded,
 };
+use super::trips::{self, EAST, NORTH, Place, SOUTH};
 
 const INTERVAL_S: u64 = 5;
 /// A cold room warms up by this part of the distance to the outside in a second, and cools down as fast.
@@ -26,11 +27,15 @@ pub struct Part {
     pub id: &'static str,
     pub name: &'static str,
     pub area: &'static str,
-    pub(super) model: &'static str,
+    model: &'static str,
     /// The version that it begins with.
     firmware: &'static str,
     signals: &'static [Signal],
     habit: Habit,
+    /// The value that it keeps its first signal at, until the desired property `setpoint` gives another.
+    setpoint: Option<f64>,
+    /// The places of its round trip, if it is a truck.
+    trip: Option<&'static [Place]>,
     /// How long it stays connected, and then away. `None`: it stays.
     pub(super) away: Option<(Duration, Duration)>,
 }
@@ -39,6 +44,8 @@ pub struct Part {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Habit {
     Plain,
+    /// The desired property `running` starts and stops it.
+    Pumps,
     /// Replays a year of recorded temperatures, an hour in each reading.
     Recorded,
     /// Its temperature follows a compressor that commands switch: `{"compressor": "off"}`.
@@ -57,7 +64,18 @@ impl Part {
         self.model.to_lowercase().replace(' ', "-")
     }
 
-    /// The document of that definition.
+    /// The desired properties that it is registered with.
+    pub fn desired(&self) -> Value {
+        self.controls(true, self.setpoint)
+    }
+
+    /// The properties that boards set, as far as it has them.
+    fn controls(&self, is_running: bool, setpoint: Option<f64>) -> Value {
+        let running = (self.habit == Habit::Pumps).then(|| ("running", json!(is_running)));
+        running.into_iter().chain(setpoint.map(|setpoint| ("setpoint", json!(setpoint)))).collect()
+    }
+
+    /// The document of its device type.
     pub(super) fn type_document(&self) -> Value {
         let readings = self.signals.iter().map(|signal| (signal.name, signal.meaning()));
         json!({ "readings": readings.collect::<Value>() })
@@ -71,11 +89,12 @@ const fn part(
     model: &'static str,
     signals: &'static [Signal],
 ) -> Part {
-    Part { id, name, area, model, firmware: INITIAL, signals, habit: Habit::Plain, away: None }
+    let (firmware, habit) = (INITIAL, Habit::Plain);
+    Part { id, name, area, model, firmware, signals, habit, setpoint: None, trip: None, away: None }
 }
 
 const fn pump(id: &'static str, name: &'static str, area: &'static str) -> Part {
-    part(id, name, area, "P-200 pump", PUMP)
+    Part { habit: Habit::Pumps, setpoint: Some(42.0), ..part(id, name, area, "P-200 pump", PUMP) }
 }
 
 const fn tank(id: &'static str, name: &'static str) -> Part {
@@ -83,11 +102,20 @@ const fn tank(id: &'static str, name: &'static str) -> Part {
 }
 
 const fn cold_room(id: &'static str, name: &'static str) -> Part {
-    Part { habit: Habit::Cooled, ..part(id, name, "Cold store", "cold room controller", COLD_ROOM) }
+    Part {
+        habit: Habit::Cooled,
+        setpoint: Some(4.0),
+        ..part(id, name, "Cold store", "cold room controller", COLD_ROOM)
+    }
 }
 
-const fn truck(id: &'static str, name: &'static str) -> Part {
-    Part { habit: Habit::Travels, ..part(id, name, "Dock", "truck unit", TRUCK) }
+const fn truck(id: &'static str, name: &'static str, trip: &'static [Place]) -> Part {
+    Part {
+        habit: Habit::Travels,
+        setpoint: Some(3.5),
+        trip: Some(trip),
+        ..part(id, name, "Dock", "truck unit", TRUCK)
+    }
 }
 
 /// Its first device is the thermometer. The ids say what a device is, so that they can be found by a part of them.
@@ -136,10 +164,10 @@ pub const DEVICES: &[Part] = &[
     part("air-curtain-2", "Air curtain, dock 2", "Dock", "air curtain", CURTAIN),
     Part {
         away: Some((Duration::from_mins(4), Duration::from_secs(90))),
-        ..truck("truck-7", "Refrigerated truck 7")
+        ..truck("truck-7", "Refrigerated truck 7", SOUTH)
     },
-    truck("truck-8", "Refrigerated truck 8"),
-    truck("truck-9", "Refrigerated truck 9"),
+    truck("truck-8", "Refrigerated truck 8", NORTH),
+    truck("truck-9", "Refrigerated truck 9", EAST),
 ];
 
 /// The state of a device while the factory runs.
@@ -153,6 +181,8 @@ pub(super) struct Machine {
     phase: f64,
     begun: Instant,
     measured: Instant,
+    is_running: bool,
+    setpoint: Option<f64>,
     /// Of a cold room.
     temperature: f64,
     /// Commands switch the compressor on and off; while it is on, it runs and rests by itself.
@@ -176,6 +206,8 @@ impl Machine {
             phase,
             begun: now,
             measured: now,
+            is_running: true,
+            setpoint: part.setpoint,
             temperature,
             is_on: true,
             switched: now,
@@ -189,17 +221,27 @@ impl Machine {
         match self.part.habit {
             Habit::Recorded => return self.replay(),
             Habit::Cooled | Habit::Trips => return self.cool(),
-            Habit::Plain | Habit::Drifts | Habit::Travels => {}
+            Habit::Plain | Habit::Pumps | Habit::Drifts | Habit::Travels => {}
         }
         let age = self.begun.elapsed().as_secs_f64();
         let drift = if self.part.habit == Habit::Drifts { age / 1_800.0 } else { 0.0 };
         let now_ms = clock::unix_ms();
-        let value = |signal: &Signal| {
-            signal.total(now_ms).unwrap_or_else(|| signal.live(age, self.phase) + drift)
-        };
-        let readings = self.part.signals.iter().map(|it| (it.name, rounded(value(it))));
+        let readings = self.part.signals.iter().enumerate().map(|(place, signal)| {
+            let shift = drift + if place == 0 { self.shift() } else { 0.0 };
+            let live = if self.is_running { signal.live(age, self.phase) + shift } else { 0.0 };
+            (signal.name, rounded(signal.total(now_ms).unwrap_or(live)))
+        });
         let time = (self.part.habit == Habit::Travels).then(|| ("ts", json!(now_ms)));
-        readings.chain(time).collect()
+        readings.chain(time).chain(self.position(now_ms)).collect()
+    }
+
+    /// How far people have moved its setpoint.
+    fn shift(&self) -> f64 {
+        self.setpoint.zip(self.part.setpoint).map_or(0.0, |(now, usual)| now - usual)
+    }
+
+    fn position(&self, at_ms: u64) -> Option<(&'static str, Value)> {
+        Some(("trip", trips::position(self.part.trip?, at_ms)))
     }
 
     /// The readings of a time before the demo began.
@@ -210,7 +252,8 @@ impl Machine {
         let value = |signal: &Signal| {
             signal.total(at_ms).unwrap_or_else(|| signal.past(at_ms, self.phase) + warming)
         };
-        self.part.signals.iter().map(|it| (it.name, rounded(value(it)))).collect()
+        let readings = self.part.signals.iter().map(|it| (it.name, rounded(value(it))));
+        readings.chain(self.position(at_ms)).collect()
     }
 
     /// Keeps measuring for this long without a connection.
@@ -230,15 +273,16 @@ impl Machine {
         json!({ "temperature": reading.fahrenheit, "recorded": reading.recorded })
     }
 
-    /// The compressor keeps 2 to 6 °C, unless a command has switched it off.
+    /// The compressor keeps the room within 2 °C of its setpoint, unless a command has switched it off.
     fn cool(&mut self) -> Value {
         let seconds = self.measured.elapsed().as_secs_f64();
         self.measured = Instant::now();
         if self.part.habit == Habit::Trips && self.switched.elapsed() > TRIPS_AFTER {
             self.is_on = false;
         }
-        if !(2.0..=6.0).contains(&self.temperature) {
-            self.is_cooling = self.temperature > 6.0;
+        let excess = self.temperature - self.setpoint.unwrap_or_default();
+        if excess.abs() > 2.0 {
+            self.is_cooling = excess > 0.0;
         }
         let target = if self.is_on && self.is_cooling { -OUTSIDE / 4.0 } else { OUTSIDE };
         self.temperature += (target - self.temperature) * (WARMING * seconds).min(1.0);
@@ -246,11 +290,24 @@ impl Machine {
         json!({ "temperature": rounded(self.temperature), "compressor": compressor })
     }
 
-    /// Takes a desired interval between a second and an hour. What it does not know, it does not take.
+    /// Takes a desired interval between a second and an hour, and a setpoint from 0 to 60. It ignores other values.
     pub(super) fn set(&mut self, desired: &Value) {
         let wanted =
             desired["intervalSeconds"].as_u64().filter(|wanted| (1..=3_600).contains(wanted));
         self.interval_s = wanted.unwrap_or(self.interval_s);
+        if self.part.habit == Habit::Pumps {
+            self.is_running = desired["running"].as_bool().unwrap_or(self.is_running);
+        }
+        let wanted = desired["setpoint"].as_f64().filter(|wanted| (0.0..=60.0).contains(wanted));
+        self.setpoint = self.setpoint.map(|present| wanted.unwrap_or(present));
+    }
+
+    /// Its reported properties, except for the firmware.
+    pub(super) fn settings(&self) -> Value {
+        let mut settings = self.part.controls(self.is_running, self.setpoint);
+        settings["model"] = json!(self.part.model);
+        settings["intervalSeconds"] = json!(self.interval_s);
+        settings
     }
 
     pub(super) fn obey(&mut self, command: &Value) {
@@ -292,6 +349,17 @@ mod tests {
             pump.set(&patch);
             assert_eq!(pump.interval_s, 9, "{patch}");
         }
+    }
+
+    #[test]
+    fn a_pump_follows_its_switch_and_its_setpoint_and_reports_them() {
+        let mut pump = machine("pump-31");
+        pump.set(&json!({ "setpoint": 20 }));
+        assert!((14.0..=26.0).contains(&pump.measure()["flow"].as_f64().expect("a number")));
+        pump.set(&json!({ "running": false, "setpoint": 999 }));
+        let (settings, flow) = (pump.settings(), pump.measure()["flow"].clone());
+        let expected = [json!(false), json!(20.0), json!(0.0)];
+        assert_eq!([&settings["running"], &settings["setpoint"], &flow], expected.each_ref());
     }
 
     #[tokio::test(start_paused = true)]

@@ -31,7 +31,7 @@ pub(crate) struct Put {
     /// File with the password of the user in the URL, to keep it out of the shell's history.
     #[arg(long, value_name = "FILE")]
     password_file: Option<String>,
-    /// The kind of events to send.
+    /// The kind of events to send, such as alarms, or audit for the audit log.
     #[arg(long, value_name = "EVENTS", default_value = "telemetry")]
     source: String,
     /// Send only events that match this condition, such as "$body.temperature > 30 AND $twin.tags.site = 'north'".
@@ -108,7 +108,11 @@ impl Put {
     }
 }
 
-fn pairs(given: &[String], option: &str, sign: char) -> Result<Map<String, Value>, Failure> {
+pub(crate) fn pairs(
+    given: &[String],
+    option: &str,
+    sign: char,
+) -> Result<Map<String, Value>, Failure> {
     let pair = |text: &String| {
         let (name, value) = text
             .split_once(sign)
@@ -119,7 +123,7 @@ fn pairs(given: &[String], option: &str, sign: char) -> Result<Map<String, Value
 }
 
 /// Splits what people paste into the URL, which the hub shows, and the password, which it does not.
-fn address(pasted: &str) -> Result<(String, Option<String>), Failure> {
+pub(crate) fn address(pasted: &str) -> Result<(String, Option<String>), Failure> {
     if pasted == "events" {
         return Ok((BUILT_IN_URL.to_owned(), None));
     }
@@ -128,7 +132,7 @@ fn address(pasted: &str) -> Result<(String, Option<String>), Failure> {
     }
     let has_user = matches!(
         Receiver::of(pasted),
-        Some(Receiver::PostgreSql | Receiver::Mqtt | Receiver::Kafka)
+        Some(Receiver::PostgreSql | Receiver::Mqtt | Receiver::Kafka | Receiver::Mail)
     );
     let Some((scheme, rest)) = pasted.split_once("://").filter(|_| has_user) else {
         return Ok((pasted.to_owned(), None));

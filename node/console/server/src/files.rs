@@ -8,8 +8,9 @@ use axum::http::header::{
     ACCEPT, ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY,
     CONTENT_TYPE, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::{HeaderMap, HeaderName, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
+use drover_base::config::Map;
 
 /// A file as it is, and compressed with Brotli.
 struct File {
@@ -21,9 +22,10 @@ struct File {
 include!(concat!(env!("OUT_DIR"), "/console.rs"));
 
 const PAGE: &str = "index.html";
-/// Nothing from elsewhere, no script or style inside the page, and no frame around it.
-const POLICY: &str =
-    "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+/// Nothing from elsewhere, no script or style inside the page, and no frame around it. Drawings are blobs, and Leaflet cancels a
+/// tile with a `data:` URL. The tile server, if there is one, follows at the end.
+const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+                      img-src 'self' blob: data:";
 const KINDS: [(&str, &str); 4] = [
     (".html", "text/html; charset=utf-8"),
     (".js", "text/javascript; charset=utf-8"),
@@ -31,18 +33,20 @@ const KINDS: [(&str, &str); 4] = [
     (".svg", "image/svg+xml"),
 ];
 
-/// The page. `None` if this build has no console.
-pub fn page() -> Option<Response> {
+/// The headers and the body of the page. `None` if this build has no console.
+pub fn page(map: &Map) -> Option<(HeaderMap, &'static [u8])> {
     let page = FILES.iter().find(|file| file.name == PAGE)?;
     let headers = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
         (CACHE_CONTROL, "no-cache"),
-        (CONTENT_SECURITY_POLICY, POLICY),
         (REFERRER_POLICY, "same-origin"),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (VARY, "Accept"),
     ];
-    Some((headers, page.plain).into_response())
+    let headers = headers.map(|(name, value)| (name, HeaderValue::from_static(value)));
+    let policy = map.origin().map_or_else(|| POLICY.to_owned(), |it| format!("{POLICY} {it}"));
+    let policy = (CONTENT_SECURITY_POLICY, policy.parse().expect("an origin is ASCII"));
+    Some((headers.into_iter().chain([policy]).collect(), page.plain))
 }
 
 pub(super) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Response {

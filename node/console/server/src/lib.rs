@@ -1,17 +1,21 @@
 //! The console: what people see of the hub in a browser, on the HTTPS port of every node.
 //!
 //! The console is a client of the public API. This module serves its files ([`files`]) and keeps its sessions
-//! ([`session`]). A call of the API carries its verified session as an extension,
+//! ([`session`]). A call of the API carries its session as a header or an extension,
 //! so permissions are checked in one place for all clients.
 
+mod browser;
+mod cookies;
 mod files;
 mod session;
+mod single_sign_on;
 
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use drover_base::config::Map;
 use tower::ServiceExt as _;
 
 pub use files::page;
@@ -33,6 +37,7 @@ struct Console {
 pub fn routes(sessions: Sessions, api: Router, node: u32) -> Router {
     let console = Console { sessions: sessions.clone(), api, node: node.into() };
     Router::new()
+        .merge(single_sign_on::routes(sessions.cluster.clone()))
         .merge(session::routes(sessions))
         .route("/console/{*name}", get(files::file))
         .fallback(answer)
@@ -41,7 +46,7 @@ pub fn routes(sessions: Sessions, api: Router, node: u32) -> Router {
 
 async fn answer(State(console): State<Console>, mut request: Request) -> Response {
     if !request.uri().path().starts_with(API) {
-        return page_of(&request);
+        return page_of(&request, &console.sessions.map);
     }
     if let Err(problem) = console.sessions.authorize(&mut request) {
         return session::refuse(StatusCode::FORBIDDEN, problem);
@@ -52,8 +57,9 @@ async fn answer(State(console): State<Console>, mut request: Request) -> Respons
 }
 
 /// The console reads the address by itself. Programs that ask for something that does not exist are told so.
-fn page_of(request: &Request) -> Response {
-    let shown = files::is_browser(request.headers()).then(page).flatten();
+fn page_of(request: &Request, map: &Map) -> Response {
+    let shown = files::is_browser(request.headers()).then(|| page(map)).flatten();
+    let shown = shown.map(IntoResponse::into_response);
     shown.unwrap_or_else(|| {
         (
             StatusCode::NOT_FOUND,

@@ -17,4 +17,4 @@
   }
 </script>
 
-<Act needs="service-connect" {go} press={acknowledge}>Acknowledge{all.length > 1 ? ` ${all.length}` : ''}</Act>
+<Act needs="service-operate" {go} press={acknowledge}>Acknowledge{all.length > 1 ? ` ${all.length}` : ''}</Act>

@@ -3,6 +3,7 @@
   import { stateOf, type Alarm } from '../lib/alarm';
   import { count, counted } from '../lib/text';
   import { length, ticks } from '../lib/time.svelte';
+  import Csv from '../parts/Csv.svelte';
 
   let { all, from, until }: { all: Alarm[]; from: number; until: number } = $props();
   const SLOTS = 48, MOST = 7;
@@ -32,11 +33,13 @@
       {#if place > 3 && place < 97}<small style:left="{place}%">{label}</small>{/if}
     {/each}
   </div>
+  <p class="file"><Csv name="alarms over time" rows={() => [['Time', 'Alarms raised'], ...slots.map(({ length }, i) => [new Date(from + i * slot), length])]} /></p>
 </div>
 
 <style>
   .flow { display: grid; grid-template-columns: minmax(0, 360px) minmax(0, 1fr) 112px; gap: 12px; height: 76px; margin-top: -8px; }
   p { align-self: end; padding-bottom: 18px; text-align: right; }
+  .file { padding: 0; }
   .slots { position: relative; display: flex; align-items: flex-end; padding-bottom: 20px; }
   .slots span { flex: 1; display: flex; flex-direction: column-reverse; gap: 1px; padding: 0 0.5px; }
   i { display: block; height: 6px; background: var(--quiet); }

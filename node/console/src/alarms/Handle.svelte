@@ -44,19 +44,19 @@
     else if (open === 'note') void handle({ case: 'comment', value: text.trim() });
     else if (open === 'clear') void handle({ case: 'clear', value: true });
   }
-  $effect(() => keys.add({ key: 'a', does: 'acknowledge the selected alarm', press: () => isOpen && !alarm.acknowledged && session.may('service-connect') && void acknowledge() }));
+  $effect(() => keys.add({ key: 'a', does: 'acknowledge the selected alarm', press: () => isOpen && !alarm.acknowledged && session.may('service-operate') && void acknowledge() }));
 </script>
 
 <div class="row acts">
-  {#if isOpen && !alarm.acknowledged}<Act needs="service-connect" go press={acknowledge}>Acknowledge</Act>{/if}
+  {#if isOpen && !alarm.acknowledged}<Act needs="service-operate" go press={acknowledge}>Acknowledge</Act>{/if}
   {#if isOpen}
-    {#if alarm.escalatedFrom}<Act needs="service-connect" press={() => handle({ case: 'deescalate', value: true })}>De-escalate</Act>{/if}
-    {#if isShelved(alarm, clock.now)}<Act needs="service-connect" press={() => handle({ case: 'shelveUntil', value: stamp(0) })}>Unshelve</Act>
-    {:else}<Act needs="service-connect" press={() => show('shelve')}>Shelve</Act>{/if}
-    <Act needs="service-connect" press={() => show('assign')}>Assign</Act>
+    {#if alarm.escalatedFrom}<Act needs="service-operate" press={() => handle({ case: 'deescalate', value: true })}>De-escalate</Act>{/if}
+    {#if isShelved(alarm, clock.now)}<Act needs="service-operate" press={() => handle({ case: 'shelveUntil', value: stamp(0) })}>Unshelve</Act>
+    {:else}<Act needs="service-operate" press={() => show('shelve')}>Shelve</Act>{/if}
+    <Act needs="service-operate" press={() => show('assign')}>Assign</Act>
   {/if}
-  <Act needs="service-connect" press={() => show('note')}>Add a note</Act>
-  {#if isOpen}<Act needs="service-connect" press={() => show('clear')}>Clear</Act>{/if}
+  <Act needs="service-operate" press={() => show('note')}>Add a note</Act>
+  {#if isOpen}<Act needs="service-operate" press={() => show('clear')}>Clear</Act>{/if}
 </div>
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 {#if open}
@@ -71,7 +71,7 @@
     {:else}
       <p>This clears the alarm. The rule raises it again only after its condition has ended.</p>
     {/if}
-    <label class="field">Your name, for the history <input value={session.person} maxlength="200" placeholder={session.policy} onchange={(event) => session.call(event.currentTarget.value)}></label>
+    {#if !session.role}<label class="field">Your name, for the history <input value={session.person} maxlength="200" placeholder={session.name} onchange={(event) => session.call(event.currentTarget.value)}></label>{/if}
     <div class="row">
       <button class="btn go">{{ shelve: 'Shelve alarm', assign: 'Assign alarm', note: 'Add', clear: 'Clear alarm' }[open]}</button>
       <button type="button" class="btn" onclick={() => (open = '')}>Close</button>

@@ -11,11 +11,13 @@
   import { device } from '../lib/route.svelte';
   import type { Rule } from '../lib/rules.svelte';
   import { Series } from '../lib/series.svelte';
+  import { session } from '../lib/session.svelte';
   import { counted, display, short } from '../lib/text';
   import { clock, DAY, MINUTE, range, SECOND, stamp, time, type Times } from '../lib/time.svelte';
   import Chart from '../parts/Chart.svelte';
   import Mark from '../parts/Mark.svelte';
   import Handle from './Handle.svelte';
+  import Told from './Told.svelte';
 
   let { alarm, rule, tags }: { alarm: Alarm; rule: Rule | undefined; tags: Tags | undefined } = $props();
   const EVENTS_MAX = 1_000;
@@ -57,7 +59,7 @@
     }
     return steps.filter((each) => each.alarm.key === keyOf(deviceId, moduleId, alarm.rule));
   });
-  const steps = $derived((history.value ?? []).filter(({ at, kind, alarm: then }) => kind !== 'raiseAlarm' && then.raised === alarm.raised && at <= range.end));
+  const steps = $derived((history.value ?? []).filter(({ at, kind, alarm: then }) => !/^(raise|notify|notified)Alarm$/.test(kind) && then.raised === alarm.raised && at <= range.end));
   const before = $derived((history.value ?? []).filter(({ at, kind }) => kind === 'raiseAlarm' && at < alarm.raised).length);
   const isCommon = $derived(Boolean(rule?.groupBy && alarm.deviceId.startsWith('@')) || alarm.deviceCount > 0);
   const advice = $derived(alarm.advice.split(/\n+/).filter(Boolean));
@@ -109,7 +111,8 @@
     <h3>Recommended action</h3>
     {#if advice.length > 1}<ol class="advice">{#each advice as line, i (i)}<li>{line}</li>{/each}</ol>{:else}<p>{advice[0]}</p>{/if}
   {/if}
-  <h3>Action taken by the {#if rule}<a href="/rules/{encodeURIComponent(alarm.rule)}">rule</a>{:else}rule{/if}</h3>
+  <Told {alarm} />
+  <h3>Action taken by the {#if rule && !session.scope}<a href="/rules/{encodeURIComponent(alarm.rule)}">rule</a>{:else}rule{/if}</h3>
   <p>{did}</p>
   <Handle {alarm} />
 </aside>

@@ -2,24 +2,33 @@
 <script lang="ts">
   import { Code } from '@connectrpc/connect';
 
-  import { ABSENT, boards, documentOf, widthOf, type Board } from '../lib/boards';
-  import { codeOf, reason } from '../lib/hub.svelte';
+  import { ABSENT, boards, documentOf, type Board, type Tile } from '../lib/boards';
+  import { codeOf, hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { shell } from '../lib/query';
+  import { route } from '../lib/route.svelte';
+  import { session } from '../lib/session.svelte';
   import { counted, short } from '../lib/text';
   import { time } from '../lib/time.svelte';
   import Act from '../parts/Act.svelte';
   import Head from '../parts/Head.svelte';
   import Paste from '../parts/Paste.svelte';
   import Problem from '../parts/Problem.svelte';
-  import AddTile from './AddTile.svelte';
-  import Tile from './Tile.svelte';
+  import EditTile from './EditTile.svelte';
+  import Grid from './Grid.svelte';
+  import { rowsOf, widthOf } from './kinds';
+  import Picker from './Picker.svelte';
 
   let { name }: { name: string } = $props();
-  const WIDTHS = Array.from({ length: 12 }, (_, i) => i + 1);
+  const upTo = (length: number) => Array.from({ length }, (_, i) => i + 1);
   const saved = loaded((signal) => boards.get(name, signal));
   let draft = $state<Board>();
+  /** The tile of the draft that is in the form. */
+  let edited = $state.raw<Tile>();
+  let chosen = $state('');
   let isDeleted = $state(false);
+  const isEditing = $derived(draft !== undefined);
+  const types = loaded((signal) => (isEditing ? hub.types.listTypes({}, { signal }) : undefined));
   let failure = $state('');
   const shown = $derived(isDeleted ? undefined : (draft ?? saved.value));
   const isMissing = $derived(codeOf(saved.error) === Code.NotFound);
@@ -43,60 +52,64 @@
   const save = (board: Board) => change(async () => ([saved.value, isDeleted] = [await boards.put(board), false]));
   const remove = (board: Board) => change(() => boards.remove(board).then(() => (isDeleted = true)));
   const move = (from: number, to: number) => draft?.tiles.splice(Math.max(0, to), 0, ...draft.tiles.splice(from, 1));
+
+  function take(tile: Tile) {
+    const place = edited && draft ? draft.tiles.indexOf(edited) : -1;
+    if (edited && place >= 0) draft?.tiles.splice(place, 1, { ...tile, width: edited.width, height: edited.height });
+    else draft?.tiles.push(tile);
+    edited = undefined;
+  }
 </script>
 
 <Head {answer}>
-  {#snippet detail()}{#if shown}<span class="mono">{name}</span>&ensp;has {counted(shown.tiles.length, 'reading')}. {draft ? 'Changes apply when you save.' : `Saved at ${time(shown.changed)}.`}{/if}{/snippet}
+  {#snippet detail()}{#if shown && !route.query.has('wall')}<span class="mono">{name}</span>&ensp;has {counted(shown.tiles.length, 'tile')}. {draft ? 'Changes apply when you save.' : `Saved at ${time(shown.changed)}.`}{/if}{/snippet}
   {#snippet actions()}
     {#if draft}
-      <Act needs="service-connect" bare press={() => draft && remove(draft)}>Delete board</Act>
+      <Act needs="service-connect" fleet bare press={() => draft && remove(draft)}>Delete board</Act>
       <button type="button" class="btn" onclick={() => ([draft, failure] = [undefined, ''])}>Discard</button>
-      <Act needs="service-connect" go press={() => draft && save(draft)}>Save</Act>
+      <Act needs="service-connect" fleet go press={() => draft && save(draft)}>Save</Act>
     {:else if shown}
+      <a class="btn bare" href="{route.path}?{route.query}&wall">Show on a wall</a>
+      {#if !session.scope}<a class="btn bare" href="/versions/board/{encodeURIComponent(name)}">Versions</a>{/if}
       <Paste line label="Copy as command" text="drover definitions put board {name} {shell(documentOf(shown))}" />
-      <Act needs="service-connect" press={() => (draft = structuredClone(saved.value))}>Edit</Act>
-    {:else if isDeleted}<Act needs="service-connect" press={() => saved.value && save({ ...saved.value, etag: ABSENT })}>Undo</Act>{/if}
+      <Act needs="service-connect" fleet press={() => ([draft, edited] = [structuredClone(saved.value), undefined])}>Edit</Act>
+    {:else if isDeleted}<Act needs="service-connect" fleet press={() => saved.value && save({ ...saved.value, etag: ABSENT })}>Undo</Act>{/if}
   {/snippet}
 </Head>
 {#if !isMissing}<Problem error={saved.error} again={() => saved.again()} />{/if}
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 {#if draft}
-  <div class="panel row">
-    <label class="field">Title <input bind:value={draft.title} maxlength="200"></label>
-    <AddTile add={(tile) => draft?.tiles.push(tile)} />
+  <div class="row settings">
+    <label class="field grow">Title <input bind:value={draft.title} maxlength="200"></label>
+    <label class="field">For each device of the type
+      <input class="mono" value={draft.deviceType} onchange={(event) => draft && (draft.deviceType = event.currentTarget.value.trim())} list="types" placeholder="none" spellcheck="false" autocomplete="off">
+    </label>
+    <datalist id="types">{#each types.value?.types ?? [] as type (type.name)}<option value={type.name}></option>{/each}</datalist>
   </div>
-{:else if shown && !shown.tiles.length}<p class="empty">This board is empty. Choose Edit to add readings, or Watch on a device page.</p>{/if}
-<ul>
-  {#each shown?.tiles ?? [] as tile, i (tile)}
-    <li style:--width={widthOf(tile)} class:figure={tile.show === 'figure'}>
-      <Tile {tile} />
-      {#if draft}
-        <div class="row tools" role="group" aria-label="Tile {i + 1}">
-          <input class="input" bind:value={tile.label} maxlength="200" placeholder="Label" aria-label="Label">
-          <select class="input" aria-label="Shown as" bind:value={() => tile.show ?? 'chart', (show) => (tile.show = show)}><option>chart</option><option>figure</option></select>
-          <select class="input" aria-label="Width" bind:value={() => widthOf(tile), (width) => (tile.width = width)}>{#each WIDTHS as width (width)}<option value={width}>{width} of 12</option>{/each}</select>
-          <span>
-            <button type="button" class="btn bare" onclick={() => move(i, i - 1)}>Move up</button>
-            <button type="button" class="btn bare" onclick={() => move(i, i + 1)}>Move down</button>
-            <button type="button" class="btn bare" onclick={() => draft?.tiles.splice(i, 1)}>Remove</button>
-          </span>
-        </div>
-      {/if}
-    </li>
-  {/each}
-</ul>
+{/if}
+{#if shown?.deviceType}<Picker deviceType={shown.deviceType} bind:chosen />{/if}
+{#if draft}
+  {#key edited ?? draft.tiles.length}<EditTile {edited} deviceType={draft.deviceType} {chosen} {take} cancel={() => (edited = undefined)} />{/key}
+{:else if shown && !shown.tiles.length}<p class="empty">This board is empty. Choose Edit to add tiles, or Watch on a device page.</p>{/if}
+{#if shown && (chosen || !shown.deviceType)}<Grid board={shown} {chosen} tools={draft && tools} {move} />{/if}
+
+{#snippet tools(i: number)}
+  {@const tile = draft?.tiles[i]}
+  {#if tile}
+    <select class="input" aria-label="Width" bind:value={() => widthOf(tile), (width) => (tile.width = width)}>{#each upTo(12) as width (width)}<option value={width}>{width} of 12</option>{/each}</select>
+    <select class="input" aria-label="Height" bind:value={() => rowsOf(tile), (rows) => (tile.height = rows)}>{#each upTo(8) as rows (rows)}<option value={rows}>{counted(rows, 'row')}</option>{/each}</select>
+    <span>
+      <button type="button" class="btn bare" aria-pressed={edited === tile} onclick={() => (edited = tile)}>Change</button>
+      <button type="button" class="btn bare" onclick={() => move(i, i - 1)}>Move up</button>
+      <button type="button" class="btn bare" onclick={() => move(i, i + 1)}>Move down</button>
+      <button type="button" class="btn bare" onclick={() => draft?.tiles.splice(i, 1)}>Remove</button>
+    </span>
+  {/if}
+{/snippet}
 
 <style>
-  ul { display: grid; grid-template-columns: repeat(12, minmax(0, 1fr)); gap: 24px 32px; margin-top: 24px; }
-  li { grid-column: span var(--width); min-width: 0; }
-  .panel { flex-wrap: wrap; gap: 12px 32px; margin-top: 12px; }
-  .field { flex: 1 1 240px; }
-  .tools { flex-wrap: wrap; gap: 4px; margin-top: 8px; }
-  .tools input { flex: 1 1 80px; min-width: 0; }
-  .tools select { width: auto; }
-  @media (max-width: 900px) {
-    ul { grid-template-columns: repeat(2, minmax(0, 1fr)); gap: 16px; }
-    li { grid-column: span 2; }
-    li.figure { grid-column: span 1; }
-  }
+  .note { margin-bottom: 16px; }
+  .settings { flex-wrap: wrap; gap: 12px; margin-bottom: 16px; }
+  .field { flex-basis: 240px; }
+  select { width: auto; }
 </style>

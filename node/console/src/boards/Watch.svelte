@@ -1,6 +1,6 @@
 <!-- Puts the chart of a reading on the Overview or on boards, and takes it off again. -->
 <script lang="ts">
-  import { address, boards, type Board, type Tile } from '../lib/boards';
+  import { address, boards, type Board, type Named, type Tile } from '../lib/boards';
   import { loaded } from '../lib/loaded.svelte';
   import { short } from '../lib/text';
   import { watched } from '../lib/watched.svelte';
@@ -8,10 +8,10 @@
   import Problem from '../parts/Problem.svelte';
   import New from './New.svelte';
 
-  let { tile }: { tile: Tile } = $props();
+  let { tile }: { tile: Named & { device: string } } = $props();
   const all = loaded(boards.list);
   let error = $state.raw<unknown>();
-  const isIt = ({ device, module, reading }: Tile) => device === tile.device && module === tile.module && reading === tile.reading;
+  const isIt = (other: Tile) => 'device' in other && 'reading' in other && !('lines' in other) && other.device === tile.device && other.module === tile.module && other.reading === tile.reading;
   const does = (isOn: boolean) => (isOn ? 'Remove' : 'Add');
 
   async function toggle(board: Board) {
@@ -31,7 +31,7 @@
       </li>
     {/if}
     {#each all.value ?? [] as board (board.name)}
-      <li class="row"><a class="grow cut" href={address(board.name)}>{short(board.title || board.name)}</a><Act needs="service-connect" bare press={() => toggle(board)}>{does(board.tiles.some(isIt))}</Act></li>
+      <li class="row"><a class="grow cut" href={address(board.name)}>{short(board.title || board.name)}</a><Act needs="service-connect" fleet bare press={() => toggle(board)}>{does(board.tiles.some(isIt))}</Act></li>
     {/each}
   </ul>
   <Problem error={error ?? all.error} />

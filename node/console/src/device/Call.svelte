@@ -33,7 +33,7 @@
   {#if failure}<p role="alert">{failure}</p>{/if}
   <div class="row end">
     <button type="button" class="btn" onclick={close}>Close</button>
-    <Act needs="service-connect" go press={call} off={name.trim() ? '' : 'Enter the name of a method first.'}>Call</Act>
+    <Act needs="service-operate" go press={call} off={name.trim() ? '' : 'Enter the name of a method first.'}>Call</Act>
   </div>
 </section>
 

@@ -52,7 +52,7 @@
 <div class="row">
   <span class="grow cut mid" role="status">{read.wrong ?? (off ? `${capital(section)}: no changes. Set a value to null to remove it.` : `Changes: ${JSON.stringify(changed)}`)}</span>
   <button type="button" class="btn" onclick={close}>Close</button>
-  <Act needs="service-connect" go press={send} {off}>Send</Act>
+  <Act needs={section === 'tags' ? 'service-connect' : 'service-operate'} go press={send} {off}>Send</Act>
 </div>
 
 <style>

@@ -50,7 +50,7 @@
 </script>
 
 <section>
-  {#if !session.may('registry-read')}<p class="note">{session.lacks('registry-read')} Keys are hidden.</p>
+  {#if !session.deviceKeys}<p class="note">{session.role ? 'Requires the right to see device keys, which an administrator can give.' : session.lacks('registry-read')} Keys are hidden.</p>
   {:else if kind?.case === 'sas'}
     <p>The device can authenticate with either key. To rotate keys, switch the device to the secondary key, then regenerate the primary key.</p>
     {#each [['primary', kind.value.primaryKey], ['secondary', kind.value.secondaryKey]] as const as [which, key] (which)}

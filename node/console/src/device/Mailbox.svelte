@@ -37,7 +37,7 @@
 </div>
 {#each subject.commands ?? [] as command (command.sequence)}
   {#if isWaiting(command)}
-    <CommandRow {command}>{#snippet actions()}<Act needs="service-connect" bare press={() => cancel(command.messageId)}>Cancel</Act>{/snippet}</CommandRow>
+    <CommandRow {command}>{#snippet actions()}<Act needs="service-operate" bare press={() => cancel(command.messageId)}>Cancel</Act>{/snippet}</CommandRow>
   {:else}<CommandRow {command} name={subject.names.get(command.messageId)} />{/if}
 {:else}<p class="empty">No recent commands. Press C to send one.</p>{/each}
 

@@ -59,7 +59,7 @@
     {/if}
     <span class="grow"></span>
     {#if reading && !subject.module}
-      {#if session.may('service-connect')}<a class="btn bare" href="/rules?new=1&when={encodeURIComponent(`${name} > ${numberOf(reading.value)}`)}&for={encodeURIComponent(`deviceId = ${quoted(subject.id)}`)}">Create rule</a>{/if}
+      {#if session.may('service-connect') && !session.scope}<a class="btn bare" href="/rules?new=1&when={encodeURIComponent(`${name} > ${numberOf(reading.value)}`)}&for={encodeURIComponent(`deviceId = ${quoted(subject.id)}`)}">Create rule</a>{/if}
     {/if}
     <button type="button" class="btn bare" aria-expanded={isWatching} onclick={() => (isWatching = !isWatching)}>Watch</button>
   </div>

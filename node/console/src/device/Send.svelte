@@ -47,7 +47,7 @@
   <div class="row">
     <span class="grow" role="status">{said}</span>
     <button type="button" class="btn" onclick={close}>Close</button>
-    <Act needs="service-connect" go press={send} off={text ? '' : 'Enter a command first.'}>Send</Act>
+    <Act needs="service-operate" go press={send} off={text ? '' : 'Enter a command first.'}>Send</Act>
   </div>
 </section>
 

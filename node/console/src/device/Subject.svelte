@@ -2,6 +2,7 @@
 <script lang="ts">
   import { untrack } from 'svelte';
 
+  import OfType from '../boards/OfType.svelte';
   import { CommandState } from '../gen/drover/admin/v1/commands_pb';
   import { DeviceStatus } from '../gen/drover/admin/v1/devices_pb';
   import { title as alarmTitle } from '../lib/alarm';
@@ -107,6 +108,7 @@
       {#if !range.isLive}{subject.earlier?.connected === undefined ? 'as it was' : subject.earlier.connected ? 'was connected' : 'was not connected'} at {time(range.end, 'exact')}
       {:else if subject.identity.connected}has been connected to node {subject.identity.connectedNode.split('.')[0]} since {time(ms(subject.identity.connectionStateUpdated) ?? 0)}{:else}is not connected{/if}{#if heard !== undefined && range.isLive}{' '}and was last seen <Age at={heard} ago />{/if}
       {#if gateway}<a class="btn bare" href={device(gateway, 'children')}>Gateway {short(gateway, 30)}</a>{/if}
+      {#if typeName}<OfType deviceType={typeName} device={id} />{/if}
     {:else if isMissing(subject.error) && range.isLive}
       It may have been deleted. <a class="btn bare" href="/devices?q={encodeURIComponent(id)}">Search for similar ids</a>
     {/if}
@@ -114,8 +116,8 @@
   {#snippet actions()}
     {#if subject.identity}
       {#if !module}<Act needs="registry-write" press={toggle}>{subject.identity.status === DeviceStatus.DISABLED ? 'Enable' : 'Disable'}</Act>{/if}
-      <Act needs="service-connect" press={() => (open = open === 'call' ? '' : 'call')}>Call method</Act>
-      <Act needs="service-connect" go press={() => (open = open === 'send' ? '' : 'send')}>Send command</Act>
+      <Act needs="service-operate" press={() => (open = open === 'call' ? '' : 'call')}>Call method</Act>
+      <Act needs="service-operate" go press={() => (open = open === 'send' ? '' : 'send')}>Send command</Act>
     {/if}
   {/snippet}
 </Head>

@@ -36,7 +36,7 @@
   let table = $state<HTMLElement>();
 
   const theirs = $derived(base ? [...edits.values()].filter(({ path }) => !same(get(base?.desired, path), get(desired, path))) : []);
-  const canEdit = $derived(session.may('service-connect') && range.isLive);
+  const canEdit = $derived(session.may('service-operate') && range.isLive);
 
   function edit(path: Path, text: string) {
     const next = new Map(edits);
@@ -138,7 +138,7 @@
       {:else if edits.size}
         <span class="grow cut">Not sent: <code>{short(patch(edits), 120)}</code></span>
         <button type="button" class="btn" onclick={discard}>Discard</button>
-        <Act needs="service-connect" go press={send}>Send {counted(edits.size, 'change')}</Act>
+        <Act needs="service-operate" go press={send}>Send {counted(edits.size, 'change')}</Act>
       {:else if isAdding}
         <form class="row grow" onsubmit={add}>
           <!-- svelte-ignore a11y_autofocus: the person has just asked for this field -->

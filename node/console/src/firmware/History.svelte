@@ -7,6 +7,7 @@
   import { count, counted, short } from '../lib/text';
   import { clock, edge, range, ticks, time } from '../lib/time.svelte';
   import { percent, type Sample, type Versions } from '../lib/versions.svelte';
+  import Csv from '../parts/Csv.svelte';
 
   let { versions }: { versions: Versions } = $props();
   const SHOWN = 6, HEIGHT = 44;
@@ -35,11 +36,12 @@
     const steps = samples.map((sample, i) => `${i ? 'H' : 'M'}${Math.min(x(sample.at), width - 2).toFixed(1)}${i ? '' : ` ${HEIGHT}`}V${y(of(sample)).toFixed(1)}`);
     return `${steps.join('')}H${width}V${HEIGHT}Z`;
   }
+  const exported = () => [['Time', ...rows.map(({ name }) => name)], ...samples.map((sample) => [new Date(sample.at), ...rows.map(({ of }) => of(sample))])];
   const axis = $derived((void clock.utc, ticks(from, until, width / 80).filter(([at]) => x(at) > 16 && x(at) < width - 16)));
 </script>
 
 <section aria-labelledby="versions">
-  <div class="row"><h2 id="versions" class="grow">Devices by version</h2><span class="dim">{shown && (pointed || range.at) ? `At ${time(shown.at, 'exact')}` : counted(samples.length, 'sample')}</span></div>
+  <div class="row"><h2 id="versions" class="grow">Devices by version</h2><span class="dim">{shown && (pointed || range.at) ? `At ${time(shown.at, 'exact')}` : counted(samples.length, 'sample')}</span><Csv name="devices by version" rows={exported} /></div>
   {#each rows as { name, isVersion, of } (`${isVersion} ${name}`)}
     <div class="line">
       {#if isVersion}<a class="mono cut" href="/devices?q={encodeURIComponent(matching('firmware.version', name))}" title={name}>{name}</a>{:else}<span class="mid cut">{name}</span>{/if}

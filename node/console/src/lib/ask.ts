@@ -1,12 +1,18 @@
 // Queries about the fleet at the time that the ribbon shows. A caller in an effect asks again when that time changes.
+import { createClient } from '@connectrpc/connect';
+
+import { Queries } from '../gen/drover/admin/v1/queries_pb';
 import type { Row } from './fleet';
-import { hub } from './hub.svelte';
 import { statement } from './query';
 import { range } from './time.svelte';
+import { transport } from './transport.svelte';
+
+/** A client of its own, because the first query goes out before the other services are loaded. */
+const queries = createClient(Queries, transport);
 
 /** One page of a query, with its rows parsed. */
 export async function ask<T = Row>(query: string, signal: AbortSignal, pageSize = 0, pageToken = '') {
-  const page = await hub.queries.queryDevices({ query, pageSize, pageToken, time: range.moment }, { signal });
+  const page = await queries.queryDevices({ query, pageSize, pageToken, time: range.moment }, { signal });
   return { ...page, rows: page.rows.map((row) => JSON.parse(row) as T) };
 }
 

@@ -1,16 +1,64 @@
-// Boards: charts and figures on a grid of twelve columns. They are definitions of the hub, so everybody sees the same ones.
+// Boards: tiles on a grid of twelve columns. They are definitions of the hub, so everybody sees the same ones.
 import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
 import { hub } from './hub.svelte';
+import { quoted } from './query';
 import { ms } from './time.svelte';
 
-export interface Tile {
-  device: string;
+/** One reading of one device. Without `device`, it is that of the device that the viewer has chosen. */
+export interface Named {
+  device?: string;
   module?: string;
   reading: string;
-  show?: 'chart' | 'figure';
+}
+
+interface Placed {
+  label?: string;
   /** Columns, of twelve. */
   width?: number;
-  label?: string;
+  /** Rows of 110 px. */
+  height?: number;
+}
+
+/** A tile for several devices. `devices` is a condition of the query language. */
+interface OfMany extends Placed {
+  devices?: string;
+}
+
+/** A desired property, and the reported one that answers it. */
+interface Control extends Placed, Omit<Named, 'reading'> {
+  property: string;
+  reported?: string;
+}
+
+export type Scalar = boolean | number | string;
+export interface ChartTile extends Placed, Named { show?: 'chart'; lines?: Named[] }
+export interface FigureTile extends Placed, Named { show: 'figure' }
+export interface FleetTile extends OfMany { show: 'fleet'; reading: string }
+export interface TableTile extends OfMany { show: 'table'; readings: string[] }
+export interface AlarmsTile extends OfMany { show: 'alarms'; severity?: string }
+export interface SwitchTile extends Control { show: 'switch'; on?: Scalar; off?: Scalar }
+export interface SetpointTile extends Control { show: 'setpoint'; unit?: string; min?: number; max?: number; step?: number }
+/** `x` and `y` are percentages of the drawing, from its top left corner. */
+export interface Point extends Named { label?: string; x: number; y: number }
+export interface DrawingTile extends Placed { show: 'drawing'; drawing: string; points?: Point[] }
+export interface MapTile extends OfMany { show: 'map'; latitude?: string; longitude?: string; tracks?: boolean }
+export type Tile = ChartTile | FigureTile | FleetTile | TableTile | AlarmsTile | SwitchTile | SetpointTile | DrawingTile | MapTile;
+
+/** The props of a tile's component. The component is made anew when the tile or the chosen device changes. */
+export interface TileProps<T extends Tile> {
+  tile: T;
+  /** The device that the viewer has chosen. Empty on a board without a type. */
+  chosen: string;
+  /** The condition for the tile's devices, with the defaults of the board. Empty: all devices. */
+  where: string;
+  /** The height of the content below the heading, in px. */
+  height: number;
+}
+
+/** The props of a tile's editor. It changes the members of `tile` in place. The frame edits label, width and height. */
+export interface EditorProps<T extends Tile> extends Pick<TileProps<T>, 'tile' | 'chosen' | 'where'> {
+  /** Empty on a board without a type. */
+  deviceType: string;
 }
 
 export interface Board {
@@ -19,6 +67,8 @@ export interface Board {
   etag: string;
   changed: number;
   title: string;
+  /** The board serves all devices of this type, one at a time. Empty: its tiles name their devices. */
+  deviceType: string;
   tiles: Tile[];
 }
 
@@ -26,19 +76,25 @@ const KIND = 'board';
 /** As an ETag: there must be no board of that name. */
 export const ABSENT = '0';
 
-export const widthOf = ({ width, show }: Tile): number => width ?? (show === 'figure' ? 3 : 6);
-export const address = (name: string): string => `/boards/${encodeURIComponent(name)}`;
-export const documentOf = ({ title, tiles }: Board): string => JSON.stringify({ title, tiles });
+export const address = (name: string, device = ''): string => `/boards/${encodeURIComponent(name)}${device && `?device=${encodeURIComponent(device)}`}`;
+export const documentOf = ({ title, deviceType, tiles }: Board): string => JSON.stringify({ title, deviceType: deviceType || undefined, tiles });
+export const ofType = (deviceType: string): string => (deviceType ? `tags.deviceType = ${quoted(deviceType)}` : '');
+
+/** The condition for the devices of a tile. Without one of its own, a tile has all devices of the board's type. */
+export function whereOf(tile: Tile, deviceType: string): string {
+  const own = ('devices' in tile && tile.devices?.trim()) || ofType(deviceType);
+  return own === '*' ? '' : own;
+}
 
 /** A board that is not saved yet. `Night shift` gets the name `night-shift`. */
 export function named(title: string): Board {
   const name = title.normalize('NFD').replace(/\p{M}/gu, '').toLowerCase().match(/[a-z\d]+/g)?.join('-').slice(0, 64);
-  return { name: name ?? `board-${Date.now().toString(36)}`, etag: ABSENT, changed: 0, title: title.trim(), tiles: [] };
+  return { name: name ?? `board-${Date.now().toString(36)}`, etag: ABSENT, changed: 0, title: title.trim(), deviceType: '', tiles: [] };
 }
 
 function read({ name, etag, changed, document }: Definition): Board {
-  const { title = '', tiles } = JSON.parse(document) as { title?: string; tiles: Tile[] };
-  return { name, etag, changed: ms(changed) ?? 0, title, tiles };
+  const { title = '', deviceType = '', tiles = [] } = JSON.parse(document) as Partial<Board>;
+  return { name, etag, changed: ms(changed) ?? 0, title, deviceType, tiles };
 }
 
 export const boards = {

@@ -7,7 +7,10 @@ import { range } from './time.svelte';
 
 /** Above this, a square stands for several devices. */
 export const DRAWN_MAX = 5_000;
-const PAGE = 1_000;
+/** The first page only has to tell which tag divides the fleet. */
+const SAMPLE = 400, PAGE = 1_000;
+/** The page waits no longer for the sample, in ms. */
+const HEAD_START_MAX = 250;
 const COLUMNS = 'deviceId, connectionState, lastActivityTime, tags, cloudToDeviceMessageCount AS commands';
 
 interface Counts {
@@ -38,19 +41,39 @@ export interface Census extends Counts {
 type Counted = Row & { commands?: number };
 type Group = { name?: unknown; connectionState?: string; n: number; commands?: number };
 
+/** Squares that stand for several devices. */
+const SOME_CONNECTED: Row = { deviceId: '', connectionState: 'Connected' }, NONE_CONNECTED: Row = { deviceId: '' };
+
 export const areaOf = ({ tags }: Row, tag: string): string => display(tags?.[tag] ?? '');
 
-export async function census(signal: AbortSignal): Promise<Census> {
+/** A count that began before the page was built. */
+let early: { at: number; result: Promise<Census> } | undefined;
+
+/** Begins the first count, and returns when the hub has its long queries. So the hub counts while the browser builds the page. */
+export const headStart = (): Promise<void> => new Promise((asked) => {
+  early = { at: range.at, result: count(new AbortController().signal, () => setTimeout(asked)) };
+  early.result.catch(() => asked());
+  setTimeout(asked, HEAD_START_MAX);
+});
+
+export function census(signal: AbortSignal): Promise<Census> {
+  const { at } = range, begun = early?.at === at ? early.result : undefined;
+  early = undefined;
+  return begun ?? count(signal);
+}
+
+async function count(signal: AbortSignal, sampled?: () => void): Promise<Census> {
   const { at } = range;
-  let page = await ask<Counted>(statement(COLUMNS, ''), signal, PAGE);
+  let page = await ask<Counted>(statement(COLUMNS, ''), signal, SAMPLE);
   const { rows } = page, tag = groupings(rows)[0] ?? '';
-  const parts = page.nextPageToken ? await countAtHub(tag, signal) : rows.map((row) => countOne(row, tag));
+  sampled?.();
+  const { parts, offline } = page.nextPageToken ? await countAtHub(tag, signal) : { parts: rows.map((row) => countOne(row, tag)), offline: [] };
   const all = sum(parts), isLarge = all.total > DRAWN_MAX;
   while (!isLarge && page.nextPageToken) {
     page = await ask<Counted>(statement(COLUMNS, ''), signal, PAGE, page.nextPageToken);
     rows.push(...page.rows);
   }
-  if (isLarge && all.offline) rows.push(...(await ask(statement(COLUMNS, OFFLINE), signal, Math.min(PAGE, all.offline))).rows);
+  if (isLarge) rows.push(...offline);
   const names = [...new Set(parts.map(({ name }) => name))].sort((a, b) => Number(!a) - Number(!b) || (a < b ? -1 : 1));
   return {
     ...all, at, tag, per: isLarge ? 25 * Math.ceil(all.total / (25 * DRAWN_MAX)) : 1,
@@ -62,14 +85,17 @@ export async function census(signal: AbortSignal): Promise<Census> {
 const countOne = (row: Counted, tag: string): Area =>
   ({ name: areaOf(row, tag), total: 1, connected: Number(row.connectionState === 'Connected'), offline: Number(isOffline(row)), commands: row.commands ?? 0 });
 
-async function countAtHub(tag: string, signal: AbortSignal): Promise<Area[]> {
+/** Also returns a page of the offline devices. If it has them all, they need no count of their own. */
+async function countAtHub(tag: string, signal: AbortSignal): Promise<{ parts: Area[]; offline: Row[] }> {
   const path = `tags.${segment(tag)}`, columns = `${tag && `${path} AS name, `}connectionState, COUNT() AS n, SUM(cloudToDeviceMessageCount) AS commands`;
   const groups = (where: string) => ask<Group>(statement(columns, where, `GROUP BY ${tag && `${path}, `}connectionState`), signal);
-  const [all, away] = await Promise.all([groups(''), groups(OFFLINE)]);
-  return [
+  const [all, offline] = await Promise.all([groups(''), ask(statement(COLUMNS, OFFLINE), signal, SAMPLE)]);
+  const away = offline.nextPageToken ? (await groups(OFFLINE)).rows : offline.rows.map((row) => ({ name: areaOf(row, tag), n: 1 }));
+  const parts = [
     ...all.rows.map(({ name = '', connectionState, n, commands = 0 }) => ({ name: display(name), total: n, connected: connectionState === 'Connected' ? n : 0, offline: 0, commands })),
-    ...away.rows.map(({ name = '', n }) => ({ name: display(name), total: 0, connected: 0, offline: n, commands: 0 })),
+    ...away.map(({ name = '', n }) => ({ name: display(name), total: 0, connected: 0, offline: n, commands: 0 })),
   ];
+  return { parts, offline: offline.rows };
 }
 
 function sum(parts: Counts[]): Counts {
@@ -84,7 +110,7 @@ function sum(parts: Counts[]): Counts {
 export function squares({ rows, tag, per }: Census, area: Area, alarmed: Row[]): Row[] {
   const isHere = (row: Row) => areaOf(row, tag) === area.name;
   if (per === 1) return rows.filter(isHere);
-  const all = Array.from({ length: Math.ceil(area.total / per) }, (_, i): Row => ({ deviceId: '', connectionState: i * per < area.connected ? 'Connected' : undefined }));
+  const all = Array.from({ length: Math.ceil(area.total / per) }, (_, i) => (i * per < area.connected ? SOME_CONNECTED : NONE_CONNECTED));
   const hash = (id: string) => [...id].reduce((sum, character) => Math.imul(sum ^ character.charCodeAt(0), 16_777_619) >>> 0, 2_166_136_261);
   for (const row of [...alarmed, ...rows.filter(isOffline)].filter(isHere).reverse()) all[hash(row.deviceId) % all.length] = row;
   return all;

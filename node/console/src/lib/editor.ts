@@ -1,7 +1,7 @@
-// The editor for JSON, queries and plain text, on CodeMirror.
+// The editor for JSON, queries, SQL and plain text, on CodeMirror.
 import { acceptCompletion, autocompletion, type CompletionContext, type CompletionResult } from '@codemirror/autocomplete';
 import { json } from '@codemirror/lang-json';
-import { SQLDialect, sql } from '@codemirror/lang-sql';
+import { PostgreSQL, SQLDialect, sql } from '@codemirror/lang-sql';
 import { HighlightStyle, syntaxHighlighting } from '@codemirror/language';
 import { Prec, StateEffect, StateField } from '@codemirror/state';
 import { Decoration, EditorView, keymap, placeholder, type DecorationSet } from '@codemirror/view';
@@ -10,7 +10,7 @@ import { minimalSetup } from 'codemirror';
 
 interface Options {
   text: string;
-  language: 'json' | 'query' | 'text';
+  language: 'json' | 'query' | 'sql' | 'text';
   /** A field of one line. */
   line: boolean;
   /** Shown while there is no text. */
@@ -22,6 +22,7 @@ interface Options {
 }
 
 const WORDS = 'SELECT FROM WHERE AND OR NOT IN NIN GROUP BY AS TOP COUNT AVG SUM MIN MAX IS_DEFINED IS_STRING IS_NUMBER CONTAINS STARTS_WITH ENDS_WITH LOWER LENGTH ARRAY_CONTAINS';
+const SQL_WORDS = 'SELECT DISTINCT FROM WHERE AND OR NOT GROUP ORDER BY HAVING LIMIT JOIN LEFT WITH DESC BETWEEN interval now count avg sum min max time_bucket date_trunc';
 const language = SQLDialect.define({ keywords: `${WORDS.toLowerCase()} for`, builtin: 'devices modules true false null undefined', doubleQuotedStrings: true });
 
 // Custom properties pass the border of the shadow root, so the theme of the page counts here, too.
@@ -63,9 +64,9 @@ export const mark = (editor: EditorView, at: number | undefined): void => editor
 
 export function edit(root: ShadowRoot, { text, language: wanted, line, hint, label, names, run, changed }: Options): EditorView {
   const complete = (context: CompletionContext): CompletionResult | null => {
-    const word = context.matchBefore(/\[\[[^\]]*|[\w.$-]+/);
+    const word = context.matchBefore(wanted === 'sql' ? /\w+/ : /\[\[[^\]]*|[\w.$-]+/);
     if (!word && !context.explicit) return null;
-    const options = [...names().map((name) => ({ label: name, type: 'property' })), ...WORDS.split(' ').map((name) => ({ label: name, type: 'keyword', boost: -1 }))];
+    const options = [...names().map((name) => ({ label: name, type: 'property' })), ...(wanted === 'sql' ? SQL_WORDS : WORDS).split(' ').map((name) => ({ label: name, type: 'keyword', boost: -1 }))];
     return { from: word?.from ?? context.pos, options, validFor: /^[\w.$-]*$/ };
   };
   const ran = () => {
@@ -78,7 +79,7 @@ export function edit(root: ShadowRoot, { text, language: wanted, line, hint, lab
     parent: root,
     extensions: [
       minimalSetup,
-      wanted === 'json' ? json() : wanted === 'text' ? [] : [sql({ dialect: language }), autocompletion({ override: [complete], icons: false })],
+      wanted === 'json' ? json() : wanted === 'text' ? [] : [sql({ dialect: wanted === 'sql' ? PostgreSQL : language }), autocompletion({ override: [complete], icons: false })],
       Prec.highest(keymap.of([{ key: 'Mod-Enter', run: ran }, { key: 'Tab', run: acceptCompletion }])),
       syntaxHighlighting(colours),
       look,

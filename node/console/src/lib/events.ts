@@ -25,7 +25,7 @@ const ENDINGS: Record<string, string> = {
 
 const ALARMS: Record<string, string> = {
   raiseAlarm: 'raised', escalateAlarm: 'escalated', clearAlarm: 'cleared', acknowledgeAlarm: 'acknowledged', shelveAlarm: 'shelved', assignAlarm: 'assigned', commentAlarm: 'commented on',
-  deescalateAlarm: 'de-escalated', holdAlarm: 'held', updateAlarm: 'updated',
+  deescalateAlarm: 'de-escalated', holdAlarm: 'held', updateAlarm: 'updated', notifyAlarm: 'queued for its contacts', notifiedAlarm: 'sent to a contact',
 };
 
 export function entry(message: Message): Entry {

@@ -1,6 +1,7 @@
 // The latest readings of a device by their own time, and what its device type says about them.
 import type { Reading } from '../gen/drover/admin/v1/readings_pb';
 import { listed } from './condition';
+import { nameOf } from './fleet';
 import { hub } from './hub.svelte';
 import { live, type Sender } from './live.svelte';
 import { loaded, type Loaded } from './loaded.svelte';
@@ -26,7 +27,7 @@ export async function meaningsOf(tags: string | undefined): Promise<Meanings | u
 export class Newest {
   #sender: () => Sender | undefined;
   #asked: Loaded<Latest & { of: Sender }>;
-  #meanings: Loaded<Meanings | undefined>;
+  #tagged: Loaded<{ name: string; meanings?: Meanings } | undefined>;
   /** What the stream has brought. An answer may be older. */
   #fresh = $state.raw(NONE);
   #latest = $derived.by(() => latest(this.#asked.value?.of === this.#sender() ? (this.#asked.value ?? NONE) : NONE, this.#fresh));
@@ -41,15 +42,17 @@ export class Newest {
       const asked = of;
       return asked && hub.readings.getNewestReadings(ids(asked), { signal }).then(({ readings, clock }) => ({ readings, clock, of: asked }));
     });
-    this.#meanings = loaded((signal) => of && hub.twins.getTwin(ids(of), { signal }).then(({ tags }) => meaningsOf(tags), () => undefined));
+    this.#tagged = loaded((signal) => of && hub.twins.getTwin(ids(of), { signal }).then(async ({ tags }) => ({ name: nameOf(parse(tags)), meanings: await meaningsOf(tags) }), () => undefined));
   }
 
   /** Sorted by name. */
   get readings(): Reading[] { return this.#latest.readings; }
   get clock(): Latest['clock'] { return this.#latest.clock; }
+  /** What people call the device; empty if it has only its id. */
+  get name(): string { return this.#tagged.value?.name ?? ''; }
 
   meaning(name: string): Meaning {
-    return meaningOf(name, this.values, this.#meanings.value);
+    return meaningOf(name, this.values, this.#tagged.value?.meanings);
   }
 
   again(): void {

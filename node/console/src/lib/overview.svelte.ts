@@ -9,6 +9,7 @@ import { hub } from './hub.svelte';
 import { live } from './live.svelte';
 import { loaded } from './loaded.svelte';
 import { numeral } from './readings';
+import { session } from './session.svelte';
 import { clock, MINUTE, range, SECOND } from './time.svelte';
 import { counts } from './volume.svelte';
 import type { Watched } from './watched.svelte';
@@ -51,7 +52,7 @@ export class Overview {
   #planned: ReturnType<typeof setTimeout> | undefined;
 
   constructor() {
-    $effect(() => (range.at ? undefined : live.follow({ cluster: true, devices: {}, senders: !this.#isLarge }, ({ cluster, events, senders }) => {
+    $effect(() => (range.at ? undefined : live.follow({ cluster: !session.scope, devices: {}, senders: !this.#isLarge }, ({ cluster, events, senders }) => {
       if (cluster) this.status = cluster;
       if (events.length || senders.length) this.#heard = clock.now;
       if (events.some(({ kind }) => kind !== DeviceEventKind.TWIN_CHANGED)) this.changed();

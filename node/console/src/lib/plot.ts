@@ -35,9 +35,28 @@ export interface Lane {
   marks: Mark[];
 }
 
+/** A reading over time. */
+export interface Line {
+  label: string;
+  unit?: string;
+  decimals?: number;
+  buckets: Bucket[];
+  every: number;
+}
+
+/** The lines of one chart differ in more than their colour. The colours of alarms are not among them. */
+export const STROKES = [
+  { token: 'accent', width: 1.5, dash: [] },
+  { token: 'ink', width: 1.5, dash: [6, 3] },
+  { token: 'heard', width: 3, dash: [] },
+  { token: 'ink2', width: 1.5, dash: [1.5, 2.5] },
+];
+
 export interface Picture {
   buckets: Bucket[];
   every: number;
+  /** Further lines on the same axis: one for each further stroke. */
+  others: Line[];
   /** Retention has removed the messages before this time. */
   keptFrom?: number;
   from: number;
@@ -63,7 +82,8 @@ export class Plot {
   #scale: Scale | undefined;
   /** The chart needs another size, because lanes have come or gone. */
   #isOther = false;
-  #gaps: [from: number, until: number][] = [];
+  #gaps: Trace['gaps'] = [];
+  #others: Trace['rows'][] = [];
 
   constructor(box: HTMLElement, picture: Picture, zoom: (from: number, until: number) => void, point: (at: number | null) => void) {
     this.#picture = picture;
@@ -73,7 +93,7 @@ export class Plot {
       padding: [TOP, RIGHT, () => this.#bottom(), () => this.#picture.left],
       scales: {
         x: { time: false, range: () => [this.#picture.from, this.#picture.until] },
-        y: { range: (_, least, greatest) => (this.#scale = fit(...this.#withLimits(least ?? 0, greatest ?? 1), this.#scale, this.#picture.zero)) },
+        y: { range: (_, least, greatest) => (this.#scale = fit(...this.#withLimits(...this.#withOthers(least, greatest)), this.#scale, this.#picture.zero)) },
       },
       series: [{}, { width: 1.5, stroke: () => colour('accent'), points: hidden }, none, none],
       bands: [{ series: [3, 2], fill: () => `color-mix(in srgb, ${colour('accent')} 20%, transparent)` }],
@@ -116,6 +136,11 @@ export class Plot {
     this.#chart.destroy();
   }
 
+  #withOthers(least: number | null, greatest: number | null): [number, number] {
+    const all = [least, greatest, ...this.#others.flatMap(([, , lows = [], highs = []]) => [...lows, ...highs])].filter((value) => value !== null);
+    return all.length ? [Math.min(...all), Math.max(...all)] : [0, 1];
+  }
+
   /** The axis has room for the limits, unless one is so far away that the line would be flat. */
   #withLimits(least: number, greatest: number): [number, number] {
     const room = 3 * (greatest - least || Math.abs(greatest) * 0.1 || 1);
@@ -128,28 +153,11 @@ export class Plot {
     return FLOOR + (lanes ? lanes * LANE + 8 : 0);
   }
 
-  /** The buckets that are there, and an empty point in each gap, so that no line crosses it. */
   #data(): uPlot.AlignedData {
-    const { buckets, every, from, until } = this.#picture;
-    const shown = buckets.filter(({ start }) => start >= from - every && start <= until);
-    const distances = shown.slice(1).map(({ start }, i) => start - (shown[i]?.start ?? start));
-    const usual = Math.max(every, distances.toSorted((a, b) => a - b)[Math.floor(distances.length / 2)] ?? every);
-    // Imported history has another pace than live readings. Two long distances in a row are a pace, not gaps.
-    const pace = (i: number) => Math.min(distances[i] ?? 0, distances[i + 1] ?? 0);
-    const longest = (i: number) => Math.max(usual, pace(i - 2), pace(i + 1), Math.min(distances[i - 1] ?? 0, distances[i + 1] ?? 0)) * GAP;
-    const rows: (number | null)[][] = [[], [], [], []];
-    const add = (...values: (number | null)[]) => values.forEach((value, i) => rows[i]?.push(value));
-    this.#gaps = [];
-    shown.forEach(({ start, mean, least, greatest }, i) => {
-      const before = shown[i - 1];
-      if (before && start - before.start > longest(i - 1)) {
-        this.#gaps.push([before.start + every, start]);
-        add((before.start + start) / 2, null, null, null);
-      }
-      add(Math.min(start + every / 2, until), ...[mean, least, greatest].map(drawable));
-    });
-    const last = shown.at(-1);
-    if (last && until - last.start > longest(distances.length)) this.#gaps.push([last.start + every, until]);
+    const { others, from, until } = this.#picture, { rows, gaps } = trace(this.#picture, from, until);
+    // With several lines, a gap in one of them only breaks that line.
+    this.#gaps = others.length ? [] : gaps;
+    this.#others = others.map((line) => trace(line, from, until).rows);
     return rows as unknown as uPlot.AlignedData;
   }
 
@@ -190,8 +198,33 @@ export class Plot {
     }
     for (const [begin, end] of this.#gaps) this.#drawGap(begin, end);
     this.#drawCut();
-    if (this.#picture.buckets.length) this.#drawSteps();
-    for (const limit of this.#picture.limits) if (!limit.isEnd) this.#drawPassed(limit);
+    if ([this.#picture, ...this.#picture.others].some(({ buckets }) => buckets.length)) this.#drawSteps();
+    for (const limit of this.#picture.limits) if (!limit.isEnd && !this.#others.length) this.#drawPassed(limit);
+    STROKES.slice(1).forEach((stroke, i) => this.#drawOther(this.#others[i] ?? [], stroke));
+  }
+
+  /** uPlot needs the same times for all lines, which devices do not have. So further lines are drawn here. */
+  #drawOther([times = [], means = [], lows = [], highs = []]: Trace['rows'], { token, width, dash }: (typeof STROKES)[number]): void {
+    const { left, top, right, bottom } = this.#box(), context = this.#chart.ctx, line = new Path2D(), band = new Path2D();
+    const at = (i: number, values: (number | null)[]): [number, number] => [this.#x(times[i] ?? 0), this.#y(values[i] ?? 0)];
+    for (let first = 0, end; first < means.length; first = end + 1) {
+      end = means.includes(null, first) ? means.indexOf(null, first) : means.length;
+      line.moveTo(...at(first, means));
+      band.moveTo(...at(first, highs));
+      if (end === first + 1) line.arc(...at(first, means), 1.5, 0, 7);
+      for (let i = first + 1; i < end; i++) line.lineTo(...at(i, means)), band.lineTo(...at(i, highs));
+      for (let i = end - 1; i >= first; i--) band.lineTo(...at(i, lows));
+    }
+    context.save();
+    context.beginPath();
+    context.rect(left, top, right - left, bottom - top);
+    context.clip();
+    Object.assign(context, { strokeStyle: colour(token), fillStyle: colour(token), lineWidth: width, lineJoin: 'round' });
+    context.setLineDash(dash);
+    context.stroke(line);
+    context.globalAlpha = 0.12;
+    context.fill(band);
+    context.restore();
   }
 
   /** Fills what is between a limit and the line beyond it. */
@@ -275,10 +308,10 @@ export class Plot {
     context.fillText(label, hasRoom ? x - 6 : x + 6, bottom - 9);
   }
 
-  /** The newest value, unless the device has been silent since. */
+  /** The newest value, unless the device has been silent since. Several lines have theirs in the key. */
   #present(): number | undefined {
     const { buckets, until } = this.#picture, last = buckets.findLast(({ start }) => start <= until);
-    return last && !this.#gaps.some(([, end]) => end === until) ? last.last : undefined;
+    return last && !this.#others.length && !this.#gaps.some(([, end]) => end === until) ? last.last : undefined;
   }
 
   /** A reading between two gaps makes no line, so it is a dot. */
@@ -341,6 +374,36 @@ export class Plot {
     context.fillText(label, begin, y);
     return Math.max(x, begin + width) + 6;
   }
+}
+
+interface Trace {
+  /** The times, the means, the least and the greatest values. */
+  rows: (number | null)[][];
+  gaps: [from: number, until: number][];
+}
+
+/** The buckets that are there, and an empty point in each gap, so that no line crosses it. */
+function trace({ buckets, every }: Pick<Line, 'buckets' | 'every'>, from: number, until: number): Trace {
+  const shown = buckets.filter(({ start }) => start >= from - every && start <= until);
+  const distances = shown.slice(1).map(({ start }, i) => start - (shown[i]?.start ?? start));
+  const usual = Math.max(every, distances.toSorted((a, b) => a - b)[Math.floor(distances.length / 2)] ?? every);
+  // Imported history has another pace than live readings. Two long distances in a row are a pace, not gaps.
+  const pace = (i: number) => Math.min(distances[i] ?? 0, distances[i + 1] ?? 0);
+  const longest = (i: number) => Math.max(usual, pace(i - 2), pace(i + 1), Math.min(distances[i - 1] ?? 0, distances[i + 1] ?? 0)) * GAP;
+  const rows: (number | null)[][] = [[], [], [], []];
+  const add = (...values: (number | null)[]) => values.forEach((value, i) => rows[i]?.push(value));
+  const gaps: Trace['gaps'] = [];
+  shown.forEach(({ start, mean, least, greatest }, i) => {
+    const before = shown[i - 1];
+    if (before && start - before.start > longest(i - 1)) {
+      gaps.push([before.start + every, start]);
+      add((before.start + start) / 2, null, null, null);
+    }
+    add(Math.min(start + every / 2, until), ...[mean, least, greatest].map(drawable));
+  });
+  const last = shown.at(-1);
+  if (last && until - last.start > longest(distances.length)) gaps.push([last.start + every, until]);
+  return { rows, gaps };
 }
 
 /** What a chart says in figures. */

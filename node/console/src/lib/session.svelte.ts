@@ -1,35 +1,70 @@
 // Who is signed in, and what they may do. The session itself is a cookie that no script can read.
-import { onSignedOut } from './hub.svelte';
+import { capital } from './text';
 import { clock, HOUR } from './time.svelte';
+import { onSignedOut } from './transport.svelte';
 
 /** What `GET /console/session` answers. */
 interface Signed {
-  policy: string;
+  name: string;
+  fullName: string;
+  role: string;
   permissions: string[];
+  deviceKeys: boolean;
+  scope: string;
+  provider: string;
+  id: string;
   hub: string;
   zone: string;
+  map: { tiles: string; attribution: string };
   now: number;
 }
 
 /** The permissions that the console asks for, as `drover policies` writes them. */
-export type Right = 'registry-read' | 'registry-write' | 'service-read' | 'service-connect' | 'cluster-admin';
+export type Right = 'registry-read' | 'registry-write' | 'service-read' | 'service-operate' | 'service-connect' | 'cluster-admin';
 
-/** Permissions that include others. */
-const INCLUDED_IN: Partial<Record<Right, Right>> = { 'registry-read': 'registry-write', 'service-read': 'service-connect' };
+/** The first role that has a permission. */
+const ROLE_WITH: Record<Right, string> = {
+  'service-read': 'viewer', 'service-operate': 'operator', 'service-connect': 'engineer', 'registry-read': 'engineer', 'registry-write': 'engineer', 'cluster-admin': 'administrator',
+};
+
+/** What it answers if nobody is signed in. `problem`: why a single sign-on has failed. */
+interface Choices {
+  providers: { name: string; label: string }[];
+  hasUsers: boolean;
+  problem?: string | null;
+}
+
+const sentence = (text: string) => capital(/[.!?]$/.test(text) ? text : `${text}.`);
 
 class Session {
   state = $state<'unknown' | 'out' | 'in'>('unknown');
-  policy = $state('');
+  /** The name of the user, or of the access policy. */
+  name = $state('');
+  fullName = $state('');
+  /** Empty for an access policy. */
+  role = $state('');
+  /** Whether the keys of devices may be seen. */
+  deviceKeys = $state(false);
+  /** The identity provider; empty for a local user. */
+  provider = $state('');
+  /** The id of a user's session. */
+  id = $state('');
   permissions = $state.raw<string[]>([]);
+  /** The condition on devices that the person is limited to; empty for the whole fleet. */
+  scope = $state('');
   /** The name of the hub, for people. */
   hub = $state('');
+  /** The tile server of maps. `tiles` is empty if there is none. */
+  map = $state.raw({ tiles: '', attribution: '' });
   /** What a person wants to be called in the history of alarms. Many people may use one policy. */
   person = $state(localStorage.getItem('person') ?? '');
   /** Why somebody must sign in again. */
   note = $state('');
+  choices = $state.raw<Choices>({ providers: [], hasUsers: false });
+  #isEnding = false;
 
   get who(): string {
-    return this.person || this.policy;
+    return this.role ? this.name : this.person || this.name;
   }
 
   call(person: string): void {
@@ -38,13 +73,13 @@ class Session {
   }
 
   may(right: Right): boolean {
-    const larger = INCLUDED_IN[right];
-    return this.permissions.includes(right) || (larger !== undefined && this.permissions.includes(larger));
+    return this.permissions.includes(right);
   }
 
   /** Why an action is off; empty if it may be used. */
   lacks(right: Right): string {
-    return this.may(right) ? '' : `Requires the permission ${right}. The policy ${this.policy} does not have it.`;
+    if (this.may(right)) return '';
+    return this.role ? `Requires the role ${ROLE_WITH[right]}. Your role is ${this.role}.` : `Requires the permission ${right}. The policy ${this.name} does not have it.`;
   }
 
   /** Asks who is signed in. A link that signs in once has its token behind the #, which no server and no log gets. */
@@ -55,31 +90,45 @@ class Session {
       if (await this.enter({ link })) return;
     }
     const response = await fetch('/console/session');
-    if (response.ok) this.#take((await response.json()) as Signed);
-    else this.state = 'out';
+    if (response.ok) return this.#take((await response.json()) as Signed);
+    this.choices = (await response.json()) as Choices;
+    if (this.choices.problem) this.note = sentence(this.choices.problem);
+    this.state = 'out';
   }
 
-  /** Signs in, with the name and a key of an access policy, or with a link. */
-  async enter(credential: { policy: string; key: string } | { link: string }): Promise<boolean> {
+  /** Signs in: as a user, with the name and a key of an access policy, or with a link. */
+  async enter(credential: { user: string; password: string } | { policy: string; key: string } | { link: string }): Promise<boolean> {
     const headers = { 'content-type': 'application/json' };
     const response = await fetch('/console/session', { method: 'POST', headers, body: JSON.stringify(credential) });
     if (response.ok) this.#take((await response.json()) as Signed);
-    else {
-      this.note = await response.text();
-      this.state = 'out';
-    }
+    else this.note = sentence(await response.text());
     return response.ok;
   }
 
   async leave(): Promise<void> {
     const response = await fetch('/console/session', { method: 'DELETE' });
-    this.note = response.ok ? '' : await response.text();
-    this.state = 'out';
+    await this.end(response.ok ? '' : await response.text());
   }
 
-  #take({ policy, permissions, hub, zone, now }: Signed): void {
+  /** Shows the sign-in page, because the session has ended. */
+  async end(note: string): Promise<void> {
+    this.note = note;
+    this.#isEnding = true;
+    const response = await fetch('/console/session').catch(() => undefined);
+    if (response?.status === 401) this.choices = (await response.json()) as Choices;
+    [this.state, this.#isEnding] = ['out', false];
+  }
+
+  /** The hub has refused a call as unauthenticated. */
+  refused(): void {
+    if (this.state === 'in' && !this.#isEnding) void this.end('The session has ended. Sign in again to continue.');
+  }
+
+  #take({ zone, now, ...signed }: Signed): void {
+    // The pages still hold what the former person was allowed to see.
+    if (this.name && (signed.name !== this.name || signed.scope !== this.scope)) return location.reload();
     clock.set(now, zone);
-    Object.assign(this, { policy, permissions, hub, note: '', state: 'in' });
+    Object.assign(this, signed, { note: '', state: 'in' });
   }
 }
 
@@ -88,8 +137,4 @@ export const session = new Session();
 // Asking who is signed in renews the cookie, so a screen on a wall stays signed in for the longest life of a session.
 setInterval(() => session.state === 'in' && void fetch('/console/session').catch(() => undefined), HOUR);
 
-onSignedOut(() => {
-  if (session.state !== 'in') return;
-  session.note = 'The session has ended. Sign in again to continue.';
-  session.state = 'out';
-});
+onSignedOut(() => session.refused());

@@ -1,6 +1,5 @@
 // Reads the streams of all shards, from a time on, and goes on where it stopped.
 import type { Message } from '../gen/drover/admin/v1/messages_pb';
-import { shardsOf } from './health';
 import { hub } from './hub.svelte';
 import { ms, stamp } from './time.svelte';
 
@@ -24,7 +23,8 @@ export class Streams {
 
   /** Everything since the last call. `isWhole`: whether nothing was left out. */
   async read({ sources, from, until, limit, patience }: Reading, signal: AbortSignal): Promise<{ messages: Message[]; isWhole: boolean }> {
-    const shards = shardsOf(await hub.cluster.getStatus({}, { signal })).map(({ shard = 0 }) => shard).slice(0, SHARDS_MAX);
+    const { shardCount } = await hub.cluster.getHub({}, { signal });
+    const shards = [...Array(Math.min(shardCount, SHARDS_MAX)).keys()];
     const deadline = performance.now() + patience, messages: Message[] = [];
     // Positions move only when the caller gets the messages: a read that is aborted loses none.
     const next = new Map(this.#next);

@@ -1,8 +1,7 @@
 // How figures, lists and values are written.
 
-const figures = new Intl.NumberFormat('en');
-
-export const count = (value: number | bigint): string => figures.format(value);
+/** Integers need no `Intl`, whose first use delays the first page. */
+export const count = (value: number | bigint): string => (Number.isSafeInteger(Number(value)) ? String(value).replace(/\B(?=(\d{3})+$)/g, ',') : value.toLocaleString('en'));
 
 /** `1 device`, `12 devices`. */
 export const counted = (value: number, one: string, many = `${one}s`): string => `${count(value)} ${value === 1 ? one : many}`;

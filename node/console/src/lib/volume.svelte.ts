@@ -1,6 +1,7 @@
 // How much the whole hub received over time.
 import { hub } from './hub.svelte';
 import type { Bucket } from './series.svelte';
+import { session } from './session.svelte';
 import { ms, SECOND, stamp } from './time.svelte';
 
 export interface Counts {
@@ -9,8 +10,9 @@ export interface Counts {
   counts: number[];
 }
 
-/** Messages and events in buckets of this length. */
+/** Messages and events in buckets of this length. The hub cannot count them for a scope, so there are no buckets then. */
 export async function counts(from: number, until: number, every: number, signal: AbortSignal): Promise<Counts> {
+  if (session.scope) return { start: from, every, counts: [] };
   const request = { from: stamp(from), until: stamp(until), every: { seconds: BigInt(every / SECOND), nanos: 0 } };
   const answer = await hub.views.countMessages(request, { signal });
   return { start: ms(answer.start) ?? from, every, counts: answer.counts.map(Number) };

@@ -13,7 +13,8 @@
 
   const RIGHTS: [Permission, string, string][] = [
     [Permission.SERVICE_READ, 'service-read', 'reads telemetry, twins and commands'],
-    [Permission.SERVICE_CONNECT, 'service-connect', 'also sends commands and changes twins'],
+    [Permission.SERVICE_OPERATE, 'service-operate', 'also handles alarms, sends commands and changes setpoints'],
+    [Permission.SERVICE_CONNECT, 'service-connect', 'also changes tags, rules, boards and firmware'],
     [Permission.REGISTRY_READ, 'registry-read', 'reads devices, including their keys'],
     [Permission.REGISTRY_WRITE, 'registry-write', 'also changes devices'],
     [Permission.DEVICE_CONNECT, 'device-connect', 'connects as any device'],
@@ -25,6 +26,7 @@
   const names = loaded((signal) => hub.cluster.getHub({}, { signal }));
   let name = $state('');
   let rights = $state<Permission[]>([Permission.SERVICE_READ]);
+  let scope = $state('');
   let isAdding = $state(false);
   let asked = $state('');
   let said = $state('');
@@ -49,8 +51,8 @@
   }
   const add = () => act(async () => {
     if (policies.value?.policies.some((policy) => policy.name === name.trim())) return `The policy ${name.trim()} already exists.`;
-    const made = await hub.cluster.putPolicy({ policy: { name: name.trim(), permissions: rights } });
-    [name, isAdding] = ['', false];
+    const made = await hub.cluster.putPolicy({ policy: { name: name.trim(), permissions: rights, scope } });
+    [name, scope, isAdding] = ['', '', false];
     return `${made.name} was created.`;
   });
   function remove(policy: string) {
@@ -64,7 +66,7 @@
 </script>
 
 <Head {answer}>
-  {#snippet detail()}You are signed in as {session.policy}.{/snippet}
+  {#snippet detail()}You are signed in as {session.name}.{/snippet}
   {#snippet actions()}<Act needs="cluster-admin" go press={() => (isAdding = !isAdding)}>Add a policy</Act>{/snippet}
 </Head>
 <Problem error={policies.error} again={() => policies.again()} />
@@ -76,6 +78,8 @@
       <legend>Permissions</legend>
       {#each RIGHTS as [permission, right, does] (permission)}<label class="row"><input type="checkbox" value={permission} bind:group={rights}> <code>{right}</code> <span class="mid">{does}</span></label>{/each}
     </fieldset>
+    <label class="field">Scope (optional) <input bind:value={scope} class="mono" spellcheck="false" placeholder="tags.site = 'north'" aria-describedby="scope-hint"></label>
+    <p class="mid" id="scope-hint">Limits the policy to the devices that match a condition on tags or deviceId. It excludes cluster-admin and device-connect.</p>
     <div class="row">
       <Act needs="cluster-admin" go press={add} off={name.trim() && rights.length ? '' : 'Enter a name and select a permission.'}>Add</Act>
       <button type="button" class="btn" onclick={() => (isAdding = false)}>Close</button>
@@ -85,12 +89,13 @@
 
 {#if policies.value}
   <div class="scroll"><table>
-    <thead><tr><th>Policy</th><th>Permissions</th><td></td></tr></thead>
+    <thead><tr><th>Policy</th><th>Permissions</th><th>Scope</th><td></td></tr></thead>
     <tbody>{#each policies.value.policies as policy (policy.name)}
       <tr>
         <td><b>{policy.name}</b></td><td class="mid">{say(policy)}</td>
+        <td class="mid">{#if policy.scope}<code>{policy.scope}</code>{:else}All devices{/if}</td>
         <td class="num"><Paste line label="Copy connection string" text={connection(policy)} />
-          {#if policy.name !== session.policy}<Act needs="cluster-admin" bare press={() => remove(policy.name)}>{asked === policy.name ? `Delete ${policy.name}: its clients lose access` : 'Delete'}</Act>{/if}</td>
+          {#if policy.name !== session.name}<Act needs="cluster-admin" bare press={() => remove(policy.name)}>{asked === policy.name ? `Delete ${policy.name}: its clients lose access` : 'Delete'}</Act>{/if}</td>
       </tr>
     {/each}</tbody>
   </table></div>

@@ -71,6 +71,14 @@
     if (!asked && !chosen) kept = (waiting[0] ?? listed[0])?.key ?? '';
   });
 
+  // A link in a message names one alarm. On a phone its details are below the list, so the page opens there.
+  let isLinked = route.parts.length > 2;
+  $effect(() => {
+    if (!chosen || !isLinked) return;
+    isLinked = false;
+    if (matchMedia('(max-width: 1180px)').matches) void tick().then(() => document.querySelector('.split > aside')?.scrollIntoView());
+  });
+
   const answer = $derived.by(() => {
     if (!past.isRead) return past.error ? 'The alarms could not be loaded.' : '';
     if (!range.isLive) return `${counted(waiting.length + had.length + shelved.length, 'alarm')} ${verb(waiting.length + had.length + shelved.length, 'was', 'were')} open at ${time(range.end)}.`;
@@ -129,7 +137,7 @@
     {#if rules.all?.length}
       <p>{counted(rules.all.length, 'rule')} {verb(rules.all.length, 'watches', 'watch')} the devices. {#if rules.all.every(({ isOn }) => !isOn)}All are disabled: <a href="/rules">enable one</a>.{:else}New alarms appear here automatically.{/if}</p>
     {:else}
-      <p>Rules raise alarms when a condition is true, such as a temperature above 8 for five minutes. {#if session.may('service-connect')}<a href="/rules?new=1">Create the first rule</a>, or paste this:{:else}An administrator can create one:{/if}</p>
+      <p>Rules raise alarms when a condition is true, such as a temperature above 8 for five minutes. {#if session.may('service-connect') && !session.scope}<a href="/rules?new=1">Create the first rule</a>, or paste this:{:else}An administrator can create one:{/if}</p>
       <Paste text={EXAMPLE} />
     {/if}
   </div>

@@ -15,7 +15,7 @@
   const answer = $derived.by(() => {
     if (!all.value) return all.error ? 'The boards could not be loaded.' : '';
     const { length } = all.value, tiles = all.value.flatMap(({ tiles }) => tiles);
-    return length ? `${counted(length, 'board')} ${verb(length, 'shows', 'show')} ${counted(tiles.length, 'reading')}.` : 'No boards yet.';
+    return length ? `${counted(length, 'board')} ${verb(length, 'shows', 'show')} ${counted(tiles.length, 'tile')}.` : 'No boards yet.';
   });
 </script>
 
@@ -23,7 +23,7 @@
   {#key name}<Board {name} />{/key}
 {:else}
   <Head {answer}>
-    {#snippet detail()}A board is a dashboard of charts and figures. To add a chart, choose Watch on a device page.{/snippet}
+    {#snippet detail()}A board is a dashboard of charts, tables, alarms, controls, drawings and maps. Create one here, or choose Watch on a device page.{/snippet}
   </Head>
   <Problem error={all.error} again={() => all.again()} />
   <ul>
@@ -31,7 +31,7 @@
       <li>
         <div class="grow">
           <a class="cut" href={address(board.name)}>{short(board.title || board.name)}</a>
-          <p class="mid cut"><span class="mono">{board.name}</span>&ensp;{list([...new Set(board.tiles.map(({ device }) => device))], 5)}</p>
+          <p class="mid cut"><span class="mono">{board.name}</span>&ensp;{board.deviceType ? `for each device of the type ${board.deviceType}` : list([...new Set(board.tiles.flatMap((tile) => ('device' in tile && tile.device) || []))], 5)}</p>
         </div>
         <span class="dim">changed {time(board.changed)}</span>
       </li>

@@ -33,6 +33,13 @@
   const chosen = $derived(Number(route.get('shard') || 0));
   const shard = $derived(shards.find(({ shard }) => shard === chosen));
   const nodes = $derived([...(status?.nodes ?? [])].sort((a, b) => number(a) - number(b)));
+  const secrets = $derived.by(() => {
+    const reachable = nodes.filter(({ reachable }) => reachable);
+    const plain = reachable.filter(({ encryptionKey }) => !encryptionKey);
+    if (plain.length) return `Secrets are not encrypted on ${plain.length > 1 ? 'nodes' : 'node'} ${plain.map(number).join(', ')}.`;
+    const keys = [...new Set(reachable.map(({ encryptionKey }) => encryptionKey))];
+    return `Secrets are ${reachable.some(({ encrypting }) => encrypting) ? 'being ' : ''}encrypted with ${keys.length > 1 ? 'keys' : 'key'} ${keys.join(', ')}.`;
+  });
 
   $effect(() => live.follow({ cluster: true }, ({ cluster }) => {
     if (cluster) news = cluster;
@@ -102,7 +109,7 @@
     </section>
     {#if shard}<Shard {shard} {shards} moves={status.moves} act={act} />{/if}
   </div>
-  <p class="dim foot">{status.name && `${status.name}, `}cluster {status.clusterId}. Feature level {status.activeLevel}{status.upgradeHeld ? ', upgrade on hold' : ''}. The fullest disk has {bytes(Math.min(...nodes.filter(({ reachable }) => reachable).map(({ diskFreeBytes }) => Number(diskFreeBytes))))} free.</p>
+  <p class="dim foot">{status.name && `${status.name}, `}cluster {status.clusterId}. Feature level {status.activeLevel}{status.upgradeHeld ? ', upgrade on hold' : ''}. The fullest disk has {bytes(Math.min(...nodes.filter(({ reachable }) => reachable).map(({ diskFreeBytes }) => Number(diskFreeBytes))))} free. {secrets}</p>
 {/if}
 
 <style>

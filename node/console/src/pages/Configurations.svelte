@@ -4,6 +4,7 @@
   import { hub } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
+  import { session } from '../lib/session.svelte';
   import { count, counted, short, verb } from '../lib/text';
   import Head from '../parts/Head.svelte';
   import Problem from '../parts/Problem.svelte';
@@ -28,7 +29,7 @@
 {:else}
   <Head {answer}>
     {#snippet detail()}A configuration sets desired properties of all devices that match, including devices that are added later.{/snippet}
-    {#snippet actions()}<a class="btn go" href="/configurations?new=1">New configuration</a>{/snippet}
+    {#snippet actions()}{#if session.may('service-connect')}<a class="btn go" href="/configurations?new=1">New configuration</a>{/if}{/snippet}
   </Head>
   <Problem error={found.error} again={() => found.again()} />
   {#if all.length}

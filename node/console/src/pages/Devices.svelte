@@ -8,6 +8,7 @@
   import { List } from '../lib/list.svelte';
   import { atOption, both, condition, segment, shell, statement } from '../lib/query';
   import { device, route } from '../lib/route.svelte';
+  import { session } from '../lib/session.svelte';
   import { capital, count, counted, display, short, verb } from '../lib/text';
   import { be, edge, length, range, time } from '../lib/time.svelte';
   import AddDevices from '../parts/AddDevices.svelte';
@@ -84,7 +85,7 @@
     {#snippet actions()}
       {#if list.count && where && range.isLive}<a class="btn" href="/commands?devices={encodeURIComponent(route.get('q'))}">Send them a command</a>{/if}
       <button type="button" class="btn" aria-expanded={isAdding} onclick={() => (isAdding = !isAdding)}>Add many</button>
-      <a class="btn go" href="/devices?new=1">Add a device</a>
+      {#if session.may('registry-write')}<a class="btn go" href="/devices?new=1">Add a device</a>{/if}
     {/snippet}
   </Head>
   {#if isAdding}<AddDevices close={() => (isAdding = false)} />{/if}

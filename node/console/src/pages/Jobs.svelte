@@ -6,6 +6,7 @@
   import { does, follow, job, state, type Job } from '../lib/jobs.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
+  import { session } from '../lib/session.svelte';
   import { count, counted, short, verb } from '../lib/text';
   import { time } from '../lib/time.svelte';
   import Head from '../parts/Head.svelte';
@@ -43,7 +44,7 @@
 {:else}
   <Head {answer}>
     {#snippet detail()}A job patches the twin or calls a method once on each matching device.{/snippet}
-    {#snippet actions()}<a class="btn go" href="/jobs?new=1">New job</a>{/snippet}
+    {#snippet actions()}{#if session.may('service-connect')}<a class="btn go" href="/jobs?new=1">New job</a>{/if}{/snippet}
   </Head>
   <Problem error={jobs.error} again={() => jobs.again()} />
   {#if all.length}

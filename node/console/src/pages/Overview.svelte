@@ -11,21 +11,22 @@
   import { quoted, segment } from '../lib/query';
   import { device } from '../lib/route.svelte';
   import { rules } from '../lib/rules.svelte';
+  import { session } from '../lib/session.svelte';
   import { bytes, count, counted, short, verb } from '../lib/text';
   import { be, range, time } from '../lib/time.svelte';
   import { watched } from '../lib/watched.svelte';
   import Age from '../parts/Age.svelte';
-  import FirstStep from '../parts/FirstStep.svelte';
   import Head from '../parts/Head.svelte';
   import Plant from '../parts/Plant.svelte';
   import Problem from '../parts/Problem.svelte';
-  import Trend from '../parts/Trend.svelte';
 
   const LISTED = 4, MARKED = 200;
   const view = new Overview();
   const alarms = new Open();
   const fleet = $derived(view.census);
-  let failure = $state('');
+  /** In px: the column of the areas' names with its gap, and both columns. Each area measuring itself would lay the page out again. */
+  const NAMES_WIDTH = 120;
+  let room = $state(0), failure = $state('');
   const causes = $derived(byRule(alarms.waiting));
   $effect(() => rules.use());
   const cluster = $derived(range.isLive && view.status ? health(view.status) : undefined);
@@ -38,7 +39,7 @@
   const names = $derived(new Map([...alarmed, ...(fleet?.rows ?? [])].map(({ deviceId, tags }) => [deviceId, nameOf(tags)])));
   /** Devices that have ever been heard. Before the first one, the page is the first step. */
   const active = $derived(fleet && fleet.connected + fleet.offline);
-  const isNew = $derived(range.isLive && active === 0);
+  const isNew = $derived(range.isLive && active === 0 && !session.scope);
   const drawn = $derived(fleet ? fleet.total / fleet.per : 0);
   const pitch = $derived(drawn > 1_500 ? 5 : drawn > 300 ? 9 : drawn > 80 ? 16 : 22);
 
@@ -49,7 +50,7 @@
     if (!fleet || !alarms.isRead) return view.error || alarms.error ? 'The fleet could not be loaded.' : '';
     if (isNew) return 'The hub is ready. No device has sent anything yet.';
     const { connected, offline } = fleet, open = alarms.all.length;
-    if (!active) return `No device was connected${when}.`;
+    if (!active) return range.isLive ? 'No device of your scope has sent anything yet.' : `No device was connected${when}.`;
     if (offline) return `${counted(offline, 'device')} ${be(offline)} offline${when}, ${count(connected)} ${be(connected)} connected.`;
     return `${open ? `${counted(open, 'alarm')} ${be(open)} acknowledged or shelved` : 'No open alarms'}${when}. ${counted(connected, 'device')} ${be(connected)} connected.`;
   });
@@ -59,6 +60,8 @@
   const free = $derived(Math.min(...(view.status?.nodes ?? []).filter(({ reachable }) => reachable).map(({ diskFreeBytes }) => Number(diskFreeBytes))));
 </script>
 
+{#snippet unloaded()}<p class="note">This part failed to load: the node is unreachable or was upgraded. Reload the page.</p>{/snippet}
+
 <Head {answer}>
   {#snippet detail()}
     {#if alarms.waiting.length && fleet}{alarms.waiting.length > 1 ? `${counted(alarms.waiting.length - 1, 'more alarm')} ${range.isLive ? verb(alarms.waiting.length - 1, 'needs', 'need') : 'needed'} attention. ` : ''}{count(fleet.connected)} of {counted(fleet.total, 'device')} {be(fleet.connected)} connected.{' '}{/if}{cluster?.isWell ? (alarms.waiting.length ? 'The cluster is healthy.' : cluster.answer) : (cluster?.detail ?? '')}
@@ -67,7 +70,7 @@
 <Problem error={view.error ?? alarms.error} />
 
 {#if isNew}
-  <FirstStep device={fleet?.rows[0]?.deviceId} heard={() => view.changed()} />
+  {#await import('../parts/FirstStep.svelte') then { default: FirstStep }}<FirstStep device={fleet?.rows[0]?.deviceId} heard={() => view.changed()} />{:catch}{@render unloaded()}{/await}
 {:else if fleet || alarms.waiting.length}
   <div class="split">
     <section>
@@ -94,9 +97,13 @@
       {/if}
       <h2 class="hide">Watched readings</h2>
       <div class="trends">
-        {#each trends as { device: id, name } (`${id} ${name}`)}<Trend device={id} {name} label={names.get(id)} />{/each}
+        {#if trends.length}
+          {#await import('../parts/Trend.svelte') then { default: Trend }}
+            {#each trends as { device: id, name } (`${id} ${name}`)}<Trend device={id} {name} label={names.get(id)} />{/each}
+          {:catch}{@render unloaded()}{/await}
+        {/if}
       </div>
-      {#if active === 1 && trends[0] && range.isLive && !rules.all?.length}
+      {#if active === 1 && trends[0] && range.isLive && !rules.all?.length && !session.scope && session.may('service-connect')}
         <p class="row next">
           <span class="mid">Your first device has sent data. Next:</span>
           <a class="btn" href="/rules?new=1">Create rule</a><a class="btn" href={device(trends[0].device, 'commands')}>Send it a command</a><a class="btn" href="/devices?add=1">Add more devices</a>
@@ -105,23 +112,24 @@
     </section>
     <section>
       <h2 class="hide">All devices</h2>
-      {#if fleet}
-        <div class="plant">
+      <div class="plant" bind:clientWidth={room}>
+        {#if fleet && room}
           {#each fleet.areas as area (area.name)}
             <Plant
               title={area.name || (fleet.tag ? `Without ${fleet.tag}` : 'All devices')} href="/devices?q={encodeURIComponent(search(area.name))}"
-              {area} {pitch} rows={squares(fleet, area, alarmed)} worst={alarms.worst} isLive={range.isLive && fleet.per === 1}
+              {area} {pitch} width={room - NAMES_WIDTH} rows={squares(fleet, area, alarmed)} worst={alarms.worst} isLive={range.isLive && fleet.per === 1}
             />
           {/each}
-        </div>
-        {#if fleet.per > 1}<p class="dim num">Each square represents {fleet.per} devices and shows their worst state.</p>{/if}
-      {/if}
+        {/if}
+      </div>
+      {#if fleet && fleet.per > 1}<p class="dim num">Each square represents {fleet.per} devices and shows their worst state.</p>{/if}
       <dl>
-        <dt>Received</dt><dd>{view.rate === undefined ? '' : `${view.rate < 10 ? view.rate.toFixed(1) : count(Math.round(view.rate))} messages and events per second`}</dd>
+        {#if session.scope}<dt>Scope</dt><dd><code>{session.scope}</code></dd>
+        {:else}<dt>Received</dt><dd>{view.rate === undefined ? '' : `${view.rate < 10 ? view.rate.toFixed(1) : count(Math.round(view.rate))} messages and events per second`}</dd>{/if}
         {#if range.isLive}
           <dt>Commands</dt><dd>{#if fleet}{fleet.commands ? `${count(fleet.commands)} pending` : 'None pending'}{/if}</dd>
           {#if rules.all?.length}<dt>Rules</dt><dd>{rules.halt ? 'automatic commands are stopped' : `${count(on.length)} enabled${tried ? `, ${count(tried)} as canary` : ''}`}</dd>{/if}
-          <dt>Cluster</dt><dd>{#if view.status}{counted(view.status.nodes.length, 'node')}{Number.isFinite(free) ? `, ${bytes(free)} free` : ''}{/if}</dd>
+          {#if !session.scope}<dt>Cluster</dt><dd>{#if view.status}{counted(view.status.nodes.length, 'node')}{Number.isFinite(free) ? `, ${bytes(free)} free` : ''}{/if}</dd>{/if}
         {/if}
       </dl>
     </section>

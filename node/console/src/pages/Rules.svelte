@@ -49,7 +49,7 @@
     {#snippet actions()}
       {#if rules.halt}<Act needs="service-connect" go press={() => run(() => rules.resume())}>Resume automatic commands</Act>
       {:else if all.some((rule) => acts(rule))}<Act needs="service-connect" press={() => run(() => rules.stop(`Stopped by ${session.who}`))}>Stop automatic commands</Act>{/if}
-      <a class="btn" class:go={!rules.halt} href="/rules?new=1">New rule</a>
+      {#if session.may('service-connect')}<a class="btn" class:go={!rules.halt} href="/rules?new=1">New rule</a>{/if}
     {/snippet}
   </Head>
   <Problem error={rules.error} again={() => rules.read()} />

@@ -31,7 +31,7 @@
 {:else}
   <Head {answer}>
     {#snippet detail()}A type turns the messages of a device into readings, and commands into messages.{/snippet}
-    {#snippet actions()}{#if session.may('cluster-admin')}<a class="btn" href="/types?codec">New codec</a>{/if}<a class="btn go" href="/types?new=1">New type</a>{/snippet}
+    {#snippet actions()}{#if session.may('cluster-admin')}<a class="btn" href="/types?codec">New codec</a>{/if}{#if session.may('service-connect')}<a class="btn go" href="/types?new=1">New type</a>{/if}{/snippet}
   </Head>
   <Problem error={types.error ?? codecs.error} again={() => (types.again(), codecs.again())} />
   {#if all.length}

@@ -2,6 +2,7 @@
 <script lang="ts">
   import type { Snippet } from 'svelte';
 
+  import { lacksFleet } from '../lib/scope';
   import { session, type Right } from '../lib/session.svelte';
   import { range } from '../lib/time.svelte';
 
@@ -12,14 +13,16 @@
     bare?: boolean;
     /** It also works while the past is shown. */
     past?: boolean;
+    /** It concerns the whole fleet, so a scope forbids it. */
+    fleet?: boolean;
     /** Why it cannot be pressed now. */
     off?: string;
     children: Snippet;
   }
-  let { needs, press, go = false, bare = false, past = false, off = '', children }: Props = $props();
+  let { needs, press, go = false, bare = false, past = false, fleet = false, off = '', children }: Props = $props();
 
   let isBusy = $state(false);
-  const lacks = $derived(session.lacks(needs) || (range.isLive || past ? '' : 'History is read-only. Press L to return to the live view.') || off);
+  const lacks = $derived(session.lacks(needs) || (fleet && lacksFleet()) || (range.isLive || past ? '' : 'History is read-only. Press L to return to the live view.') || off);
   const id = $props.id();
 
   async function run() {

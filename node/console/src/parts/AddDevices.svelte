@@ -2,13 +2,15 @@
 <script lang="ts">
   import { hub, reason } from '../lib/hub.svelte';
   import { device } from '../lib/route.svelte';
+  import { scopeTags } from '../lib/scope';
+  import { session } from '../lib/session.svelte';
   import { counted } from '../lib/text';
   import Act from './Act.svelte';
 
   let { close }: { close: () => void } = $props();
   const AT_ONCE = 100;
   let typed = $state('');
-  let tags = $state('');
+  let tags = $state(session.scope ? JSON.stringify(scopeTags()) : '');
   let failure = $state('');
   let done = $state.raw<{ id: string; problem: string }[]>([]);
   const ids = $derived([...new Set(typed.split(/[\s,]+/).filter(Boolean))]);

@@ -2,13 +2,15 @@
 <script lang="ts">
   import { untrack } from 'svelte';
 
-  import { figures, Plot, type Lane, type Limit, type Mark } from '../lib/plot';
+  import type { Cell } from '../lib/csv';
+  import { figures, Plot, STROKES, type Lane, type Limit, type Line, type Mark } from '../lib/plot';
   import { increase, type Meaning } from '../lib/readings';
   import type { Bucket } from '../lib/series.svelte';
   import { tables } from '../lib/keys.svelte';
   import { digits, number } from '../lib/text';
   import { theme } from '../lib/theme.svelte';
-  import { clock, edge, range, time, type Times } from '../lib/time.svelte';
+  import { clock, edge, MINUTE, range, time, type Times } from '../lib/time.svelte';
+  import Csv from './Csv.svelte';
 
   interface Props extends Partial<Meaning> {
     label: string;
@@ -16,6 +18,12 @@
     every: number;
     /** Retention has removed the messages before this time. */
     keptFrom?: number;
+    /** Up to three further lines with the same unit. With this list, even if it is empty, a key names the lines. */
+    others?: Line[];
+    /** The lines of the CSV file, if they are not those of the chart. Empty: there is no file. */
+    exported?: Line[];
+    /** What the count of a bucket counts. */
+    counts?: string;
     lanes?: Lane[];
     /** Where rules raise alarms. */
     limits?: Limit[];
@@ -28,24 +36,37 @@
     width?: number;
     height: number;
   }
-  let { label: name, unit = '', decimals, counter = false, buckets, every, keptFrom, lanes = [], limits = [], away = [], zero = false, summary = false, times = range, width = $bindable(0), height }: Props = $props();
+  let { label: name, unit = '', decimals, counter = false, buckets, every, keptFrom, others, exported, counts = 'Readings', lanes = [], limits = [], away = [], zero = false, summary = false, times = range, width = $bindable(0), height }: Props = $props();
 
   let box = $state<HTMLElement>();
   let at = $state<number | null>(null);
+  let keyHeight = $state(0);
   let plot: Plot | undefined;
 
   // The picture changes when it moves by a pixel, and not on a timer. A new reading does not wait for the next tick of the clock.
-  const until = $derived(Math.max(edge(times, width), times.isLive ? (buckets.at(-1)?.start ?? 0) : 0));
+  const lines = $derived<Line[]>([{ label: name, unit, decimals, buckets, every }, ...(others ?? [])]);
+  const until = $derived(Math.max(edge(times, width), ...lines.map((line) => (times.isLive ? (line.buckets.at(-1)?.start ?? 0) : 0))));
   const from = $derived(until - times.span);
   const left = $derived(summary && width > 560 ? 116 : lanes.length ? 68 : 0);
-  const places = $derived(decimals ?? digits(buckets.slice(-200).map(({ last }) => last)));
+  const placesOf = (line: Line) => line.decimals ?? digits(line.buckets.slice(-200).map(({ last }) => last));
+  const places = $derived(placesOf({ label: name, decimals, buckets, every }));
   const said = $derived(figures(buckets, from, until));
   const grown = $derived(counter ? number(increase(buckets.filter(({ start }) => start > from - every)), places) : '');
-  const picture = $derived({ buckets, every, keptFrom, from, until, places, lanes, limits, away, zero, left });
-  const pointed = $derived(at === null ? undefined : buckets.findLast(({ start }) => start <= (at ?? 0) && start > (at ?? 0) - 4 * every));
+  const picture = $derived({ buckets, every, others: others ?? [], keptFrom, from, until, places, lanes, limits, away, zero, left });
+  const pointedIn = (line: Pick<Line, 'buckets' | 'every'>) => (at === null ? undefined : line.buckets.findLast(({ start }) => start <= (at ?? 0) && start > (at ?? 0) - 4 * line.every));
+  const pointed = $derived(pointedIn({ buckets, every }));
   const extent = $derived(said && (counter ? `increased by ${grown}` : `between ${number(said.least, places)} and ${number(said.greatest, places)}`));
   const cut = $derived(keptFrom !== undefined && keptFrom > from ? `. Retention has removed the messages before ${time(keptFrom)}` : '');
   const sentence = $derived(`${name}: ${extent ? `${number(buckets.at(-1)?.last ?? 0, places)} ${unit}, ${extent}` : 'no readings'}${cut}`);
+
+  /** One row for each time at which a line has a bucket. */
+  function rows(): Cell[][] {
+    const all = exported ?? lines, found = all.map((line) => new Map(line.buckets.filter(({ start }) => start > from - line.every).map((bucket) => [bucket.start, bucket])));
+    const heads = all.flatMap((line) => [...['mean', 'lowest', 'highest'].map((figure) => `${line.label} ${figure}${line.unit ? ` (${line.unit})` : ''}`), `${line.label} ${counts.toLowerCase()}`]);
+    const cells = (bucket?: Bucket) => [bucket?.mean, bucket?.least, bucket?.greatest, bucket?.count];
+    const starts = [...new Set(found.flatMap((each) => [...each.keys()]))].sort((a, b) => a - b);
+    return [['Time', ...heads], ...starts.map((start) => [new Date(start), ...found.flatMap((each) => cells(each.get(start)))])];
+  }
 
   $effect(() => {
     if (!box) return;
@@ -66,7 +87,20 @@
   });
 </script>
 
-<figure class="chart" style:height="{height}px" bind:clientWidth={width} ondblclick={() => history.back()}>
+{#if others}
+  <ul class="key" bind:clientHeight={keyHeight}>
+    {#each lines as line, i (i)}
+      {@const last = line.buckets.at(-1)}
+      {@const value = at === null ? last?.last : pointedIn(line)?.mean}
+      <li>
+        <svg width="18" height="8" aria-hidden="true"><path d="M0 4H18" style:stroke="var(--{STROKES[i]?.token})" stroke-width={STROKES[i]?.width} stroke-dasharray={STROKES[i]?.dash.join(' ')} /></svg>
+        <span class="cut">{line.label}</span>
+        {#if value === undefined}<span class="dim">no data</span>{:else}<b>{number(value, placesOf(line))}</b><span class="dim">{line.unit}{at === null && last && last.start + line.every + MINUTE < times.end ? ` at ${time(last.start)}` : ''}</span>{/if}
+      </li>
+    {/each}
+  </ul>
+{/if}
+<figure class="chart" style:height="{Math.max(64, height - keyHeight)}px" bind:clientWidth={width} ondblclick={() => history.back()}>
   <div class="plot" bind:this={box} role="img" aria-label={sentence}></div>
   {#if left > 100 && said}
     <dl>
@@ -82,27 +116,30 @@
   {/if}
   {#if at !== null && width}
     <output class="says" class:end={(at - from) / (until - from) > 0.6}>
-      {time(at, 'full')} &nbsp;{pointed ? `${number(pointed.mean, places)} ${unit}` : 'no data'}
+      {time(at, 'full')}{#if !others}{' '}&nbsp;{pointed ? `${number(pointed.mean, places)} ${unit}` : 'no data'}{/if}
     </output>
   {/if}
+  {#if (exported ?? lines).some((line) => line.buckets.length)}<Csv {name} {rows} />{/if}
 </figure>
 {#if tables.shown}
-  <!-- svelte-ignore a11y_no_noninteractive_tabindex: it scrolls, so the keyboard must reach it -->
-  <div class="scroll figures" tabindex="0">
-    <table>
-      <caption class="hide">{name}</caption>
-      <thead><tr><th>Time</th><th class="num">Lowest</th><th class="num">Mean</th><th class="num">Highest</th><th class="num">Readings</th></tr></thead>
-      <tbody>
-        {#each buckets.filter(({ start }) => start >= from).slice(-100).reverse() as bucket (bucket.start)}
-          <tr>
-            <td>{time(bucket.start, 'exact')}</td>
-            {#each [bucket.least, bucket.mean, bucket.greatest] as value, i (i)}<td class="num">{number(value, places)}</td>{/each}
-            <td class="num dim">{bucket.count}</td>
-          </tr>
-        {/each}
-      </tbody>
-    </table>
-  </div>
+  {#each lines as line, place (place)}
+    <!-- svelte-ignore a11y_no_noninteractive_tabindex: it scrolls, so the keyboard must reach it -->
+    <div class="scroll figures" tabindex="0">
+      <table>
+        <caption class:hide={!others}>{line.label}</caption>
+        <thead><tr><th>Time</th><th class="num">Lowest</th><th class="num">Mean</th><th class="num">Highest</th><th class="num">{counts}</th></tr></thead>
+        <tbody>
+          {#each line.buckets.filter(({ start }) => start >= from).slice(-100).reverse() as bucket (bucket.start)}
+            <tr>
+              <td>{time(bucket.start, 'exact')}</td>
+              {#each [bucket.least, bucket.mean, bucket.greatest] as value, i (i)}<td class="num">{number(value, placesOf(line))}</td>{/each}
+              <td class="num dim">{bucket.count}</td>
+            </tr>
+          {/each}
+        </tbody>
+      </table>
+    </div>
+  {/each}
 {/if}
 
 <style>
@@ -116,5 +153,10 @@
   dd.dim { color: var(--ink3); }
   .says { position: absolute; top: 2px; right: 54px; padding: 1px 6px; border-radius: 4px; background: var(--ink); color: var(--panel); font-size: 11px; line-height: 16px; pointer-events: none; white-space: nowrap; }
   .says.end { right: auto; left: 124px; }
+  .chart > :global(.csv) { position: absolute; right: 16px; bottom: -3px; }
+  .key { display: flex; flex-wrap: wrap; gap: 0 16px; font-size: 12px; }
+  .key li { display: flex; align-items: center; gap: 5px; max-width: 100%; color: var(--ink2); white-space: nowrap; }
+  .key svg { flex: none; }
+  .key b { font-weight: 600; color: var(--ink); }
   .figures { max-height: 240px; overflow-y: auto; margin-top: 8px; }
 </style>

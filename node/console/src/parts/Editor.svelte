@@ -7,7 +7,7 @@
 
   interface Props {
     text: string;
-    language: 'json' | 'query' | 'text';
+    language: 'json' | 'query' | 'sql' | 'text';
     label: string;
     hint?: string;
     /** As high as a field of one line, until there are more. */

@@ -15,7 +15,7 @@
   const id = $derived(device ?? made);
 
   const line = loaded(async (signal) => {
-    if (!session.may('registry-read')) return '';
+    if (!session.deviceKeys) return '';
     const name = id || FIRST;
     const [names, registered] = await Promise.all([hub.cluster.getHub({}, { signal }), id ? hub.devices.getDevice({ id }, { signal }) : undefined]);
     const kind = registered?.authentication?.kind, host = names.hostNames[0] ?? location.hostname;

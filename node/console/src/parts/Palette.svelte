@@ -5,7 +5,7 @@
   import { condition, statement } from '../lib/query';
   import { device, route } from '../lib/route.svelte';
   import { session } from '../lib/session.svelte';
-  import { PAGES } from '../pages';
+  import { isOpenTo, PAGES } from '../pages';
 
   interface Item {
     text: string;
@@ -25,7 +25,7 @@
     dialog?.showModal();
   };
 
-  const pages = $derived(PAGES.filter(({ needs }) => session.may(needs)).map((page): Item => ({ text: page.name, hint: `G ${page.letter}`, run: () => route.go(page.path) })));
+  const pages = $derived(PAGES.filter(isOpenTo).map((page): Item => ({ text: page.name, hint: `G ${page.letter}`, run: () => route.go(page.path) })));
   const actions = $derived(keys.all.filter(({ key }) => key !== 'g').map((key): Item => ({ text: key.does, hint: key.key.toUpperCase(), run: key.press })));
   const words = $derived(typed.toLowerCase().split(/\s+/).filter(Boolean));
   const matches = ({ text }: Item) => words.every((word) => text.toLowerCase().includes(word));

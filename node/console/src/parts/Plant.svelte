@@ -1,6 +1,7 @@
 <!-- Every device as a square at its own fixed place: fresh when it was just heard, a ring while it is offline. -->
 <script lang="ts">
-  import { BANG, SHAPES, stateOf, title as alarmTitle, type Alarm } from '../lib/alarm';
+  import { title as alarmTitle, type Alarm } from '../lib/alarm';
+  import { drawAlarm } from '../lib/alarm-shape';
   import type { Area } from '../lib/census';
   import { isOffline, nameOf, type Row } from '../lib/fleet';
   import { live } from '../lib/live.svelte';
@@ -14,6 +15,8 @@
     href: string;
     /** One for each square. */
     rows: Row[];
+    /** The room for the squares, in px. */
+    width: number;
     /** The distance between two squares. */
     pitch: number;
     area: Area;
@@ -22,16 +25,15 @@
     /** Whether squares light up when their devices send. */
     isLive: boolean;
   }
-  let { title, href, rows, pitch, area, worst, isLive }: Props = $props();
+  let { title, href, rows, width, pitch, area, worst, isLive }: Props = $props();
 
   const FADES = 20 * SECOND;
   let canvas = $state<HTMLCanvasElement>();
-  let width = $state(0);
   let heard = $state.raw(new Map<string, number>());
   let pointed = $state('');
   const across = $derived(Math.max(1, Math.floor(width / pitch)));
   const { total, offline } = $derived(area);
-  const places = $derived(new Map(rows.map(({ deviceId }, i) => [deviceId, i])));
+  const places = $derived(rows.reduce((all, { deviceId }, i) => (deviceId ? all.set(deviceId, i) : all), new Map<string, number>()));
   const wrong = $derived(new Map([...worst].filter(([id]) => places.has(id))));
   const fadedAt = $derived(Math.max(0, ...heard.values()) + FADES);
   // Squares fade once a second, and only while one is fresh.
@@ -53,54 +55,53 @@
     const ratio = devicePixelRatio || 1;
     [canvas.width, canvas.height] = [width * ratio, height * ratio];
     context.scale(ratio, ratio);
-    const place = (i: number): [x: number, y: number] => [(i % across) * pitch, Math.floor(i / across) * pitch];
-    rows.forEach((row, i) => wrong.has(row.deviceId) || draw(context, row, ...place(i), now));
+    draw(context, rows, across);
     // Alarms are larger than squares, so they come last.
-    for (const [id, alarm] of wrong) drawAlarm(context, alarm, ...place(places.get(id) ?? 0));
+    const size = Math.max(14, pitch - 3), within = (at: number, room: number) => Math.max(1, Math.min(room - size - 1, at + (pitch - 3 - size) / 2));
+    for (const [id, alarm] of wrong) {
+      const [x, y] = place(places.get(id) ?? 0);
+      drawAlarm(context, alarm, within(x, width), within(y, height), size);
+    }
   });
 
-  function drawAlarm(context: CanvasRenderingContext2D, alarm: Alarm, x: number, y: number) {
-    const { severity } = alarm, isFull = stateOf(alarm) === 'new', size = Math.max(14, pitch - 3), shape = new Path2D(SHAPES[severity]), edge = (pitch - 3 - size) / 2;
-    context.save();
-    context.translate(Math.max(1, Math.min(width - size - 1, x + edge)), Math.max(1, Math.min(height - size - 1, y + edge)));
-    context.scale(size / 18, size / 18);
-    context.lineJoin = 'round';
-    // An edge of the ground sets it apart from the squares around it.
-    [context.strokeStyle, context.lineWidth] = [colour('panel'), 5];
-    context.stroke(shape);
-    context.fillStyle = colour(isFull ? `s${severity}` : 'panel');
-    context.fill(shape);
-    [context.strokeStyle, context.lineWidth] = [colour(`t${severity}`), isFull ? 1 : 2.5];
-    context.stroke(shape);
-    context.fillStyle = isFull ? '#fff' : colour('t1');
-    if (severity === 1) context.fill(new Path2D(BANG));
-    context.restore();
+  /** The pattern of one kind of squares. `edge`: the width of its ring; 0 fills it. */
+  function pattern(context: CanvasRenderingContext2D, token: string, edge: number): CanvasPattern | string {
+    const side = Math.round(pitch * (devicePixelRatio || 1)), square = new OffscreenCanvas(side, side), pen = square.getContext('2d');
+    if (!pen) return colour(token);
+    const size = pitch - Math.max(1, Math.round(pitch / 6));
+    pen.scale(side / pitch, side / pitch);
+    pen.fillStyle = colour(token);
+    pen.fillRect(0, 0, size, size);
+    if (edge) pen.clearRect(edge, edge, size - 2 * edge, size - 2 * edge);
+    const made = context.createPattern(square, 'repeat');
+    made?.setTransform({ a: pitch / side, d: pitch / side });
+    return made ?? colour(token);
   }
 
-  function draw(context: CanvasRenderingContext2D, row: Row, x: number, y: number, now: number) {
-    const size = pitch - Math.max(1, Math.round(pitch / 6));
-    if (isOffline(row)) {
-      context.strokeStyle = colour('ink');
-      context.lineWidth = 1.5;
-      context.strokeRect(x + 0.75, y + 0.75, size - 1.5, size - 1.5);
-      return;
+  /** Neighbours that look alike are one rectangle with a pattern, because a large fleet has thousands of squares. */
+  function draw(context: CanvasRenderingContext2D, all: Row[], perLine: number) {
+    const kinds: [token: string, edge: number][] = [['quiet', 0], ['ink', 1.5], [pitch > 9 ? 'edge' : 'quiet', 1], ['heard', 0]], styles: (CanvasPattern | string)[] = [];
+    const fill = (kind: number, first: number, length: number) => {
+      context.fillStyle = styles[kind] ??= pattern(context, ...(kinds[kind] ?? ['quiet', 0]));
+      context.fillRect(...place(first), length * pitch, pitch);
+    };
+    const alarmed = new Set([...wrong.keys()].map((id) => places.get(id)));
+    const kindOf = all.map((row, i) => (alarmed.has(i) ? -1 : row.connectionState === 'Connected' ? 0 : isOffline(row) ? 1 : 2));
+    for (let first = 0, end = 1; first < all.length; end++) {
+      const kind = kindOf[first] ?? -1;
+      if (kindOf[end] === kind && end % perLine) continue;
+      if (kind >= 0) fill(kind, first, end - first);
+      first = end;
     }
-    if (row.connectionState !== 'Connected') {
-      context.strokeStyle = colour(pitch > 9 ? 'edge' : 'quiet');
-      context.lineWidth = 1;
-      context.strokeRect(x + 0.5, y + 0.5, size - 1, size - 1);
-      return;
+    for (const [id, at] of heard) {
+      const i = places.get(id) ?? -1;
+      context.globalAlpha = Math.max(0, 1 - Math.max(0, now - at) / FADES);
+      if (kindOf[i] === 0) fill(3, i, 1);
     }
-    context.fillStyle = colour('quiet');
-    context.fillRect(x, y, size, size);
-    const at = heard.get(row.deviceId);
-    if (at === undefined) return;
-    context.globalAlpha = Math.max(0, 1 - Math.max(0, now - at) / FADES);
-    context.fillStyle = colour('heard');
-    context.fillRect(x, y, size, size);
     context.globalAlpha = 1;
   }
 
+  const place = (i: number): [x: number, y: number] => [(i % across) * pitch, Math.floor(i / across) * pitch];
   const under = (event: MouseEvent): Row | undefined => rows[Math.floor(event.offsetY / pitch) * across + Math.min(across - 1, Math.floor(event.offsetX / pitch))];
   function point(event: MouseEvent) {
     const row = under(event);
@@ -114,7 +115,7 @@
   <p class="dim">{count(total)}{#if offline}, <span>{count(offline)} offline</span>{/if}</p>
 </div>
 <!-- The list of devices has the same for the keyboard. -->
-<div class="squares" bind:clientWidth={width} role="img" aria-label="{title}: {total} devices, {offline} offline, {wrong.size} with alarms">
+<div class="squares" role="img" aria-label="{title}: {total} devices, {offline} offline, {wrong.size} with alarms">
   <canvas
     bind:this={canvas} style:height="{height}px" title={pointed}
     onpointermove={point} onclick={(event) => { const row = under(event); if (row) route.go(row.deviceId ? device(row.deviceId) : href); }}

@@ -65,7 +65,7 @@
   <div class="row">
     <span class="grow" role="status">{#if target.error}{reason(target.error)}{:else}{said || 'Undelivered commands expire after an hour.'}{/if}</span>
     <button type="button" class="btn" onclick={close}>Close</button>
-    <Act needs="service-connect" go press={send} {off}>Send to {counted(target.value ?? 0, 'device')}</Act>
+    <Act needs="service-operate" go press={send} {off}>Send to {counted(target.value ?? 0, 'device')}</Act>
   </div>
 </section>
 

@@ -19,8 +19,10 @@
     /** In place of the names of reading and device. */
     heading?: string;
     figure?: boolean;
+    /** Of the chart, in px. */
+    height?: number;
   }
-  let { device, module = '', name, label = '', heading = '', figure = false }: Props = $props();
+  let { device, module = '', name, label = '', heading = '', figure = false, height = 220 }: Props = $props();
   let width = $state(0);
   const series = new Series(() => ({ device, module, name }), () => Math.max(120, Math.round(width / 3)));
   const newest = new Newest(() => ({ device, module }));
@@ -35,7 +37,7 @@
 </script>
 
 <section>
-  <div class="row"><h2 class="grow cut"><a {href}>{short(heading || `${meaning.label}, ${label || device}`)}</a></h2>{#if !figure}<span class="dim">{meaning.unit}</span>{/if}</div>
+  <div class="row head"><h2 class="grow cut"><a {href}>{short(heading || `${meaning.label}, ${label || device}`)}</a></h2>{#if !figure}<span class="dim">{meaning.unit}</span>{/if}</div>
   <Problem error={series.error} />
   {#if figure}
     <div class="row figure">
@@ -45,12 +47,13 @@
       {:else if series.isLoaded}<p class="dim">No readings in this range</p>{/if}
     </div>
   {:else}
-    <Chart {...meaning} buckets={series.buckets} every={series.every} keptFrom={series.keptFrom} limits={limits.all} height={220} bind:width />
+    <Chart {...meaning} buckets={series.buckets} every={series.every} keptFrom={series.keptFrom} limits={limits.all} {height} bind:width />
   {/if}
 </section>
 
 <style>
   section { min-width: 0; }
+  .head { min-height: 28px; }
   .figure { flex-wrap: wrap; justify-content: space-between; min-height: 48px; padding-bottom: 10px; border-bottom: 1px solid var(--line); }
   b { font-size: 26px; line-height: 32px; font-weight: 600; letter-spacing: -0.014em; }
 </style>

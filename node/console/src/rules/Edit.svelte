@@ -136,6 +136,7 @@
 <Head {answer}>
   {#snippet detail()}{#if present}{present.text ? `${capital(short(present.text, 100))} · ` : ''}{/if}{status}{#if present && isChanged}{' '}Your changes are a draft until you save them.{/if}{/snippet}
   {#snippet actions()}
+    {#if name}<a class="btn bare" href="/versions/rule/{encodeURIComponent(name)}">Versions</a>{/if}
     {#if present?.isOn}
       <Act needs="service-connect" press={() => put(false, 100)} {off}>Disable</Act>
       {#if present.share < 100}<Act needs="service-connect" go press={() => put(true, 100)} {off}>Enable for all</Act>

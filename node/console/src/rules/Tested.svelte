@@ -4,6 +4,7 @@
   import type { Severity } from '../lib/alarm';
   import { count } from '../lib/text';
   import { ticks } from '../lib/time.svelte';
+  import Csv from '../parts/Csv.svelte';
 
   interface Props {
     alarms: Interval[];
@@ -32,6 +33,7 @@
       const left = Math.min(x(raised), WIDTH - 3), right = Math.max(left + 3, x(cleared ?? until));
       return `M${left.toFixed(1)} 0H${right.toFixed(1)}V10H${left.toFixed(1)}Z`;
     }).join('');
+  const exported = () => [['Device', 'Module', 'Raised', 'Cleared'], ...alarms.map(({ deviceId, moduleId, raised, cleared }) => [deviceId, moduleId, new Date(raised), cleared ? new Date(cleared) : undefined])];
 </script>
 
 <ul>
@@ -44,12 +46,12 @@
     </li>
   {/each}
 </ul>
-<div class="axis" aria-hidden="true"><div bind:clientWidth={width}>
+<div class="axis"><div aria-hidden="true" bind:clientWidth={width}>
   {#each ticks(from, until, width / 66) as [at, label] (at)}
     {@const place = ((at - from) / (until - from)) * 100}
     {#if place > 3 && place < 97}<small style:left="{place}%">{label}</small>{/if}
   {/each}
-</div></div>
+</div>{#if alarms.length}<Csv name="alarms of the test" rows={exported} />{/if}</div>
 {#if rows.length > SHOWN}<p class="dim">And {count(rows.length - SHOWN)} more devices with fewer alarms.</p>{/if}
 
 <style>
@@ -63,7 +65,7 @@
   .p2 { fill: var(--s2); }
   .p3 { fill: var(--s3); }
   .p4 { fill: var(--s4); }
-  .axis { height: 20px; }
+  .axis { height: 24px; }
   .axis div { grid-column: 2; position: relative; height: 20px; }
   small { position: absolute; top: 2px; translate: -50%; font-size: 11px; line-height: 16px; color: var(--ink3); white-space: nowrap; }
 </style>

@@ -6,6 +6,7 @@
   import { hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
+  import { scopeTags } from '../lib/scope';
   import { AZURE, setupOf } from '../lib/setup';
   import { short } from '../lib/text';
   import Act from '../parts/Act.svelte';
@@ -37,9 +38,9 @@
       : credential === 'selfSigned' ? { case: credential, value: { primary: secret.replaceAll(':', '') } }
       : { case: credential, value: { secret } };
     try {
-      const device = await hub.devices.createDevice({ id, authentication: { kind }, tags: type ? JSON.stringify({ deviceType: type.name }) : '' });
+      const device = await hub.devices.createDevice({ id, authentication: { kind }, tags: JSON.stringify({ deviceType: type?.name, ...scopeTags() }) });
       const given = device.authentication?.kind;
-      made = { id: device.id, secret: given?.case === 'sas' ? given.value.primaryKey : given?.case === 'password' || given?.case === 'token' ? given.value.secret || secret : '' };
+      made = { id: device.id, secret: given?.case === 'sas' ? given.value.primaryKey || '(you may not see keys)' : given?.case === 'password' || given?.case === 'token' ? given.value.secret || secret : '' };
       [typed, proof, failure] = ['', '', ''];
     } catch (error) {
       failure = reason(error);

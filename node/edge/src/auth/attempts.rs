@@ -84,7 +84,7 @@ impl Attempts {
 
 /// Failures, by a hash of the device and address, or of the address alone.
 #[derive(Debug)]
-struct Failures {
+pub(crate) struct Failures {
     windows: HashMap<u64, Window>,
     swept: Instant,
 }
@@ -96,18 +96,18 @@ struct Window {
 }
 
 impl Failures {
-    fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self { windows: HashMap::new(), swept: now }
     }
 
-    fn count(&self, key: u64, now: Instant) -> u32 {
+    pub(crate) fn count(&self, key: u64, now: Instant) -> u32 {
         let window = self.windows.get(&key).filter(|window| now < window.until);
         window.map_or(0, |window| window.count)
     }
 
     /// Counts one more failure and returns the total. A new key is not stored in a full table: if old entries made room
     /// for it, an attacker could clear his own by trying many ids.
-    fn add(&mut self, key: u64, now: Instant) -> u32 {
+    pub(crate) fn add(&mut self, key: u64, now: Instant) -> u32 {
         if self.windows.len() >= ENTRIES_MAX {
             self.sweep(now);
         }
@@ -124,7 +124,7 @@ impl Failures {
         count
     }
 
-    fn forget(&mut self, key: u64) {
+    pub(crate) fn forget(&mut self, key: u64) {
         self.windows.remove(&key);
     }
 

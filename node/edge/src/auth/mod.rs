@@ -10,7 +10,7 @@
 //! | [`requests`] | lets single requests in, without a session |
 //! | [`revocation`] | watches the policy, certificate authority or user that a login rests on |
 
-mod attempts;
+pub(crate) mod attempts;
 pub mod broker;
 mod ddi;
 pub mod provisioning;

@@ -20,6 +20,8 @@ const CALLS_MAX: usize = 64;
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 /// When more servers than this were called, all connections are dropped.
 const SERVERS_MAX: usize = 256;
+/// How errors name the options that give the certificate of a server.
+pub(crate) const CA_OPTIONS: &str = "--to-ca or --webhook-ca";
 
 /// The origin of a URL, and the certificates that are trusted for it.
 type Address = (String, Option<String>);
@@ -37,7 +39,7 @@ struct Server {
 
 /// Why a call has no answer.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unanswered {
+pub(crate) enum Unanswered {
     #[error("too many calls wait for it")]
     Busy,
     /// The text has no URL, because that may contain a key.
@@ -47,13 +49,13 @@ pub(super) enum Unanswered {
 
 impl From<reqwest::Error> for Unanswered {
     fn from(error: reqwest::Error) -> Self {
-        Self::Failed(explained(with_causes(&error.without_url()), "--to-ca or --webhook-ca"))
+        Self::Failed(explained(with_causes(&error.without_url()), CA_OPTIONS))
     }
 }
 
 impl Outbound {
     /// `complete` adds headers and a JSON body. `ca`: PEM certificates that are trusted besides the system's.
-    pub(super) async fn call(
+    pub(crate) async fn call(
         &self,
         method: Method,
         url: &str,

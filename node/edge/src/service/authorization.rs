@@ -1,16 +1,20 @@
-//! Authenticates back ends and checks the permissions of their access policies.
+//! Authenticates back ends, and checks the permissions of access policies and users.
 
 use std::sync::Arc;
 
 use drover_base::credentials::console::Claims;
 use drover_base::credentials::{self, Denied};
 use drover_base::tls::Proven;
+use drover_cluster::Cluster;
 use drover_core::access::{self, Permission};
-use drover_core::definitions::{Kind, Policy, Trust};
+use drover_core::definitions::{Kind, Policy, Scope, Trust, UserRole};
 use drover_core::refusal::Class;
+use drover_proto::admin;
 use tracing::debug;
 
+use super::console_tokens::is_revoked;
 use super::problem::Problem;
+use crate::users::sessions::{ENDED, SignedIn};
 
 const HOW_TO_AUTHENTICATE: &str = "send `authorization: SharedAccessSignature sr=…&sig=…&se=…&skn=…`, made with a key of an \
      access policy, or connect with a client certificate of a policy";
@@ -22,6 +26,8 @@ pub enum Caller {
     Bootstrap,
     /// The holder of a key, a certificate or a console session of this policy. `policy` is its state when the call began.
     Policy { name: String, policy: Policy, expires_s: u64, session: Option<Arc<Claims>> },
+    /// A person with a session, with the rights that they had when the call began. Only the gRPC API accepts them.
+    User(Arc<SignedIn>),
     /// The holder of a known join token, used or not.
     Joining { token: String },
     /// A caller of a method that needs no credential.
@@ -29,23 +35,62 @@ pub enum Caller {
 }
 
 impl Caller {
-    /// The policy of the caller; empty for callers without one.
-    pub fn policy_name(&self) -> &str {
+    /// The user with this token of a session.
+    pub fn of_session(cluster: &Cluster, token: &str) -> Result<Self, Problem> {
+        let user = SignedIn::find(cluster, token).ok_or_else(|| unauthenticated(ENDED))?;
+        Ok(Self::User(Arc::new(user)))
+    }
+
+    /// The name of the user or of the policy; empty for other callers.
+    pub fn name(&self) -> &str {
         match self {
             Self::Policy { name, .. } => name,
+            Self::User(user) => &user.name,
             Self::Bootstrap | Self::Joining { .. } | Self::Anyone => "",
         }
     }
 
-    /// The name for a history: the proven policy, then the name that the caller claims, in parentheses.
+    /// `None`: the caller is not a person who has signed in.
+    pub fn user(&self) -> Option<&SignedIn> {
+        if let Self::User(user) = self { Some(user) } else { None }
+    }
+
+    /// The part of the fleet that the caller is limited to. `None`: no limit.
+    pub fn scope(&self) -> Option<&Scope> {
+        match self {
+            Self::Policy { policy, .. } => policy.scope.as_ref(),
+            Self::User(user) => user.rights.scope.as_ref(),
+            Self::Bootstrap | Self::Joining { .. } | Self::Anyone => None,
+        }
+    }
+
+    /// The name for a history: the proven name, then a second one in parentheses. That is a user's full name, or the name
+    /// that the holder of a policy claims.
     pub fn author(&self, claimed: &str) -> String {
-        let policy = self.policy_name();
-        if claimed.is_empty() || claimed == policy {
-            policy.to_owned()
+        let (proven, second) = (self.name(), self.user().map_or(claimed, |user| &user.full_name));
+        if second.is_empty() || second == proven {
+            proven.to_owned()
         } else {
             // The claim must not look like the end of this author and the start of another.
             let is_plain = |letter: &char| !letter.is_control() && !"()".contains(*letter);
-            format!("{policy} ({})", claimed.chars().filter(is_plain).collect::<String>())
+            format!("{proven} ({})", second.chars().filter(is_plain).collect::<String>())
+        }
+    }
+
+    /// Who the caller is and what it may do, for itself.
+    pub fn describe(&self) -> admin::Caller {
+        let of_user =
+            |text: fn(&SignedIn) -> &str| self.user().map(text).unwrap_or_default().to_owned();
+        let permissions = Permission::ALL.into_iter().filter(|permission| self.may(*permission));
+        admin::Caller {
+            name: self.name().to_owned(),
+            full_name: of_user(|user| &user.full_name),
+            role: of_user(|user| user.rights.role.name()),
+            permissions: permissions.map(|permission| permission.name().to_owned()).collect(),
+            device_keys: self.may_see_keys(),
+            scope: self.scope().map(Scope::text).unwrap_or_default().to_owned(),
+            provider: of_user(|user| user.provider.as_deref().unwrap_or_default()),
+            session: of_user(SignedIn::id),
         }
     }
 
@@ -59,22 +104,58 @@ impl Caller {
         "failing: use a policy with cluster-admin to see the error".to_owned()
     }
 
-    /// Whether answers to this caller may contain keys of devices.
+    /// Whether answers to this caller may contain keys of devices. For a policy, Azure IoT Hub ties that to `RegistryRead`.
     pub fn may_see_keys(&self) -> bool {
-        self.may(Permission::RegistryRead)
+        self.user().map_or_else(|| self.may(Permission::RegistryRead), |it| it.rights.sees_keys)
     }
 
     pub fn may(&self, permission: Permission) -> bool {
         match self {
             Self::Policy { policy, .. } => access::allows(&policy.permissions, permission),
+            Self::User(user) => access::allows(&user.rights.role.permissions(), permission),
             Self::Bootstrap | Self::Joining { .. } | Self::Anyone => false,
         }
     }
 
-    /// Whether a stream of this caller may continue: its credential has not expired and its policy has not changed.
+    /// Fails unless the caller has one of these permissions. The error says what to ask for.
+    pub fn require(&self, permissions: &[Permission]) -> Result<(), Problem> {
+        if permissions.iter().any(|needed| self.may(*needed)) {
+            return Ok(());
+        }
+        let name = self.name();
+        let Some(user) = self.user() else {
+            let wanted: Vec<_> = permissions.iter().map(|wanted| format!("{wanted:?}")).collect();
+            let wanted = wanted.join(" or ");
+            return Err(denied(format!(
+                "policy {name} lacks a permission: use one that has {wanted}"
+            )));
+        };
+        let suffices = |role: &UserRole| {
+            permissions.iter().any(|needed| access::allows(&role.permissions(), *needed))
+        };
+        let least = UserRole::ALL.into_iter().find(suffices).unwrap_or(UserRole::Administrator);
+        let (role, least) = (user.rights.role.name(), least.name());
+        Err(denied(format!(
+            "{name} has the role {role}, and this needs {least}: ask an administrator"
+        )))
+    }
+
+    /// Whether a stream of this caller may continue: its credential has not expired, and was not changed or signed out.
+    pub fn is_current(&self, cluster: &Cluster) -> bool {
+        match self {
+            Self::User(user) => user.is_current(cluster),
+            Self::Policy { session: Some(session), .. } if is_revoked(session, cluster) => false,
+            Self::Policy { .. } | Self::Bootstrap | Self::Joining { .. } | Self::Anyone => {
+                self.still_stands(&cluster.trust(), cluster.now_s())
+            }
+        }
+    }
+
+    /// The same for protocols without sessions. It is false for a user, whose session is not part of `trust`.
     pub fn still_stands(&self, trust: &Trust, now_s: u64) -> bool {
         match self {
             Self::Bootstrap | Self::Joining { .. } | Self::Anyone => true,
+            Self::User(_) => false,
             Self::Policy { name, policy, expires_s, .. } => {
                 now_s < *expires_s && trust.policies.get(name) == Some(policy)
             }
@@ -146,12 +227,8 @@ pub fn permitted(
     expires_s: u64,
     permissions: &[Permission],
 ) -> Result<Caller, Problem> {
-    if permissions.iter().any(|needed| access::allows(&policy.permissions, *needed)) {
-        return Ok(Caller::Policy { name, policy, expires_s, session: None });
-    }
-    let wanted: Vec<_> = permissions.iter().map(|wanted| format!("{wanted:?}")).collect();
-    let wanted = wanted.join(" or ");
-    Err(denied(format!("policy {name} lacks a permission: use one that has {wanted}")))
+    let caller = Caller::Policy { name, policy, expires_s, session: None };
+    caller.require(permissions).map(|()| caller)
 }
 
 pub fn unauthenticated(text: impl Into<String>) -> Problem {

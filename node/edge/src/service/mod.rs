@@ -3,6 +3,7 @@
 //! | file | does |
 //! |---|---|
 //! | [`authorization`] | authenticates back ends and checks the permissions of their policies |
+//! | [`audit`] | names a caller for the audit log |
 //! | [`console_tokens`] | revokes links and sessions of the console |
 //! | [`stream_guard`], [`permits`] | limit the number of long reads, and end them when the credential expires |
 //! | [`stream_reader`] | reads a stream, or the feedback of commands, page by page |
@@ -20,6 +21,7 @@
 //! | [`uploads`] | erases the files that a device has uploaded |
 //! | [`volume`] | counts what the hub received over time |
 
+pub mod audit;
 pub mod authentication;
 pub mod authorization;
 pub mod commands;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use drover_cluster::wire::Invalid;
 use drover_cluster::{Cluster, Error};
 use drover_core::change::Condition;
+use drover_core::definitions::secrets::without_hashes;
 use drover_core::definitions::{Definition, Kind, MqttUser};
 use drover_core::document::{Object, Value};
 use drover_proto::admin;
@@ -21,7 +22,7 @@ pub async fn define(
 ) -> Result<Arc<Definition>, Error> {
     let complete = |known: Option<&Definition>| -> Result<Object, Error> {
         let kept = known.and_then(Definition::mqtt_user).and_then(|user| user.passwords.as_ref());
-        let mut document = without_hashes(&document);
+        let mut document = without_hashes(Kind::MqttUser, &document);
         if kept.is_some() || !password.secret.is_empty() {
             let passwords = secrets::passwords(password, kept)
                 .map_err(|Invalid { field, problem }| Error::Invalid { field, problem })?;
@@ -46,11 +47,4 @@ pub fn take_password(document: &mut Object) -> Result<admin::Secret, Invalid> {
         Some(_) => return Err(Invalid::new("keepFormer", "use true or false")),
     };
     Ok(admin::Secret { secret, generate: false, keep_former })
-}
-
-/// The document of a user as APIs show it.
-pub fn without_hashes(document: &Object) -> Object {
-    let mut shown = document.clone();
-    shown.remove(MqttUser::HASHES);
-    shown
 }

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_cluster::{Cluster, Error};
+use drover_core::definitions::Kind;
 use drover_core::refusal::Class;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::authorization::Caller;
-use super::console_tokens::is_revoked;
 use super::permits::{Permit, Permits};
 use super::problem::Problem;
+use crate::users::sessions;
 
 /// How long a stream may continue after its credential has expired or its policy was changed.
 pub const RECHECK: Duration = Duration::from_secs(10);
@@ -35,11 +36,12 @@ impl Readers {
     }
 
     pub fn guard(&self, caller: &Caller) -> Result<Guard, Problem> {
-        let policies = self.cluster.trust().policies.len();
-        let permit = self.permits.take(caller.policy_name(), policies).ok_or_else(|| {
+        let users = self.cluster.all_definitions(Kind::User).len();
+        let callers = self.cluster.trust().policies.len() + users;
+        let permit = self.permits.take(caller.name(), callers).ok_or_else(|| {
             let text = format!(
-                "policy {} has too many open streams at this node: close some, or use another node",
-                caller.policy_name()
+                "{} has too many open streams at this node: close some, or use another node",
+                caller.name()
             );
             Problem::new(Class::Exhausted, "TOO_MANY_READERS", text)
         })?;
@@ -90,12 +92,14 @@ impl Guard {
     }
 
     pub fn check(&self) -> Result<(), Problem> {
-        let is_signed_out = matches!(&self.caller,
-            Caller::Policy { session: Some(session), .. } if is_revoked(session, &self.cluster));
-        if !is_signed_out && self.caller.still_stands(&self.cluster.trust(), self.cluster.now_s()) {
+        if self.caller.is_current(&self.cluster) {
             return Ok(());
         }
-        let text = "the token has expired or its policy was changed: get a new token, and continue where the stream has ended";
+        let text = if self.caller.user().is_some() {
+            sessions::ENDED
+        } else {
+            "the token has expired or its policy was changed: get a new token, and continue where the stream has ended"
+        };
         Err(Problem::new(Class::Unauthenticated, "EXPIRED", text))
     }
 }

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use drover_base::config;
+use drover_cluster::hub::audit::ReadAudit;
 use drover_cluster::hub::erasure::Former;
 use drover_cluster::hub::streams::ReadLimits;
 use drover_cluster::hub::summaries::ReadSummary;
@@ -145,6 +146,16 @@ impl store_server::Store for Store {
         let shard = self.shard(shard)?;
         let page = record::encode(&retrying(|| self.cluster.summary(shard, read.clone())).await?);
         Ok(Response::new(SummaryAnswer { page, appended: self.cluster.appended_here() }))
+    }
+
+    async fn read_audit(&self, request: Request<SummaryRead>) -> Reply<SummaryAnswer> {
+        let SummaryRead { shard, read } = request.into_inner();
+        let read: ReadAudit =
+            record::decode(read).map_err(|error| Status::internal(error.to_string()))?;
+        let shard = self.shard(shard)?;
+        let page = retrying(|| self.cluster.audit_log_of(shard, read.clone())).await?;
+        let appended = self.cluster.appended_here();
+        Ok(Response::new(SummaryAnswer { page: record::encode(&page), appended }))
     }
 
     async fn read_fleet(&self, request: Request<FleetRead>) -> Reply<FleetPage> {

@@ -232,7 +232,7 @@ impl Publishing {
 }
 
 /// Leaves out stored records that cannot be decoded as messages. Readers of the stream get an error for them.
-fn public(stored: &StoredMessage) -> Option<Message> {
+pub(super) fn public(stored: &StoredMessage) -> Option<Message> {
     service::messages::message(stored.clone())
         .inspect_err(|error| {
             error!(shard = %stored.shard, offset = %stored.offset, %error, "a stored message cannot be read");

@@ -1,6 +1,7 @@
 //! Alarms, and tests of rules.
 
 use drover_cluster::hub::backtest::{Comparison, NameCheck};
+use drover_core::alarm::notices::Told;
 use drover_core::alarm::{Alarm, Handling, Note, Severity, Step};
 use drover_core::documents;
 use drover_core::ids::{DeviceId, LogTime};
@@ -22,6 +23,8 @@ pub(crate) fn alarm(device: &DeviceId, alarm: Alarm) -> admin::Alarm {
         held_by: alarm.held_by().map(DeviceId::to_string).unwrap_or_default(),
         device_count: alarm.common().map_or(0, |common| common.count),
         devices: named.map(DeviceId::to_string).collect(),
+        told: alarm.told().iter().map(told).collect(),
+        pending: alarm.pending(),
         rule: alarm.rule,
         severity: severity(alarm.severity).into(),
         text: alarm.text,
@@ -46,6 +49,11 @@ fn severity(severity: Severity) -> AlarmSeverity {
         Severity::High => AlarmSeverity::High,
         Severity::Critical => AlarmSeverity::Critical,
     }
+}
+
+fn told(Told { contact, news, at, among, .. }: &Told) -> admin::AlarmTold {
+    let (time, contact) = (Some(timestamp(*at)), contact.clone());
+    admin::AlarmTold { time, contact, news: news.name().to_owned(), among: *among }
 }
 
 fn note(Note { at, by, text }: Note) -> admin::AlarmNote {

@@ -6,7 +6,7 @@ use drover_base::credentials::keys::key_text;
 use drover_cluster::hub::initial::Initialization;
 use drover_cluster::hub::status::{ClusterStatus, NodeStatus, ShardStatus};
 use drover_core::access::Permission;
-use drover_core::definitions::Policy;
+use drover_core::definitions::{Policy, Scope};
 use drover_core::ids::{GroupId, NodeId, ShardCount, ShardId};
 use drover_core::membership::{Departure, Move};
 use drover_core::meta::{Member, Meta};
@@ -88,7 +88,7 @@ pub(crate) fn check_address(field: &str, address: &str) -> Result<(), Invalid> {
     port.map(drop).ok_or_else(|| Invalid::new(field, format!("{address:?} is not host:port")))
 }
 
-/// A policy to be stored. Empty keys are taken from `current`, or generated if there is none.
+/// A policy to be stored. Empty keys are taken from `current`, or generated if there is none. An absent scope is taken from it, too.
 pub(crate) fn policy(given: &admin::Policy, current: Option<&Policy>) -> Result<Policy, Invalid> {
     let permissions: BTreeSet<_> = given
         .permissions
@@ -98,7 +98,15 @@ pub(crate) fn policy(given: &admin::Policy, current: Option<&Policy>) -> Result<
     if permissions.is_empty() {
         return Err(Invalid::new("policy.permissions", "a policy needs at least one permission"));
     }
+    let scope = match given.scope.as_deref().map(str::trim) {
+        None => current.and_then(|current| current.scope.clone()),
+        Some("") => None,
+        Some(text) => {
+            Some(Scope::parse(text).map_err(|wrong| Invalid::new("policy.scope", wrong.problem))?)
+        }
+    };
     Ok(Policy {
+        scope,
         primary: key("policy.primary_key", &given.primary_key, current.map(|p| &p.primary))?,
         secondary: key(
             "policy.secondary_key",
@@ -114,6 +122,7 @@ fn permission(permission: i32) -> Result<Permission, Invalid> {
         Ok(admin::Permission::RegistryRead) => Ok(Permission::RegistryRead),
         Ok(admin::Permission::RegistryWrite) => Ok(Permission::RegistryWrite),
         Ok(admin::Permission::ServiceRead) => Ok(Permission::ServiceRead),
+        Ok(admin::Permission::ServiceOperate) => Ok(Permission::ServiceOperate),
         Ok(admin::Permission::ServiceConnect) => Ok(Permission::ServiceConnect),
         Ok(admin::Permission::DeviceConnect) => Ok(Permission::DeviceConnect),
         Ok(admin::Permission::ClusterAdmin) => Ok(Permission::ClusterAdmin),
@@ -128,6 +137,7 @@ pub(crate) fn policy_answer(name: &str, policy: &Policy) -> admin::Policy {
         Permission::RegistryRead => admin::Permission::RegistryRead.into(),
         Permission::RegistryWrite => admin::Permission::RegistryWrite.into(),
         Permission::ServiceRead => admin::Permission::ServiceRead.into(),
+        Permission::ServiceOperate => admin::Permission::ServiceOperate.into(),
         Permission::ServiceConnect => admin::Permission::ServiceConnect.into(),
         Permission::DeviceConnect => admin::Permission::DeviceConnect.into(),
         Permission::ClusterAdmin => admin::Permission::ClusterAdmin.into(),
@@ -137,6 +147,7 @@ pub(crate) fn policy_answer(name: &str, policy: &Policy) -> admin::Policy {
         primary_key: key_text(&policy.primary),
         secondary_key: key_text(&policy.secondary),
         permissions: policy.permissions.iter().map(permission).collect(),
+        scope: policy.scope.as_ref().map(|scope| scope.text().to_owned()),
     }
 }
 
@@ -218,6 +229,7 @@ fn node_status(node: &NodeStatus, status: &ClusterStatus) -> admin::NodeStatus {
     let leads = |shard: &&ShardStatus| shard.leader == Some(node.node);
     let member = status.meta.members.get(&node.node);
     let leaves = !status.meta.keeps_replicas(node.node);
+    let encryption = node.summary.encryption.as_ref();
     admin::NodeStatus {
         member: Some(admin::Member {
             number: node.node.number(),
@@ -239,6 +251,8 @@ fn node_status(node: &NodeStatus, status: &ClusterStatus) -> admin::NodeStatus {
         delay_ms: node.summary.delay_ms,
         artifacts_left: if leaves { status.artifacts_left(node.node) as u32 } else { 0 },
         feature_level: status.meta.supported_by(node.node).get().into(),
+        encryption_key: encryption.map(|it| it.key.clone()).unwrap_or_default(),
+        encrypting: encryption.is_some_and(|it| it.is_rewriting),
     }
 }
 
@@ -321,6 +335,10 @@ mod tests {
         assert_ne!(made.primary, made.secondary);
         let kept = policy(&given, Some(&made)).expect("it is valid");
         assert_eq!(kept, made);
+        let with = |scope: &str| admin::Policy { scope: Some(scope.to_owned()), ..given.clone() };
+        let scoped = policy(&with("tags.site = 'north'"), Some(&made)).expect("it is valid");
+        assert_eq!(policy(&given, Some(&scoped)).as_ref(), Ok(&scoped), "a put keeps the scope");
+        assert_eq!(policy(&with(""), Some(&scoped)), Ok(made));
         let nothing = admin::Policy { permissions: vec![], ..given.clone() };
         assert!(policy(&nothing, None).is_err());
         let unknown = admin::Policy { permissions: vec![0], ..given };

@@ -20,15 +20,15 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; img-src dat
 const HOST_BYTES_MAX: usize = 253;
 
 /// The ports of this node's other listeners, to be shown on the page.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Endpoints {
     /// MQTT over TLS, if it is on.
     pub mqtts: Option<u16>,
     /// AMQP over TLS, if it is on.
     pub amqps: Option<u16>,
     pub grpc: u16,
-    /// The console, for browsers. `None`: this build has none.
-    pub page: fn() -> Option<Response>,
+    /// The headers and the body of the console, for browsers. `None`: this build has none.
+    pub page: Option<(HeaderMap, &'static [u8])>,
 }
 
 /// Serves `/` only.
@@ -39,12 +39,12 @@ pub fn landing_page(endpoints: Endpoints) -> Router {
 async fn answer(State(endpoints): State<Endpoints>, headers: HeaderMap) -> Response {
     let (host, port) = called(&headers);
     let answer = format!("{host} is a hub for devices, and it is running.");
-    let parts = parts(endpoints, host, port);
+    let parts = parts(&endpoints, host, port);
     // Terminals accept anything (`*/*`) and get text. Browsers ask for HTML.
     let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok());
     if accepted.is_some_and(|accepted| accepted.contains("text/html")) {
-        if let Some(console) = (endpoints.page)() {
-            return console;
+        if let Some(console) = endpoints.page {
+            return console.into_response();
         }
         let headers = [
             (CONTENT_TYPE, "text/html; charset=utf-8"),
@@ -54,7 +54,7 @@ async fn answer(State(endpoints): State<Endpoints>, headers: HeaderMap) -> Respo
         return (headers, html(&answer, &parts)).into_response();
     }
     let headers = [(CONTENT_TYPE, "text/plain; charset=utf-8"), (VARY, "Accept, Host")];
-    let about = if (endpoints.page)().is_some() { ABOUT } else { ABOUT_WITHOUT_CONSOLE };
+    let about = if endpoints.page.is_some() { ABOUT } else { ABOUT_WITHOUT_CONSOLE };
     (headers, text(&answer, about, &parts)).into_response()
 }
 
@@ -83,7 +83,7 @@ struct Part {
     rows: Vec<(&'static str, String)>,
 }
 
-fn parts(endpoints: Endpoints, host: &str, port: &str) -> Vec<Part> {
+fn parts(endpoints: &Endpoints, host: &str, port: &str) -> Vec<Part> {
     let part = |title, text, commands: &str| {
         let commands = commands.to_owned();
         Part { title, text, commands, rows: Vec::new() }
@@ -204,8 +204,7 @@ mod tests {
     async fn page(headers: &[(HeaderName, &'static str)]) -> (String, String) {
         let headers =
             headers.iter().map(|(name, value)| (name.clone(), value.parse().expect("a value")));
-        let endpoints =
-            Endpoints { mqtts: Some(8883), amqps: Some(5671), grpc: 7443, page: || None };
+        let endpoints = Endpoints { mqtts: Some(8883), amqps: Some(5671), grpc: 7443, page: None };
         let response = answer(State(endpoints), headers.collect()).await;
         let kind = response.headers()[CONTENT_TYPE].to_str().expect("text").to_owned();
         let body = to_bytes(response.into_body(), 1 << 20).await.expect("a small page");

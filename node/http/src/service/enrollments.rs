@@ -86,6 +86,7 @@ async fn state(call: &Call, id: &RegistrationId) -> Result<Value, Error> {
 #[expect(clippy::unused_async, reason = "the router takes futures")]
 async fn attestation(call: Call, kind: Kind) -> Answer {
     let found = call.cluster().definition(kind, &stored(kind, call.name("id")))?;
+    call.cluster().record_secret_read(kind.name(), &found.name);
     Ok(response::json(&records::enrollment_with_keys(&found)["attestation"]))
 }
 
@@ -93,6 +94,9 @@ async fn attestation(call: Call, kind: Kind) -> Answer {
 async fn put(call: Call, kind: Kind) -> Answer {
     let (if_match, record) = (call.if_match()?.unwrap_or(ABSENT), object(call.text())?);
     let made = write(&call, kind, call.name("id"), if_match, record).await?;
+    if if_match != ABSENT {
+        call.cluster().record_secret_read(kind.name(), &made.name);
+    }
     Ok(response::tagged(made.etag, records::enrollment_with_keys(&made)))
 }
 

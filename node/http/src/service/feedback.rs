@@ -21,7 +21,7 @@ use crate::azure::problem::{LOCK_LOST, Problem};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        operation("DELETE /devices/{device}/commands", &[ServiceConnect], purge),
+        operation("DELETE /devices/{device}/commands", &[ServiceConnect], purge).filtered(),
         operation("GET /messages/serviceBound/feedback", &[ServiceConnect], receive),
         operation("DELETE /messages/serviceBound/feedback/{lock}", &[ServiceConnect], complete),
         operation(

@@ -40,6 +40,7 @@ use drover_cluster::Cluster;
 use drover_edge::service::authorization::Authorizer;
 use tokio_util::sync::CancellationToken;
 
+use self::router::Operation;
 use self::transfers::Runner;
 
 /// What all requests share. Cheap to clone.
@@ -68,18 +69,19 @@ impl Server {
 /// Answers the requests of back ends, and passes all other requests to `others`.
 pub fn routes(server: Server, others: Router) -> Router {
     let mut operations = Vec::new();
-    operations.extend(bulk::operations());
-    operations.extend(commands::operations());
+    let filtered = |all: Vec<Operation>| all.into_iter().map(Operation::filtered);
+    operations.extend(filtered(bulk::operations()));
+    operations.extend(filtered(commands::operations()));
     operations.extend(configurations::operations());
-    operations.extend(digital_twins::operations());
+    operations.extend(filtered(digital_twins::operations()));
     operations.extend(feedback::operations());
-    operations.extend(keys::operations());
-    operations.extend(methods::operations());
-    operations.extend(queries::operations());
-    operations.extend(registry::operations());
+    operations.extend(filtered(keys::operations()));
+    operations.extend(filtered(methods::operations()));
+    operations.extend(filtered(queries::operations()));
+    operations.extend(filtered(registry::operations()));
     operations.extend(scheduled_jobs::operations());
     operations.extend(transfers::operations());
-    operations.extend(twins::operations());
+    operations.extend(filtered(twins::operations()));
     operations.extend(enrollments::operations());
     router::router(server, operations, others)
 }

@@ -5,7 +5,7 @@ use axum::response::{IntoResponse as _, Response};
 use drover_base::device_json::{self, Entry, Keys};
 use drover_core::access::Permission::{self, RegistryRead, RegistryWrite, ServiceRead};
 use drover_core::change::Condition;
-use drover_core::device::Device;
+use drover_core::device::{Authentication, Device};
 use drover_core::document::Value;
 use drover_core::documents::{members, text};
 use drover_core::json;
@@ -58,7 +58,7 @@ async fn put(call: Call) -> Answer {
     let created = import::create(call.cluster(), &id, &entry).await?;
     // The SDK for Python takes 201 for an error if a device was created.
     let status = if id.is_module() { StatusCode::CREATED } else { StatusCode::OK };
-    Ok((status, single(&call, &created)).into_response())
+    Ok((status, response::tagged(created.etag, shown(&call, &created))).into_response())
 }
 
 async fn delete(call: Call) -> Answer {
@@ -68,11 +68,20 @@ async fn delete(call: Call) -> Answer {
 }
 
 fn single(call: &Call, device: &Device) -> Response {
+    record_keys(call, device.id.as_str(), std::slice::from_ref(device));
     response::tagged(device.etag, shown(call, device))
 }
 
 fn several(call: &Call, devices: &[Device]) -> Response {
+    record_keys(call, "*", devices);
     response::list(&devices.iter().map(|device| shown(call, device)).collect::<Vec<_>>())
+}
+
+fn record_keys(call: &Call, target: &str, devices: &[Device]) {
+    let has_keys = |it: &Device| matches!(it.authentication, Authentication::Sas { .. });
+    if call.caller.may_see_keys() && devices.iter().any(has_keys) {
+        call.cluster().record_secret_read("device", target);
+    }
 }
 
 fn shown(call: &Call, device: &Device) -> String {

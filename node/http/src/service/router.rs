@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::header::{ACCEPT, AUTHORIZATION};
 use axum::http::request::Parts;
@@ -15,7 +16,9 @@ use axum::routing::post_service;
 use drover_base::device_json::ENTRY_BYTES_MAX;
 use drover_cluster::Error;
 use drover_core::access::Permission;
+use drover_core::audit::{Actor, Protocol, Record};
 use drover_edge::peer::Peer;
+use drover_edge::service::audit::actor;
 use drover_edge::service::authorization::{Caller, Presented};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -31,6 +34,7 @@ use crate::azure::request::{check_version, query_item, read_ahead, read_body};
 
 /// Enough for a bulk call of 100 devices, each with the largest tags and desired properties.
 const BULK_BYTES_MAX: usize = 8 * 1024 * 1024;
+const PEER: &str = "the listener adds it to every request";
 const METHOD_NOT_ALLOWED: Code = Code(405_000, "GenericMethodNotAllowed");
 
 /// One kind of request, who may send it, and the function that answers it.
@@ -38,6 +42,8 @@ pub(super) struct Operation {
     method: &'static str,
     path: &'static str,
     permissions: &'static [Permission],
+    /// Whether a caller with a scope may send it.
+    is_filtered: bool,
     answer: Box<dyn Fn(Call) -> BoxFuture<'static, Answer> + Send + Sync>,
 }
 
@@ -48,7 +54,15 @@ pub(super) fn operation<F: Future<Output = Answer> + Send + 'static>(
     answer: fn(Call) -> F,
 ) -> Operation {
     let (method, path) = request.split_once(' ').expect("a method and a path");
-    Operation { method, path, permissions, answer: Box::new(move |call| answer(call).boxed()) }
+    let answer = Box::new(move |call| answer(call).boxed());
+    Operation { method, path, permissions, is_filtered: false, answer }
+}
+
+impl Operation {
+    /// Admits callers with a scope. The operation must reach devices only through [`Call::cluster`], which enforces it.
+    pub(super) fn filtered(self) -> Self {
+        Self { is_filtered: true, ..self }
+    }
 }
 
 struct Api {
@@ -74,7 +88,33 @@ pub(super) fn router(server: Server, operations: Vec<Operation>, others: Router)
 async fn answer(State(api): State<Arc<Api>>, request: Request) -> Answer {
     let (parts, body) = request.into_parts();
     let (operation, names) = api.find(&parts)?;
-    let caller = api.authorize(&parts, operation.permissions)?;
+    let (cluster, caller) = (&api.server.cluster, api.authenticate(&parts));
+    let address = parts.extensions.get::<Peer>().expect(PEER).address;
+    let actor = Arc::new(actor(caller.as_ref().unwrap_or(&Caller::Anyone), address, Protocol::Https));
+    let (method, uri) = (operation.method, parts.uri.clone());
+    let answering = async { call(&api, (operation, names), caller?, parts, body).await };
+    let answer = cluster.acting(Arc::clone(&actor), answering).await;
+    if let Some(problem) = answer.as_ref().err().filter(|problem| problem.code == UNAUTHORIZED) {
+        let asked = format!("{method} {}", uri.path());
+        cluster.record(Record::refusal(Actor::clone(&actor), &asked, problem.text()));
+    }
+    answer
+}
+
+async fn call(
+    api: &Api,
+    (operation, names): (&Operation, Names),
+    caller: Caller,
+    parts: Parts,
+    body: Body,
+) -> Answer {
+    caller.require(operation.permissions)?;
+    let peer = parts.extensions.get::<Peer>().expect(PEER);
+    peer.permit.prove().map_err(|refusal| Problem::new(THROTTLED, refusal.to_string()))?;
+    let server = Server { cluster: api.server.cluster.within(caller.scope()), ..api.server.clone() };
+    if !operation.is_filtered {
+        server.cluster.check_unscoped()?;
+    }
     check_version(query_item(parts.uri.query(), "api-version").unwrap_or_default())?;
     let bytes_max = if (operation.method, operation.path) == ("POST", "/devices") {
         BULK_BYTES_MAX
@@ -82,7 +122,7 @@ async fn answer(State(api): State<Arc<Api>>, request: Request) -> Answer {
         ENTRY_BYTES_MAX
     };
     let body = read_body(body, bytes_max).await?;
-    (operation.answer)(Call { server: api.server.clone(), caller, parts, names, body }).await
+    (operation.answer)(Call { server, caller, parts, names, body }).await
 }
 
 /// The variables of a path with their decoded values.
@@ -115,7 +155,7 @@ impl Api {
         })
     }
 
-    fn authorize(&self, parts: &Parts, permissions: &[Permission]) -> Result<Caller, Problem> {
+    fn authenticate(&self, parts: &Parts) -> Result<Caller, Problem> {
         let Server { cluster, authorizer, .. } = &self.server;
         cluster.meta().ok_or(Error::NotInitialized)?;
         let authorization = parts.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
@@ -125,11 +165,7 @@ impl Api {
             return Err(Problem::new(UNAUTHORIZED, text));
         }
         let presented = Presented { authorization, certificate: None };
-        let caller =
-            authorizer.policy(permissions, presented, &cluster.trust(), cluster.now_s())?;
-        let peer = parts.extensions.get::<Peer>().expect("the listener adds it to every request");
-        peer.permit.prove().map_err(|refusal| Problem::new(THROTTLED, refusal.to_string()))?;
-        Ok(caller)
+        Ok(authorizer.policy(&Permission::ALL, presented, &cluster.trust(), cluster.now_s())?)
     }
 }
 

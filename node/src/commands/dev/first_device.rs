@@ -78,18 +78,19 @@ impl NewHub {
         let register = |part: &'static demo::Part| async move {
             let tags =
                 json!({ "name": part.name, "area": part.area, "deviceType": part.device_type() });
-            let device = find_or_create(&self.channel, &self.admin, part.id, tags.to_string());
+            let twin = [tags.to_string(), part.desired().to_string()];
+            let device = find_or_create(&self.channel, &self.admin, part.id, twin);
             Ok((part, primary_key(&device.await?)?))
         };
         stream::iter(demo::DEVICES).map(register).buffered(AT_ONCE).try_collect().await
     }
 
-    /// Makes the rules and the board of the factory. One that exists stays as people have changed it.
+    /// Makes the rules, the boards and the drawing of the factory. One that exists stays as people have changed it.
     pub(super) async fn definitions(&self) -> Result<()> {
         let token = policy_token(&self.admin)?;
         let mut client = DefinitionsClient::new(self.channel.clone());
-        let rules = demo::rules().map(|rule| ("rule", rule));
-        for (kind, (name, document)) in rules.into_iter().chain([("board", demo::board())]) {
+        let rules = demo::rules().map(|(name, rule)| ("rule", name, rule));
+        for (kind, name, document) in rules.into_iter().chain(demo::boards()) {
             let (kind, name) = (kind.to_owned(), name.to_owned());
             let get = GetDefinitionRequest { kind: kind.clone(), name: name.clone() };
             let found = client.get_definition(authorized(get, &token)?).await;
@@ -112,7 +113,8 @@ impl NewHub {
 
     /// The connection string of a device. Creates the device if necessary, and writes the string into the folder.
     pub(super) async fn device(&self, layout: &Layout, id: &str) -> Result<ConnectionString> {
-        let device = find_or_create(&self.channel, &self.admin, id, String::new()).await?;
+        let device =
+            find_or_create(&self.channel, &self.admin, id, <[String; 2]>::default()).await?;
         let connection = ConnectionString {
             host_name: "localhost".to_owned(),
             key: primary_key(&device)?,
@@ -205,16 +207,17 @@ fn policy_token(admin: &ConnectionString) -> Result<String> {
     Ok(credentials::policy_token(&admin.host_name, policy, &admin.key, expires_s))
 }
 
-/// Finds a device, or creates it with these tags.
+/// Finds a device, or creates it with these tags and desired properties.
 async fn find_or_create(
     channel: &Channel,
     admin: &ConnectionString,
     id: &str,
-    tags: String,
+    [tags, desired]: [String; 2],
 ) -> Result<Device> {
     let token = policy_token(admin)?;
     let mut client = DevicesClient::new(channel.clone());
-    let request = CreateDeviceRequest { id: id.to_owned(), tags, ..CreateDeviceRequest::default() };
+    let request =
+        CreateDeviceRequest { id: id.to_owned(), tags, desired, ..CreateDeviceRequest::default() };
     let created =
         patiently(async || client.create_device(authorized(request.clone(), &token)?).await).await;
     let device = match created {

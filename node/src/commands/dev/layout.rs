@@ -6,6 +6,7 @@
 //! node-1-0.pem …         the certificate of a node for its peers
 //! admin.connection       connection string of a policy with all permissions
 //! DEVICE.connection      connection string of the first device
+//! encryption.key         the key that encrypts the secrets of all nodes, and backups
 //! emulator.env           variables for the clients of --emulator, which name ca-bundle.pem
 //! node-1/                node.toml and the node's data
 //! files/                 files that devices have uploaded
@@ -16,7 +17,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
 use drover_base::clock;
-use drover_base::config::{Config, Listeners, Log, Node, Peer, Sources, Tls, Uploads};
+use drover_base::config::{Config, Listeners, Log, Node, Peer, Sources, Storage, Tls, Uploads};
+use drover_base::encryption::DEV_FILE;
 use drover_base::tls::KeyPair;
 use drover_base::tls::authority::{Authority, make_private_folder};
 use drover_cli::output::counted;
@@ -99,6 +101,7 @@ impl Layout {
                 tls: tls(&server, peer, authority.certificate()),
                 log: Log { filter: LOG_FILTER.to_owned(), ..Log::default() },
                 limits: limits.clone(),
+                storage: Storage { key_file: folder.join(DEV_FILE), ..Storage::default() },
                 uploads: Uploads { url: files.to_string(), ..Uploads::default() },
                 ..Config::default()
             };

@@ -85,7 +85,7 @@ pub(super) fn call(arguments: Arguments) -> Result<(), Failure> {
     let ports = arguments.ports.map_or(usual, Ports::From);
     let layout = Layout::open(&folder, arguments.nodes, ports, &overrides)?;
     observability::start_logging(&layout.nodes[0].config.log).map_err(Failure::Usage)?;
-    layout.nodes.iter().try_for_each(|node| store::check_format(&node.config))?;
+    layout.nodes.iter().try_for_each(|node| store::prepare(&node.config))?;
     if arguments.prepare {
         return Ok(());
     }

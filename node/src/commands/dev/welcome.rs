@@ -46,6 +46,8 @@ pub(super) fn print(
     let settings = layout.folder.join("node-1").join(EDITABLE);
     line(&mut text, &format!("  settings {}", settings.display()));
     line(&mut text, &format!("  CA       {ca}"));
+    let key = layout.nodes[0].config.storage.key_file.display();
+    line(&mut text, &format!("  key      {key}, which the data and its backups need"));
     let device = layout.connection_file(DEVICE);
     line(&mut text, &format!("  device   {DEVICE}, connection string in {}", device.display()));
     line(&mut text, &commands(layout));
@@ -67,6 +69,7 @@ pub(super) fn print(
         line(&mut text, &format!("\nOpen the console:\n\n  {console}\n"));
         line(&mut text, "The link works once, for ten minutes. This prints another:\n");
         line(&mut text, &format!("  DROVER_PROFILE={folder} {program} console"));
+        line(&mut text, "\nTo sign in with a name and a password, add a user on its page Users.");
     }
     line(&mut text, "\nStop with Ctrl-C; the data stays.");
     let mut output = std::io::stdout();

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, bail, ensure};
-use drover_cluster::storage::{Order, RocksStorage, ScanLimit, Settings, Storage, Table, keys};
+use drover_chaos::nodes::ENCRYPTION_KEY;
+use drover_cluster::storage::{
+    self, MasterKey, Order, RocksStorage, ScanLimit, Settings, Storage, Table, keys,
+};
 use drover_core::level::FeatureLevel;
 use drover_proto::admin::{ClusterStatus, GetDefinitionRequest, PutDefinitionRequest};
 use drover_tests::clients::Admin;
@@ -24,6 +27,7 @@ async fn an_upgrade_from_an_earlier_build_loses_nothing_and_the_replicas_agree()
     let mut nodes = Nodes::start_as(NODES, Build::Earlier).await?;
     let fleet = Fleet::start(&nodes, (0..NODES).map(|index| nodes.mqtt(index)).collect()).await?;
     let mut written = Vec::new();
+    nodes.drover(0, &["cluster", "upgrade", "hold"]).await?;
     for stage in 0..=NODES {
         // Each node, old or new, proposes changes that each mixture of builds must apply.
         for index in 0..NODES {
@@ -35,6 +39,8 @@ async fn an_upgrade_from_an_earlier_build_loses_nothing_and_the_replicas_agree()
             upgrade(&mut nodes, stage, (stage + 1) % NODES, Build::Current).await?;
         }
     }
+    go_back_and_forth(&mut nodes).await?;
+    nodes.drover(0, &["cluster", "upgrade", "finish"]).await?;
     let active = async || status(&nodes, 0).await.ok().map(|status| status.active_level);
     until("the level to rise", active, |level| *level == Some(FeatureLevel::LATEST.get().into()))
         .await;
@@ -49,6 +55,15 @@ async fn an_upgrade_from_an_earlier_build_loses_nothing_and_the_replicas_agree()
     })
     .await;
     compare_stores(&mut nodes).await
+}
+
+/// While the level is held, the earlier build must run on the data of this one.
+async fn go_back_and_forth(nodes: &mut Nodes) -> Result<()> {
+    ensure!(nodes.stop(0)? == Some(0), "it did not stop in order");
+    nodes.set_build(0, Build::Earlier);
+    nodes.restart(0)?;
+    nodes.until_ready().await;
+    upgrade(nodes, 0, 1, Build::Current).await
 }
 
 /// Writes a device, a module, a twin, a command, a job and a rule with this name. The rule raises alarms for the fleet.
@@ -111,7 +126,10 @@ async fn compare_stores(nodes: &mut Nodes) -> Result<()> {
 
 /// Of a group's own records only the definitions count: the others change with every election.
 fn records(nodes: &Nodes, index: usize) -> Result<Records> {
-    let store = RocksStorage::open(Settings::new(nodes.data(index).join("store")))?;
+    let folder = nodes.data(index).join("store");
+    let id = storage::needed_key(&folder)?.unwrap_or_default();
+    let keys = vec![MasterKey { id, bytes: ENCRYPTION_KEY }];
+    let store = RocksStorage::open(Settings { keys, ..Settings::new(folder) })?;
     let all = ScanLimit { records: usize::MAX, bytes: usize::MAX };
     let mut records = Records::new();
     for table in Table::APPLIED {

@@ -347,7 +347,7 @@ impl Subject<'_> {
     }
 
     /// Stores an alarm after a change, and announces the step.
-    fn store(&mut self, step: Option<Step>, alarm: Alarm) {
+    pub(super) fn store(&mut self, step: Option<Step>, alarm: Alarm) {
         self.alarms_mut().insert(alarm.rule.clone(), alarm.clone());
         if let Some(step) = step {
             self.announce(step, alarm);

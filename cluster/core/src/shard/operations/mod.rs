@@ -10,6 +10,7 @@ mod dialects;
 mod end_connection;
 mod firmware;
 mod import;
+mod notices;
 mod properties;
 mod provision;
 mod publish;
@@ -29,6 +30,7 @@ pub use dialects::{ConcludeCommand, HoldCommand, PatchShadow};
 pub use end_connection::EndConnection;
 pub use firmware::{ActionStep, MoveAction, NewOffer};
 pub use import::{Import, ImportVersion};
+pub use notices::{Notify, RecordTold};
 pub use properties::{PatchReported, Patched, UpdateTwin};
 pub use provision::{AssignElsewhere, ForgetRegistration, Provision, Registrant, Reprovisioning};
 pub use publish::{Publish, Published};
@@ -214,6 +216,8 @@ operations! {
     37 => ConcludeCommand(ConcludeCommand),
     38 => RevokeLogin(RevokeLogin),
     39 => CreateChild(Box<CreateChild>),
+    50 => Notify(Box<Notify>),
+    51 => RecordTold(Box<RecordTold>),
 }
 
 /// The answer of an operation, as one variant of [`Done`].

@@ -2,6 +2,7 @@
 //!
 //! The macro call below lists them. The shell loads what their [`ShardFacts`] name, and carries out their [`Transaction`].
 
+mod audit;
 mod broker;
 mod cursors;
 mod erase;
@@ -9,6 +10,7 @@ mod fleet;
 mod retention;
 mod transaction;
 
+pub use audit::{AppendAudit, TrimAudit};
 pub use broker::{PutHint, Relay, RunTimers, TrimOutboxes};
 pub use cursors::{
     AddDeadLetter, CommitCursor, DeleteCursor, Log, RemoveDeadLetters, SavePosition, SeekCursor,
@@ -137,4 +139,6 @@ shard_operations! {
     16 => TrimOutboxes(TrimOutboxes),
     17 => RunTimers(RunTimers),
     18 => PutHint(PutHint),
+    30 => AppendAudit(AppendAudit),
+    31 => TrimAudit(TrimAudit),
 }

@@ -4,6 +4,8 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
+use super::TrimAudit;
+use crate::audit::Pending;
 use crate::broker::RelayNumber;
 use crate::ids::{DeviceId, LogTime, Offset, ShardId};
 use crate::job::{JobKey, Progress, Task};
@@ -53,6 +55,9 @@ pub enum ShardWrite<'a> {
     /// Removes the retained message of a topic if it has expired at this time.
     ExpireRetained(&'a str, LogTime),
     Hint(&'a [u8; 32], Option<&'a DeviceId>),
+    /// Adds a record to the audit log.
+    Audit(&'a Pending),
+    TrimAudit(&'a TrimAudit),
 }
 
 /// An event that the receiver of a route has rejected. The event itself stays in the stream.

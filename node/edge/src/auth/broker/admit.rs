@@ -9,6 +9,7 @@ use drover_cluster::hub::session::{OpenSession, Session};
 use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_cluster::wire::publication::{Meaning, Publication};
 use drover_core::access::ProvenDevice;
+use drover_core::audit::{Actor, Protocol, Record};
 use drover_core::broker::{Post, Terms};
 use drover_core::change::Refusal;
 use drover_core::definitions::{Definition, Role};
@@ -129,7 +130,15 @@ impl Authenticator {
         let claimant = self.claimant(peer, login).await;
         let claimant = claimant.map_err(|error| (None, Failure::Unchecked(error)))?;
         let rejected = |failure| (claimant.known_name(), failure);
-        let user = match self.prove_claim(peer, login, &claimant).await.map_err(rejected)? {
+        let proved = self.prove_claim(peer, login, &claimant).await;
+        if let (Claimant::User(user), Err(Failure::Denied(denied))) = (&claimant, &proved)
+            && !matches!(user.mqtt_user().map(|user| &user.role), Some(Role::Fleet(_)))
+        {
+            let stranger = Actor::anonymous(peer.address, Protocol::Mqtt);
+            let asked = format!("sign-in as {}", user.name);
+            self.cluster.record(Record::refusal(stranger, &asked, &denied.to_string()));
+        }
+        let user = match proved.map_err(rejected)? {
             Proved::Device(proof) => {
                 return self.open_device(peer, hello, proof, None).await.map_err(rejected);
             }
@@ -215,6 +224,10 @@ impl Authenticator {
         let proven = ProvenDevice { device: id, credentials: Etag::new(0) };
         let (session, deliveries) = self.join(hello, proven, &rights, None, Some(user)).await?;
         let revocation = Some(revocation::of_user(user, self.cluster.watch_trust()));
+        if let Some(actor) = rights.actor() {
+            let method = if hello.password.is_empty() { "no password" } else { "password" };
+            self.cluster.record(Record::sign_in(actor, method));
+        }
         Ok(Admitted { session, deliveries, revocation, assigned_id, rights, device_type: None })
     }
 

@@ -12,7 +12,7 @@
 mod admit;
 mod fleets;
 mod identify;
-pub(super) mod passwords;
+pub(crate) mod passwords;
 pub(super) mod quotas;
 mod rights;
 

@@ -32,7 +32,7 @@ const CACHED_MAX: usize = 50_000;
 type Digest = [u8; 32];
 
 #[derive(Debug)]
-pub(in crate::auth) struct Passwords {
+pub(crate) struct Passwords {
     pool: Arc<Semaphore>,
     suspects: Semaphore,
     /// Digests of passwords that were right, the newer generation first.
@@ -84,7 +84,7 @@ impl Passwords {
     }
 
     /// A client may become a suspect while it waits, so a burst of guesses leaves the pool after its first failures.
-    async fn turn(&self, is_suspect: impl Fn() -> bool) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn turn(&self, is_suspect: impl Fn() -> bool) -> Option<OwnedSemaphorePermit> {
         let permit = Arc::clone(&self.pool).acquire_owned().await.ok()?;
         if !is_suspect() {
             return Some(permit);

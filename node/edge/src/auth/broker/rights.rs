@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use drover_cluster::{Cluster, Error};
 use drover_core::broker::topic::has_wildcard;
+use drover_core::audit::{Actor, ActorKind, Protocol, Record};
 use drover_core::definitions::{Access, Definition, Role, TopicGrants, Trust};
 use drover_core::ids::DeviceId;
 use drover_types::{Catalog, Catalogs, Class, Type};
@@ -100,6 +101,11 @@ impl Rights {
         if let Holder::BackEnd { user, .. } = &self.0.holder { Some(user) } else { None }
     }
 
+    /// A back end, as the audit log names it. `None` for a device.
+    pub fn actor(&self) -> Option<Actor> {
+        Some(Actor::new(ActorKind::MqttUser, self.user()?, self.0.address, Protocol::Mqtt))
+    }
+
     /// The tag that a device's rights rest on, or empty for no tag. `None` for a back end.
     pub(super) fn type_tag(&self) -> Option<String> {
         match &self.0.holder {
@@ -145,6 +151,10 @@ impl Rights {
         let is_allowed = self.decide(|grants, catalog| grants.allow(catalog, action, topic));
         if !is_allowed {
             self.note(action, topic, what);
+            if let Some(actor) = self.actor() {
+                let asked = format!("{what} {topic}");
+                self.0.cluster.record(Record::refusal(actor, &asked, "no grant permits it"));
+            }
         }
         is_allowed
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use drover_base::config;
 use drover_cluster::{Cluster, Error};
+use drover_core::audit::{Actor, ActorKind, Protocol};
 use drover_core::change::Condition;
 use drover_core::definitions::{Definition, Kind, Transfer, TransferStatus};
 use tokio::sync::Notify;
@@ -84,8 +85,9 @@ impl Runner {
         info!(job = name, attempt, "began a transfer of the registry");
         let progress = AtomicU32::new(0);
         let work = Work { cluster, containers: &self.containers, transfer, progress: &progress };
+        let actor = Actor::new(ActorKind::Job, name, "", Protocol::Internal);
         let outcome = tokio::select! {
-            outcome = work.run() => outcome,
+            outcome = cluster.acting(actor, work.run()) => outcome,
             lost = self.keep(name, &claimed, &progress) => return lost,
         };
         let (status, progress, problem) = match outcome {

@@ -64,6 +64,9 @@ impl Work<'_> {
     pub(super) async fn run(&self) -> Result<Option<String>, Failure> {
         let output = self.containers.open(&self.transfer.output)?;
         let Some(input) = &self.transfer.input else {
+            if !self.transfer.excludes_keys {
+                self.cluster.record_secret_read("device", "*");
+            }
             self.export(&output).await?;
             self.export_configurations(&output).await?;
             return Ok(None);

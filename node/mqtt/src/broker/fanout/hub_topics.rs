@@ -11,6 +11,7 @@ use drover_cluster::hub::commands::SendCommand;
 use drover_cluster::hub::methods::MethodCall;
 use drover_cluster::hub::session::Session;
 use drover_cluster::wire::publication::{Meaning, Publication};
+use drover_core::audit::Actor;
 use drover_core::change::TwinUpdate;
 use drover_core::device::Condition;
 use drover_core::documents::{members, text};
@@ -43,22 +44,22 @@ pub async fn publish(
     rights: &Rights,
     publication: &Publication,
 ) -> Result<bool, Error> {
-    if !rights.may_publish(&publication.topic) || rights.is_device() {
+    let (true, Some(actor)) = (rights.may_publish(&publication.topic), rights.actor()) else {
         return Ok(false);
-    }
+    };
     let cluster = &feeds.0.cluster;
     match publication.topic.split('/').collect::<Vec<_>>()[..] {
         [_, "devices", id, "send"] => {
-            cluster.send_command(&device(id)?, command(publication)?).await?;
+            cluster.acting(actor, cluster.send_command(&device(id)?, command(publication)?)).await?;
         }
         [_, "devices", id, "desired"] => {
-            cluster.ask(&device(id)?, patch(publication)?).await?;
+            cluster.acting(actor, cluster.ask(&device(id)?, patch(publication)?)).await?;
         }
         [_, "devices", id, "methods", name] => {
             if publication.response_topic.as_ref().is_some_and(|it| !rights.may_publish(it)) {
                 return Ok(false);
             }
-            call(feeds, session, device(id)?, name, publication)?;
+            call(feeds, session, actor, device(id)?, name, publication)?;
         }
         _ => return Err(invalid("topic", "use $drover/devices/ID/send, desired or methods/NAME")),
     }
@@ -105,6 +106,7 @@ fn patch(publication: &Publication) -> Result<UpdateTwin, Error> {
 fn call(
     feeds: &Feeds,
     session: &Session,
+    actor: Actor,
     device: DeviceId,
     name: &str,
     request: &Publication,
@@ -121,7 +123,7 @@ fn call(
         permit.map_err(|_| Error::Busy { what: "this node's table of method calls".to_owned() })?;
     let (caller, epoch, request) = (session.device().clone(), session.epoch(), request.clone());
     tokio::spawn(async move {
-        let result = node.cluster.invoke_method(&device, call).await;
+        let result = node.cluster.acting(actor, node.cluster.invoke_method(&device, call)).await;
         if let Some(response) = response(request, result) {
             let posts = node.catalog().posts(&caller, false, &response, &Meaning::default());
             if let Err(error) = node.cluster.publish_answer(&caller, epoch, posts).await {

@@ -1,0 +1,196 @@
+//! The audit log of one shard: numbers its records, drops repeats of the relay, and says what exceeds the limits.
+
+use std::collections::BTreeMap;
+
+use minicbor::{Decode, Encode};
+
+use super::{Category, Record};
+use crate::definitions::Kind;
+use crate::document::Object;
+use crate::ids::{Etag, LogTime, ShardCount, ShardId};
+
+/// Earlier versions that are kept of one definition.
+pub const VERSIONS_MAX: usize = 20;
+/// The size of the earlier versions of all definitions of one kind.
+const VERSION_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// A record on its way into the log of a shard.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Pending {
+    #[n(0)]
+    pub time: LogTime,
+    #[n(1)]
+    pub record: Record,
+    /// Its place in the outbox of group 0, if it comes from there.
+    #[n(2)]
+    pub index: Option<Etag>,
+    #[n(3)]
+    pub former: Option<Box<Former>>,
+}
+
+/// The definition that a change has replaced or deleted, with its secrets concealed.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Former {
+    #[n(0)]
+    pub kind: Kind,
+    #[n(1)]
+    pub name: String,
+    #[n(2)]
+    pub written: LogTime,
+    #[n(3)]
+    pub document: Object,
+    #[n(4)]
+    pub was_deleted: bool,
+}
+
+/// Identifies a record, and orders the records of all shards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Place {
+    #[n(0)]
+    pub time: LogTime,
+    /// Counts the records of the shard from 1.
+    #[n(1)]
+    pub number: u64,
+    #[n(2)]
+    pub shard: ShardId,
+}
+
+impl Place {
+    /// Comes before all records of this time.
+    pub fn before(time: LogTime) -> Self {
+        Self { time, number: 0, shard: ShardId::FIRST }
+    }
+
+    /// Unique in the hub.
+    pub fn id(self) -> String {
+        format!("{}-{}", self.shard, self.number)
+    }
+}
+
+/// A stored record.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Entry {
+    #[n(0)]
+    pub place: Place,
+    /// The bytes that its category had received before it.
+    #[n(1)]
+    pub position: u64,
+    #[n(2)]
+    pub record: Record,
+}
+
+/// An earlier version of a definition, with the record of the change that ended it.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Version {
+    #[n(0)]
+    pub ended: Entry,
+    #[n(1)]
+    pub former: Former,
+}
+
+impl Version {
+    /// Whether a caller means this version with a number. All versions match 0, so a search finds the newest.
+    pub fn is(&self, number: u64) -> bool {
+        number == 0 || number == self.ended.place.number
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct VersionKey {
+    #[n(0)]
+    pub kind: Kind,
+    #[n(1)]
+    pub name: String,
+    /// The number of the record that ended it.
+    #[n(2)]
+    pub number: u64,
+}
+
+/// The counters of a shard's audit log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Head {
+    /// The number of the last record.
+    #[n(0)]
+    pub last: u64,
+    /// The bytes that each category has ever received.
+    #[n(1)]
+    pub received: BTreeMap<Category, u64>,
+    /// The index of the last relayed record, and the newest time of all of them.
+    #[n(2)]
+    pub relayed: (Etag, LogTime),
+    /// How many versions were ever stored.
+    #[n(3)]
+    pub versions: u64,
+}
+
+impl Head {
+    /// Numbers a record. `None`: it was relayed before.
+    ///
+    /// Indexes begin again after a restore, and can fall in a recovery. The time shows that such a record is new.
+    pub fn append(&mut self, shard: ShardId, pending: &Pending) -> Option<Entry> {
+        let Pending { time, record, index, former } = pending;
+        if let Some(index) = *index {
+            let (last, newest) = self.relayed;
+            if index <= last && *time <= newest {
+                return None;
+            }
+            self.relayed = (index, newest.max(*time));
+        }
+        self.last += 1;
+        self.versions += u64::from(former.is_some());
+        let received = self.received.entry(record.category).or_default();
+        let position = std::mem::replace(received, *received + weight(record));
+        let place = Place { time: *time, number: self.last, shard };
+        Some(Entry { place, position, record: record.clone() })
+    }
+}
+
+/// About the bytes that a record and its keys take before compression.
+fn weight(record: &Record) -> u64 {
+    let Record { actor, action, target, detail, .. } = record;
+    let texts = [&actor.name, &actor.address, action, target, detail];
+    96 + texts.iter().map(|text| text.len() as u64).sum::<u64>()
+}
+
+/// How long records stay. The leader of a shard plans by its own configuration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    pub age_ms_max: u64,
+    /// For the whole hub. Each category has an equal share.
+    pub bytes_max: u64,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { age_ms_max: 400 * 24 * 3_600_000, bytes_max: 1 << 30 }
+    }
+}
+
+impl Limits {
+    /// Whether a record is too old, or is followed by more than the share of its category.
+    pub fn drops(self, entry: &Entry, head: &Head, shards: ShardCount, now: LogTime) -> bool {
+        let category = entry.record.category;
+        let parts = if category.is_in_all_shards() { shards.get().into() } else { 1 };
+        let share = self.bytes_max / Category::ALL.len() as u64 / parts;
+        let received = head.received.get(&category).copied().unwrap_or_default();
+        now.since_ms(entry.place.time) > self.age_ms_max
+            || received.saturating_sub(entry.position) > share
+    }
+}
+
+/// The versions that exceed a limit. Each of `stored` comes with its size in bytes.
+pub fn surplus(mut stored: Vec<(VersionKey, usize)>) -> Vec<VersionKey> {
+    stored.sort_by_key(|(key, _)| std::cmp::Reverse(key.number));
+    let (mut counts, mut sizes) = (BTreeMap::<_, usize>::new(), BTreeMap::<_, usize>::new());
+    let is_surplus = |(key, bytes): &(VersionKey, usize)| {
+        let count = counts.entry((key.kind, key.name.clone())).or_default();
+        *count += 1;
+        if *count > VERSIONS_MAX {
+            return true;
+        }
+        let size = sizes.entry(key.kind).or_default();
+        *size += bytes;
+        *size > VERSION_BYTES_MAX
+    };
+    stored.into_iter().filter(is_surplus).map(|(key, _)| key).collect()
+}

@@ -1,0 +1,125 @@
+//! Drawings: images of a site, on which boards place live values.
+//!
+//! ```json
+//! {"svg": "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 800 400\">…</svg>"}
+//! {"base64": "iVBORw0KGgo…"}
+//! ```
+//!
+//! The core checks only format and size. A drawing is never sanitized: no node serves one under a URL, and the console shows it
+//! as an image, in which browsers run no script and load nothing (decision 71).
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::guard::Existing;
+use super::{Define, Definition, Kind, Members, Spec, check_room, violation};
+use crate::document::{self, Object, Violation};
+use crate::meta::MetaRefusal;
+
+/// The largest image. In base64 it still fits into one entry of the log.
+pub const DRAWING_BYTES_MAX: usize = 720 * 1024;
+/// As JSON, with its escapes.
+const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
+/// Each node has all drawings in its memory, and each snapshot of the meta state has them.
+const ALL_DRAWINGS_BYTES_MAX: usize = 32 * 1024 * 1024;
+const DRAWINGS_MAX: usize = 200;
+/// The first bytes of PNG, JPEG, WebP and gzip. A gzip file is taken for a compressed SVG.
+const SIGNATURES: [&[u8]; 4] = [b"\x89PNG\r\n\x1a\n", b"\xff\xd8\xff", b"RIFF", b"\x1f\x8b"];
+
+/// The image stays in the document, so that it is in memory once.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Drawing {
+    bytes: usize,
+}
+
+impl Definition {
+    fn drawing_bytes(&self) -> usize {
+        if let Spec::Drawing(drawing) = self.content.spec() { drawing.bytes } else { 0 }
+    }
+}
+
+impl Define for Drawing {
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::of(document);
+        let (key, bytes) = match (members.text("svg")?, members.text("base64")?) {
+            (Some(svg), None) if svg.contains("<svg") => ("svg", svg.len()),
+            (Some(_), None) => return Err(violation("svg", "give the text of an SVG file")),
+            (None, Some(encoded)) => ("base64", decoded_bytes(encoded)?),
+            _ => return Err(violation("", "give the image in either svg or base64")),
+        };
+        members.end()?;
+        if bytes > DRAWING_BYTES_MAX {
+            let problem = format!(
+                "the image has {bytes} bytes, and the limit is {DRAWING_BYTES_MAX}: upload it in \
+                 the console, which compresses it"
+            );
+            return Err(violation(key, problem));
+        }
+        document::check_json_size(document, DOCUMENT_BYTES_MAX)?;
+        Ok(Self { bytes: document::json_size(document) })
+    }
+
+    fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        check_room(all, Kind::Drawing, name, DRAWINGS_MAX)?;
+        let others = all.of_kind(Kind::Drawing).filter(|other| other.name != name);
+        let bytes = others.map(Definition::drawing_bytes).sum::<usize>() + self.bytes;
+        if bytes > ALL_DRAWINGS_BYTES_MAX {
+            let problem = format!(
+                "all drawings together may have {ALL_DRAWINGS_BYTES_MAX} bytes: delete one first"
+            );
+            return Err(MetaRefusal::InvalidDefinition { path: name.to_owned(), problem });
+        }
+        Ok(())
+    }
+}
+
+fn decoded_bytes(encoded: &str) -> Result<usize, Violation> {
+    let image = STANDARD.decode(encoded).map_err(|wrong| violation("base64", wrong.to_string()))?;
+    if !SIGNATURES.iter().any(|signature| image.starts_with(signature)) {
+        return Err(violation("base64", "use an SVG, PNG, JPEG or WebP file"));
+    }
+    Ok(image.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::definitions::All;
+    use crate::document::Value;
+    use crate::testing::{define, object};
+
+    fn encoded(signature: &[u8], bytes: usize) -> Object {
+        let mut image = signature.to_vec();
+        image.resize(bytes, 0);
+        Object::from([("base64".to_owned(), Value::Text(STANDARD.encode(image)))])
+    }
+
+    #[test]
+    fn only_images_are_drawings() {
+        assert!(Drawing::read(&object("{svg:<svg/>}")).is_ok());
+        for signature in SIGNATURES {
+            assert!(Drawing::read(&encoded(signature, 20)).is_ok());
+        }
+        for (document, path) in [
+            (object("{}"), ""),
+            (object("{svg:<svg/>,base64:AAAA}"), ""),
+            (object("{svg:<html/>}"), "svg"),
+            (object("{base64:%}"), "base64"),
+            (object("{svg:<svg/>,url:x}"), "url"),
+            (encoded(b"%PDF-1.7", 20), "base64"),
+        ] {
+            assert_eq!(Drawing::read(&document).expect_err("refused").path, path, "{document:?}");
+        }
+    }
+
+    #[test]
+    fn drawings_have_a_limit_each_and_together() {
+        let (mut all, largest) = (All::new(), encoded(SIGNATURES[0], DRAWING_BYTES_MAX));
+        let mut put =
+            |name: &str, document| define(&mut all, Kind::Drawing, name, document).is_ok();
+        assert!(!put("large", encoded(SIGNATURES[0], DRAWING_BYTES_MAX + 1)));
+        let fits = |number: &usize| put(&format!("d{number}"), largest.clone());
+        assert_eq!((0..100).take_while(fits).count(), 34);
+        assert!(put("d0", largest), "it replaces one");
+    }
+}

@@ -1,0 +1,315 @@
+//! Notifications: which alarms go to which [contacts](super::Contact), and who is next if no person acknowledges them.
+//!
+//! ```json
+//! {"severity": "high", "rules": ["too-warm"], "devices": "tags.site = 'north'",
+//!  "steps": [{"contacts": ["shift"]}, {"after": "15m", "contacts": ["manager"]}]}
+//! ```
+
+use super::{Define, Definition, Existing, Kind, Members, Spec, check_room, rule, violation};
+use crate::alarm::notices::Call;
+use crate::alarm::{Alarm, Severity};
+use crate::document::{Object, Value, Violation};
+use crate::ids::LogTime;
+use crate::meta::MetaRefusal;
+use crate::query::fleet::Row;
+use crate::query::{Target, window};
+
+/// An alarm stores the steps that were taken for it, so these also limit its size.
+const NOTIFICATIONS_MAX: usize = 100;
+const STEPS_MAX: usize = 5;
+const STEP_CONTACTS_MAX: usize = 8;
+/// An alarm that has ended before its first message is reported for this long.
+const MISSED_MS_MAX: u64 = 3_600_000;
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Notification {
+    /// The lowest severity that it reports.
+    severity: Severity,
+    /// Empty: all rules.
+    rules: Vec<String>,
+    /// `None`: all devices.
+    devices: Option<Target>,
+    steps: Vec<Stage>,
+    pub is_enabled: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Stage {
+    /// The wait after the previous step. For the first step, after the alarm was raised.
+    after_ms: u64,
+    contacts: Vec<String>,
+}
+
+impl Define for Notification {
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::of(document);
+        let devices = members.text("devices")?.map(Target::parse).transpose();
+        let steps = members.list("steps")?;
+        if !(1..=STEPS_MAX).contains(&steps.len()) {
+            return Err(violation("steps", format!("give 1 to {STEPS_MAX} steps")));
+        }
+        let step =
+            |(place, step)| Stage::read(step).map_err(|it| it.under(&format!("steps[{place}]")));
+        let notification = Self {
+            severity: rule::severity("severity", members.text("severity")?.unwrap_or("low"))?,
+            rules: members.texts("rules")?,
+            devices: devices.map_err(|wrong| violation("devices", wrong.to_string()))?,
+            steps: steps.iter().enumerate().map(step).collect::<Result<_, _>>()?,
+            is_enabled: members.flag("enabled", true)?,
+        };
+        members.end()?;
+        if notification.steps[1..].iter().any(|step| step.after_ms == 0) {
+            return Err(violation("steps", "give each step but the first a wait, such as 15m"));
+        }
+        Ok(notification)
+    }
+
+    fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        let is_missing = |name: &&String| !is_contact(all, name);
+        if let Some(missing) = self.contacts().find(is_missing) {
+            let problem = format!("there is no contact {missing}: create it first");
+            return Err(MetaRefusal::InvalidDefinition { path: "steps".to_owned(), problem });
+        }
+        check_room(all, Kind::Notification, name, NOTIFICATIONS_MAX)
+    }
+}
+
+impl Stage {
+    fn read(step: &Value) -> Result<Self, Violation> {
+        let Value::Object(step) = step else {
+            return Err(violation("contacts", "use an object with a list of contacts"));
+        };
+        let mut members = Members::of(step);
+        let after_ms = members.text("after")?.map_or(Ok(0), window::length);
+        let after_ms = after_ms.map_err(|wrong| violation("after", wrong))?;
+        let contacts = members.texts("contacts")?;
+        members.end()?;
+        if !(1..=STEP_CONTACTS_MAX).contains(&contacts.len()) {
+            return Err(violation("contacts", format!("name 1 to {STEP_CONTACTS_MAX} contacts")));
+        }
+        Ok(Self { after_ms, contacts })
+    }
+}
+
+impl Notification {
+    fn contacts(&self) -> impl Iterator<Item = &String> {
+        self.steps.iter().flat_map(|step| &step.contacts)
+    }
+
+    /// Whether its condition holds for one of these devices. A condition that is over its budget holds, so that no alarm is lost.
+    pub fn selects<'a>(&self, mut rows: impl Iterator<Item = Row<'a>>) -> bool {
+        let Some(devices) = &self.devices else { return true };
+        rows.any(|row| devices.query().condition.holds(&row).unwrap_or(true))
+    }
+
+    /// Refuses to remove a contact that a notification names.
+    pub(super) fn release_contact(name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        // A guard that names the kind `notification` needs its feature level, and a contact has that level.
+        if !is_contact(all, name) {
+            return Ok(());
+        }
+        let names_it = |other: &&Definition| {
+            other.notification().is_some_and(|it| it.contacts().any(|contact| contact == name))
+        };
+        let Some(user) = all.of_kind(Kind::Notification).find(names_it) else { return Ok(()) };
+        let problem =
+            format!("the notification {} names it: change or delete that first", user.name);
+        Err(MetaRefusal::InvalidDefinition { path: format!("contact {name}"), problem })
+    }
+}
+
+fn is_contact(all: &Existing<'_>, name: &str) -> bool {
+    let route = all.get(Kind::Route, name).and_then(Definition::route);
+    route.is_some_and(|route| route.contact.is_some())
+}
+
+impl Definition {
+    /// `None`: it is not a notification.
+    pub fn notification(&self) -> Option<&Notification> {
+        if let Spec::Notification(found) = self.content.spec() { Some(found) } else { None }
+    }
+
+    /// The next step of this notification for an alarm, with the time at which it is due. The caller must also ask
+    /// [`Notification::selects`].
+    pub fn next_call(&self, alarm: &Alarm, now: LogTime) -> Option<Call> {
+        let it = self.notification().filter(|it| it.is_enabled && alarm.is_unattended())?;
+        if alarm.severity < it.severity || !(it.rules.is_empty() || it.rules.contains(&alarm.rule))
+        {
+            return None;
+        }
+        let last = alarm.last_call(&self.name);
+        let step = last.map_or(0, |last| last.step + 1);
+        let Stage { after_ms, contacts } = it.steps.get(step as usize)?;
+        let is_missed = |ended: LogTime| {
+            *after_ms == 0
+                && alarm.shelved_until.is_none()
+                && alarm.noticed() >= self.changed
+                && now.since_ms(ended.max(alarm.noticed())) < MISSED_MS_MAX
+        };
+        if alarm.cleared.as_ref().is_some_and(|cleared| !is_missed(cleared.at)) {
+            return None;
+        }
+        let since = last.map_or(alarm.noticed(), |last| last.at);
+        // Waiting for a time that a wrong clock has stamped would hide the alarm.
+        let is_wrong = since > now.plus_ms(LogTime::AHEAD_MS_MAX);
+        let due = if is_wrong { now } else { since.plus_ms(*after_ms) };
+        let at = due.max(alarm.shelved_until.unwrap_or_default());
+        let (notification, contacts) = (self.name.clone(), contacts.clone());
+        Some(Call { notification, step, contacts, at, is_lapsed: false })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::alarm::notices::{Details, News, Told};
+    use crate::alarm::{Grouping, Handling};
+    use crate::definitions::{All, Change, admit};
+    use crate::device::Condition;
+    use crate::ids::{Etag, Offset};
+    use crate::json::parse_object;
+    use crate::testing::define;
+
+    const MAIL: &str = r#"{"source":"alarms","url":"smtp://m","contact":{"type":"mail","from":"a@b","to":["c@d"]}}"#;
+    const NIGHT: &str = r#"{"severity":"medium","rules":["warm"],
+        "steps":[{"contacts":["shift"]},{"after":"10s","contacts":["boss"]}]}"#;
+
+    fn put(all: &mut All, kind: Kind, name: &str, json: &str) -> Result<(), String> {
+        let document = parse_object(json.as_bytes()).expect("JSON");
+        define(all, kind, name, document).map_err(|refusal| refusal.to_string())
+    }
+
+    fn defined() -> All {
+        let mut all = All::new();
+        put(&mut all, Kind::Route, "shift", MAIL).expect("a contact");
+        put(&mut all, Kind::Route, "boss", MAIL).expect("a contact");
+        put(&mut all, Kind::Notification, "night", NIGHT).expect("a notification");
+        all
+    }
+
+    /// An alarm that was raised in the first second, and its notification.
+    struct Story {
+        night: Arc<Definition>,
+        alarm: Alarm,
+    }
+
+    fn second(number: u64) -> LogTime {
+        LogTime::new(number * 1_000)
+    }
+
+    impl Story {
+        fn new() -> Self {
+            let night = Arc::clone(&defined()[&(Kind::Notification, "night".to_owned())]);
+            Self { night, alarm: Alarm::new("warm", Etag::new(1), Severity::Medium, second(1)) }
+        }
+
+        /// Takes the step that is due, and delivers what is pending.
+        fn at(&mut self, number: u64) -> String {
+            let at = second(number);
+            if let Some(call) = self.night.next_call(&self.alarm, at).filter(|call| call.at <= at) {
+                let call = Call { at, ..call };
+                assert!(self.alarm.call(call.clone(), &Details::default()));
+                assert!(!self.alarm.call(call, &Details::default()), "a repeat has no effect");
+            }
+            let pending = self.alarm.pending();
+            let tell = |contact: String| {
+                let news = self.alarm.news_for(&contact).expect("it is pending");
+                let (line, severity) = (format!("{contact} {}", news.name()), self.alarm.severity);
+                self.alarm.record_told(Told { contact, news, severity, at, among: 1 });
+                line
+            };
+            pending.into_iter().map(tell).collect::<Vec<_>>().join(", ")
+        }
+
+        fn handle(&mut self, handling: &Handling, number: u64) {
+            self.alarm.handle(handling, "ann", second(number)).expect("it is open");
+        }
+    }
+
+    #[test]
+    fn an_alarm_goes_to_the_next_contact_until_it_is_acknowledged() {
+        let mut story = Story::new();
+        assert_eq!(
+            [2, 11, 12, 99].map(|at| story.at(at)),
+            ["shift raised", "", "boss unacknowledged", ""]
+        );
+        story.alarm.escalate(Severity::High);
+        assert_eq!(story.at(100), "boss escalated, shift escalated");
+        story.alarm.end(Offset::default(), second(101));
+        assert_eq!([101, 102].map(|at| story.at(at)), ["boss cleared, shift cleared", ""]);
+
+        let mut story = Story::new();
+        assert_eq!(story.at(2), "shift raised");
+        story.handle(&Handling::Acknowledge, 3);
+        assert_eq!((&*story.at(99), story.alarm.news_for("shift")), ("", Some(News::Acknowledged)));
+        story.handle(&Handling::Clear, 100);
+        assert_eq!(story.at(100), "shift cleared");
+    }
+
+    #[test]
+    fn a_shelved_alarm_is_silent_and_then_starts_again_with_the_first_contact() {
+        let mut story = Story::new();
+        assert_eq!(story.at(2), "shift raised");
+        story.handle(&Handling::Shelve { until: Some(second(50)) }, 3);
+        story.alarm.escalate(Severity::High);
+        assert_eq!(
+            [49, 50, 59, 60].map(|at| story.at(at)),
+            ["", "shift raised", "", "boss unacknowledged"]
+        );
+        // Each shelf adds a message, and the alarm keeps the last one of each contact.
+        for round in 1..100 {
+            story.handle(&Handling::Shelve { until: Some(second(round * 100)) }, round * 100 - 1);
+            assert_eq!(story.at(round * 100), "shift raised");
+        }
+        assert_eq!((story.alarm.calls().len(), story.alarm.told().len()), (2, 32));
+        assert_eq!(story.alarm.told()[0].contact, "boss");
+    }
+
+    #[test]
+    fn held_and_unselected_alarms_are_silent_and_a_short_one_is_reported_once() {
+        let changes: [fn(&mut Alarm); 3] = [
+            |alarm| alarm.grouping = Grouping::HeldBy("@site=north".parse().expect("an id")),
+            |alarm| alarm.severity = Severity::Low,
+            |alarm| alarm.rule = "cold".to_owned(),
+        ];
+        for change in changes {
+            let mut story = Story::new();
+            change(&mut story.alarm);
+            assert_eq!(story.at(2), "");
+        }
+        let ended = || {
+            let mut story = Story::new();
+            story.alarm.end(Offset::default(), second(1));
+            story
+        };
+        let mut story = ended();
+        assert_eq!([2, 99].map(|at| story.at(at)), ["shift cleared", ""]);
+        assert_eq!(ended().at(4_000), "", "it is history");
+    }
+
+    #[test]
+    fn contacts_and_notifications_that_cannot_work_are_refused() {
+        let mut all = defined();
+        let web = |url: &str, contact: &str| {
+            format!(r#"{{"source":"alarms","url":"{url}","contact":{{"type":{contact}}}}}"#)
+        };
+        for (kind, name, json, problem) in [
+            (Kind::Notification, "a", NIGHT.replace("boss", "bos"), "no contact bos"),
+            (Kind::Notification, "a", NIGHT.replace(r#""after":"10s","#, ""), "a wait"),
+            (Kind::Route, "boss", r#"{"url":"https://erp"}"#.to_owned(), "night names it"),
+            (Kind::Route, "a", r#"{"url":"smtp://m"}"#.to_owned(), "type mail"),
+            (Kind::Route, "a", MAIL.replace("//m", "//u:secret@m"), "member password"),
+            (Kind::Route, "a", web("https://chat/T0/token", r#""slack""#), "is a secret"),
+            (Kind::Route, "a", web("https://chat", r#""webhook""#), "body of the request"),
+            (Kind::Route, "a", web("kafka://k/t", r#""alertmanager""#), "a web address"),
+        ] {
+            let refused = put(&mut all, kind, name, &json).expect_err(&json);
+            assert!(refused.contains(problem), "{refused}");
+        }
+        let name = "boss".to_owned();
+        let delete = Change { kind: Kind::Route, name, if_match: Condition::Any, document: None };
+        admit(&all, &delete).expect_err("a notification names it");
+    }
+}

@@ -1,0 +1,287 @@
+//! The secrets in definitions: one declaration for each kind, and functions that conceal them and put stored ones back.
+//!
+//! A concealed document has [`MASK`] in place of each secret. Exports, the audit log and earlier versions show that form.
+
+use std::collections::BTreeMap;
+
+use super::{Kind, MqttUser, violation};
+use crate::document::{Object, Value, Violation};
+
+/// Stands for a secret: for the whole value of a member, or for a part of a URL.
+pub const MASK: &str = "<secret>";
+
+/// A segment of a URL's path of this length is taken for a token. Those of Slack have 24 characters.
+const TOKEN_BYTES_MIN: usize = 20;
+
+/// The class of a secret member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Secret {
+    /// A value that a person gives, such as the password of another system.
+    Given,
+    /// A symmetric key in base64. A random one will do for a new definition.
+    Key,
+    /// The hash of a password. No API shows it, and a put takes the member `password` instead.
+    Hash,
+    /// A URL whose login and query may be secret, and whose path may contain a token.
+    Url,
+    /// A URL of which only the scheme and the host are public, such as an incoming webhook of a chat.
+    SecretUrl,
+}
+
+/// Paths have dots between keys. `*` stands for each member of an object and each item of an array.
+struct Declared {
+    secrets: &'static [(&'static str, Secret)],
+    /// The members that say where the hub sends the secrets.
+    address: &'static [&'static str],
+}
+
+fn row(secrets: &'static [(&'static str, Secret)], address: &'static [&'static str]) -> Declared {
+    Declared { secrets, address }
+}
+
+fn declared(kind: Kind) -> Declared {
+    use Secret::{Given, Hash, Key, SecretUrl, Url};
+    match kind {
+        Kind::Policy => row(&[("primaryKey", Key), ("secondaryKey", Key)], &[]),
+        Kind::Route => row(&[("url", Url), ("password", Given), ("headers.*", Given)], &["url"]),
+        Kind::Transfer => row(&[("input", SecretUrl), ("output", SecretUrl)], &[]),
+        Kind::LinkedHub => row(&[("connectionString", Given)], &[]),
+        Kind::Issuer => row(&[("key", Given)], &[]),
+        Kind::Enrollment | Kind::EnrollmentGroup => row(
+            &[
+                ("attestation.symmetricKey.*", Key),
+                ("attestation.tpm.challengeKey", Key),
+                ("customAllocationDefinition.webhookUrl", Url),
+            ],
+            &[],
+        ),
+        Kind::Acme => row(&[("*", Given)], &[]),
+        Kind::DeviceType => row(&[("settings.downlinks.key", Given)], &["settings.downlinks.url"]),
+        Kind::MqttUser => row(&[(MqttUser::HASHES, Hash)], &[]),
+        Kind::User => row(&[(super::User::HASH, Hash)], &[]),
+        Kind::IdentityProvider => row(&[("clientSecret", Given)], &["issuer"]),
+        Kind::Authority
+        | Kind::SavedQuery
+        | Kind::Board
+        | Kind::Drawing
+        | Kind::Rule
+        | Kind::Job
+        | Kind::Configuration
+        | Kind::Halt
+        | Kind::Notification
+        | Kind::Revocations
+        | Kind::Session
+        | Kind::Firmware
+        | Kind::Campaign
+        | Kind::SigningKey
+        | Kind::Codec => row(&[], &[]),
+    }
+}
+
+/// Whether documents of this kind can contain secrets.
+pub fn exist_in(kind: Kind) -> bool {
+    !declared(kind).secrets.is_empty()
+}
+
+/// Whether definitions of this kind store the hash of a password.
+pub fn has_password(kind: Kind) -> bool {
+    declared(kind).secrets.iter().any(|(_, secret)| *secret == Secret::Hash)
+}
+
+/// Calls `visit` with the path, the class and the value of each member that can be secret. Skips members that are `null`.
+pub fn each(kind: Kind, document: &mut Object, mut visit: impl FnMut(&str, Secret, &mut Value)) {
+    for (pattern, secret) in declared(kind).secrets {
+        walk(document, pattern, &mut |path, value| visit(path, *secret, value));
+    }
+}
+
+/// The document with [`MASK`] in place of its secrets. Concealing it again changes nothing.
+pub fn concealed(kind: Kind, document: &Object) -> Object {
+    let mut shown = document.clone();
+    each(kind, &mut shown, |_, secret, value| *value = secret.masked(value));
+    shown
+}
+
+/// The document without hashes of passwords, which not even an administrator sees. Hashes are members of the top level.
+pub fn without_hashes(kind: Kind, document: &Object) -> Object {
+    let mut shown = document.clone();
+    for (key, _) in declared(kind).secrets.iter().filter(|(_, secret)| *secret == Secret::Hash) {
+        shown.remove(*key);
+    }
+    shown
+}
+
+/// The members that contain secrets, by path. Compare the results for two versions to learn which secrets have changed.
+pub fn values(kind: Kind, document: &Object) -> BTreeMap<String, Value> {
+    let mut found = BTreeMap::new();
+    each(kind, &mut document.clone(), |path, secret, value| {
+        if is_masked(&secret.masked(value)) {
+            found.insert(path.to_owned(), value.clone());
+        }
+    });
+    found
+}
+
+/// Whether a value is [`MASK`], or a URL that contains it.
+pub fn is_masked(value: &Value) -> bool {
+    value.as_text().is_some_and(|text| text.contains(MASK))
+}
+
+/// Whether `document` would send its secrets to another address than `stored` does.
+pub fn is_redirected(kind: Kind, document: &Object, stored: &Object) -> bool {
+    let address = |document: &Object| {
+        let (mut shown, mut found) = (concealed(kind, document), Vec::new());
+        for pattern in declared(kind).address {
+            walk(&mut shown, pattern, &mut |path, value| {
+                found.push((path.to_owned(), value.clone()));
+            });
+        }
+        found
+    };
+    address(document) != address(stored)
+}
+
+/// Replaces each [`MASK`] with the secret that `stored` has in that place.
+///
+/// Fails if `stored` has no such secret, or if the address has changed: otherwise the right to edit a definition would suffice to
+/// obtain its secrets. The masks that cannot be replaced remain, and the error names the first one.
+pub fn restore(
+    kind: Kind,
+    document: &mut Object,
+    stored: Option<&Object>,
+) -> Result<(), Violation> {
+    let is_redirected = stored.is_some_and(|stored| is_redirected(kind, document, stored));
+    let known = stored.map(|stored| values(kind, stored)).unwrap_or_default();
+    let mut wrong = None;
+    each(kind, document, |path, secret, value| {
+        let problem = match known.get(path) {
+            _ if !is_masked(value) => return,
+            Some(known) if !is_redirected && secret.masked(known) == *value => {
+                value.clone_from(known);
+                return;
+            }
+            Some(_) => "the address has changed, so the stored secret is not used: give it again",
+            None => "no such secret is stored: give it",
+        };
+        wrong.get_or_insert_with(|| violation(path, problem));
+    });
+    wrong.map_or(Ok(()), Err)
+}
+
+impl Secret {
+    /// The concealed form of a value of this class.
+    pub fn masked(self, value: &Value) -> Value {
+        let url = value.as_text().and_then(|text| text.split_once("://"));
+        Value::Text(match (self, url) {
+            (Self::Url | Self::SecretUrl, Some((scheme, rest))) => self.masked_url(scheme, rest),
+            _ => MASK.to_owned(),
+        })
+    }
+
+    /// Any web server may take a token anywhere. The options of other protocols, such as `?table=`, are mostly public.
+    fn masked_url(self, scheme: &str, rest: &str) -> String {
+        let is_web = scheme.to_ascii_lowercase().starts_with("http");
+        let (authority, rest) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let authority = match authority.rsplit_once('@') {
+            Some((login, host)) if is_web || login.contains(':') => format!("{MASK}@{host}"),
+            Some(_) | None => authority.to_owned(),
+        };
+        if self == Self::SecretUrl && rest.len() > 1 {
+            return format!("{scheme}://{authority}/{MASK}");
+        }
+        let (path, query) = rest.split_once('?').map_or((rest, None), |(a, b)| (a, Some(b)));
+        let is_token = |part: &str| is_web && part.len() >= TOKEN_BYTES_MIN;
+        let path: Vec<_> = path.split('/').map(|it| if is_token(it) { MASK } else { it }).collect();
+        let option = |option: &str| match option.split_once('=') {
+            Some((name, _)) if is_web || names_a_secret(name) => format!("{name}={MASK}"),
+            None if is_web => MASK.to_owned(),
+            Some(_) | None => option.to_owned(),
+        };
+        let query = query.map(|query| query.split('&').map(option).collect::<Vec<_>>().join("&"));
+        let query = query.map(|query| format!("?{query}")).unwrap_or_default();
+        format!("{scheme}://{authority}{}{query}", path.join("/"))
+    }
+}
+
+fn names_a_secret(option: &str) -> bool {
+    let option = option.to_ascii_lowercase();
+    ["pass", "secret", "key", "token", "sig", "sas"].iter().any(|word| option.contains(word))
+}
+
+fn walk(document: &mut Object, pattern: &str, visit: &mut dyn FnMut(&str, &mut Value)) {
+    let members = document.iter_mut().map(|(key, value)| (key.clone(), value));
+    walk_children(members.collect(), pattern, "", visit);
+}
+
+fn walk_children(
+    children: Vec<(String, &mut Value)>,
+    pattern: &str,
+    parent: &str,
+    visit: &mut dyn FnMut(&str, &mut Value),
+) {
+    let (first, rest) = pattern.split_once('.').unwrap_or((pattern, ""));
+    for (key, value) in children.into_iter().filter(|(key, _)| first == "*" || key == first) {
+        let path = format!("{parent}{key}");
+        let below = match value {
+            Value::Null => continue,
+            _ if rest.is_empty() => {
+                visit(&path, value);
+                continue;
+            }
+            Value::Object(members) => members.iter_mut().map(|(k, v)| (k.clone(), v)).collect(),
+            Value::Array(items) => (0_usize..).map(|n| n.to_string()).zip(items).collect(),
+            Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) | Value::Text(_) => continue,
+        };
+        walk_children(below, rest, &format!("{path}."), visit);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::json::{parse_object, render_object};
+
+    fn json(text: &str) -> Object {
+        parse_object(text.as_bytes()).expect("it is JSON")
+    }
+
+    #[test]
+    fn a_concealed_url_keeps_its_address_and_loses_its_secrets() {
+        for (url, shown) in [
+            ("https://erp.example/events", "https://erp.example/events"),
+            (
+                "https://ann:pw@erp:8443/a?code=x&y",
+                "https://<secret>@erp:8443/a?code=<secret>&<secret>",
+            ),
+            ("https://chat/T0/B0/aaaabbbbccccddddeeeeffff", "https://chat/T0/B0/<secret>"),
+            (
+                "postgres://ann@db/a?table=t&password=x",
+                "postgres://ann@db/a?table=t&password=<secret>",
+            ),
+            ("s3://id:key@bucket/folder", "s3://<secret>@bucket/folder"),
+        ] {
+            let [url, shown] = [url, shown].map(|text| Value::Text(text.to_owned()));
+            assert_eq!([&url, &shown].map(|it| Secret::Url.masked(it)), [shown.clone(), shown]);
+        }
+        let chat = Secret::SecretUrl.masked(&Value::Text("https://ntfy.sh/plant".to_owned()));
+        assert_eq!(chat.as_text(), Some("https://ntfy.sh/<secret>"));
+    }
+
+    #[test]
+    fn stored_secrets_return_only_for_the_same_address() {
+        let stored =
+            json(r#"{"url":"https://erp/a?code=s1","headers":{"x":"s2"},"password":"s3"}"#);
+        let shown = render_object(&concealed(Kind::Route, &stored));
+        assert!(["s1", "s2", "s3"].iter().all(|secret| !shown.contains(secret)), "{shown}");
+        let mut same = json(&shown);
+        assert_eq!(restore(Kind::Route, &mut same, Some(&stored)), Ok(()));
+        assert_eq!(same, stored);
+
+        let moved = json(&shown.replace("erp/a?code=<secret>", "thief/a"));
+        let mut restored = moved.clone();
+        let wrong = restore(Kind::Route, &mut restored, Some(&stored)).expect_err("it has moved");
+        assert!(wrong.problem.starts_with("the address has changed") && restored == moved);
+        let wrong = restore(Kind::Route, &mut json(&shown), None).expect_err("none is stored");
+        assert_eq!(wrong.path, "url");
+    }
+}

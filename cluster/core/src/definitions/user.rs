@@ -1,0 +1,269 @@
+//! Users: people with a role. A local user has a password, and the others sign in at an identity provider.
+//!
+//! ```json
+//! {"role": "operator", "fullName": "Ada Byron", "scope": "tags.site = 'north'", "passwordHash": "$argon2id$…"}
+//! {"role": "engineer", "deviceKeys": true, "provider": "company", "subject": "https://id.example 248289761001"}
+//! ```
+
+use std::collections::BTreeSet;
+
+use super::{Define, Definition, Existing, Kind, Members, Scope, Spec, check_room, violation};
+use crate::access::Permission;
+use crate::document::{Object, Value, Violation};
+use crate::documents::{members, text};
+use crate::meta::MetaRefusal;
+use crate::named::named;
+
+/// With all their sessions, users take a fifth of the definitions that a cluster may have.
+const USERS_MAX: usize = 1_000;
+/// Maximum length of a user's name, and of the full name.
+const USER_NAME_CHARACTERS_MAX: usize = 64;
+
+named! {
+    /// Each role may do all that the roles before it may.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub enum UserRole {
+        /// Sees devices, readings, alarms, rules and boards.
+        Viewer = "viewer",
+        /// Handles alarms, sends commands, calls methods and changes setpoints.
+        Operator = "operator",
+        /// Changes devices, types, rules, boards, jobs and firmware.
+        Engineer = "engineer",
+        /// Manages users, policies, routes and the cluster.
+        Administrator = "administrator",
+    }
+}
+
+impl UserRole {
+    pub fn permissions(self) -> BTreeSet<Permission> {
+        use Permission::{
+            ClusterAdmin, RegistryWrite, ServiceConnect, ServiceOperate, ServiceRead,
+        };
+        match self {
+            Self::Viewer => [ServiceRead].into(),
+            Self::Operator => [ServiceOperate].into(),
+            Self::Engineer => [ServiceConnect, RegistryWrite].into(),
+            Self::Administrator => [ServiceConnect, RegistryWrite, ClusterAdmin].into(),
+        }
+    }
+}
+
+/// What a user may do, or what a group of an identity provider grants.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rights {
+    pub role: UserRole,
+    /// `None`: the whole fleet.
+    pub scope: Option<Scope>,
+    /// Whether answers may contain the keys of devices. Always true for an administrator, who can read every policy's key.
+    pub sees_keys: bool,
+}
+
+impl Rights {
+    pub(super) fn take(members: &mut Members<'_>) -> Result<Self, Violation> {
+        let role = members.text("role")?.and_then(UserRole::from_name).ok_or_else(|| {
+            violation(
+                "role",
+                format!("use one of {}", UserRole::ALL.map(UserRole::name).join(", ")),
+            )
+        })?;
+        let sees_keys = members.flag("deviceKeys", false)? || role == UserRole::Administrator;
+        Ok(Self { role, scope: Scope::take(members, &role.permissions())?, sees_keys })
+    }
+
+    /// The members of a user's document that grant these rights.
+    pub fn document(&self) -> Object {
+        let role = text(self.role.name());
+        let mut document = members([("role", role), ("deviceKeys", Value::Bool(self.sees_keys))]);
+        document.extend(self.scope.as_ref().map(Scope::member));
+        document
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct User {
+    pub rights: Rights,
+    /// Empty if it is not known.
+    pub full_name: String,
+    pub is_disabled: bool,
+    /// Argon2id in the PHC string format. `None`: no password signs this user in.
+    pub password_hash: Option<String>,
+    /// The name of the identity provider. `None` for a local user.
+    pub provider: Option<String>,
+    /// The issuer and the subject of the user's ID tokens, with a space between them. Empty for a local user.
+    pub subject: String,
+}
+
+impl User {
+    /// The key of the password's hash. No API shows it.
+    pub const HASH: &'static str = "passwordHash";
+
+    /// Whether a user may have this name: 1 to 64 lower-case letters, digits, `-`, `.`, `_`, `@`.
+    pub fn is_legal_name(name: &str) -> bool {
+        (1..=USER_NAME_CHARACTERS_MAX).contains(&name.len()) && name.chars().all(is_name_character)
+    }
+
+    /// The legal name that is closest to a name from an identity provider.
+    pub fn legal_name(given: &str) -> String {
+        let letters = given.chars().map(|letter| letter.to_ascii_lowercase());
+        let letters = letters.map(|letter| if is_name_character(letter) { letter } else { '-' });
+        letters.take(USER_NAME_CHARACTERS_MAX).collect()
+    }
+
+    /// The legal full name that is closest to this text.
+    pub fn legal_full_name(given: &str) -> String {
+        given.chars().filter(|it| !it.is_control()).take(USER_NAME_CHARACTERS_MAX).collect()
+    }
+
+    fn administers(&self) -> bool {
+        self.rights.role == UserRole::Administrator && !self.is_disabled
+    }
+}
+
+fn is_name_character(letter: char) -> bool {
+    letter.is_ascii_lowercase() || letter.is_ascii_digit() || "-._@".contains(letter)
+}
+
+impl Define for User {
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::given(document);
+        let user = Self {
+            rights: Rights::take(&mut members)?,
+            full_name: members.text("fullName")?.unwrap_or_default().to_owned(),
+            is_disabled: members.flag("disabled", false)?,
+            password_hash: members.text(Self::HASH)?.map(str::to_owned),
+            provider: members.text("provider")?.map(str::to_owned),
+            subject: members.text("subject")?.unwrap_or_default().to_owned(),
+        };
+        members.end()?;
+        if user.full_name != Self::legal_full_name(&user.full_name) {
+            let advice = format!("use at most {USER_NAME_CHARACTERS_MAX} characters, on one line");
+            return Err(violation("fullName", advice));
+        }
+        if user.provider.is_some() && user.password_hash.is_some() {
+            return Err(violation("provider", "a user of an identity provider has no password"));
+        }
+        Ok(user)
+    }
+
+    fn check_name(name: &str) -> Result<(), MetaRefusal> {
+        if Self::is_legal_name(name) {
+            return Ok(());
+        }
+        Err(wrong_name("use 1 to 64 lower-case letters, digits, - . _ @"))
+    }
+
+    fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        check_room(all, Kind::User, name, USERS_MAX)?;
+        let Some(stored) = all.get(Kind::User, name).and_then(Definition::user) else {
+            // Histories show the names of users and of policies in the same place.
+            let is_taken = all.of_kind(Kind::Policy).any(|it| it.name.eq_ignore_ascii_case(name));
+            let advice = "an access policy has this name: use another one";
+            return if is_taken { Err(wrong_name(advice)) } else { Ok(()) };
+        };
+        // A person who has left the provider's group of administrators loses the role, even as the last one.
+        let follows_provider =
+            stored.provider.is_some() && self.provider.is_some() && !self.is_disabled;
+        if self.administers() || follows_provider { Ok(()) } else { Self::dismiss(name, all) }
+    }
+
+    /// Refuses to delete, disable or demote the last administrator.
+    fn dismiss(name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        let administers = |it: &&Definition| it.user().is_some_and(Self::administers);
+        let mut administrators = all.of_kind(Kind::User).filter(administers);
+        let is_first = administrators.next().is_some_and(|first| first.name == name);
+        if is_first && administrators.next().is_none() {
+            return Err(MetaRefusal::LastAdministratorUser { name: name.to_owned() });
+        }
+        Ok(())
+    }
+}
+
+fn wrong_name(advice: &str) -> MetaRefusal {
+    MetaRefusal::InvalidDefinition { path: "name".to_owned(), problem: advice.to_owned() }
+}
+
+impl Definition {
+    /// `None`: it is not a user.
+    pub fn user(&self) -> Option<&User> {
+        if let Spec::User(user) = self.content.spec() { Some(user) } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::definitions::{All, Change, admit, admit_and_apply, apply};
+    use crate::device::Condition;
+    use crate::ids::{Etag, LogTime};
+    use crate::testing::{define, object};
+
+    const ADMINISTRATOR: &str = "{role:administrator}";
+    /// Deleting, disabling and demoting.
+    const REMOVALS: [Option<&str>; 3] =
+        [None, Some("{role:administrator,disabled:true}"), Some("{role:engineer}")];
+
+    fn change(name: &str, document: Option<&str>) -> Change {
+        let (name, document) = (name.to_owned(), document.map(object));
+        Change { kind: Kind::User, name, if_match: Condition::Any, document }
+    }
+
+    fn users(users: &[(&str, &str)]) -> All {
+        let mut all = All::new();
+        for (name, document) in users {
+            define(&mut all, Kind::User, name, object(document)).expect("legal");
+        }
+        all
+    }
+
+    #[test]
+    fn the_last_administrator_is_not_deleted_disabled_or_demoted() {
+        let all = users(&[("ada", ADMINISTRATOR), ("bob", "{role:administrator,disabled:true}")]);
+        for removal in REMOVALS {
+            let refusal = MetaRefusal::LastAdministratorUser { name: "ada".to_owned() };
+            assert_eq!(admit(&all, &change("ada", removal)), Err(refusal));
+            admit(&all, &change("bob", removal)).expect("he is disabled already");
+        }
+    }
+
+    #[test]
+    fn of_two_administrators_who_remove_each_other_at_once_one_stays() {
+        for removal in REMOVALS {
+            let mut all = users(&[("ada", ADMINISTRATOR), ("bob", ADMINISTRATOR)]);
+            let second = change("bob", removal);
+            let guard = admit(&all, &second).expect("it is legal alone");
+            let first = change("ada", removal);
+            let made = admit_and_apply(&all, &first, Etag::new(98), LogTime::new(1));
+            match made.expect("the first wins") {
+                Some(made) => all.insert((Kind::User, first.name), made.into()),
+                None => all.remove(&(Kind::User, first.name)),
+            };
+            let applied = apply(&all, &second, &guard, Etag::new(99), LogTime::new(1));
+            assert_eq!(applied, Ok(Err(MetaRefusal::DefinitionsBusy)), "{removal:?}");
+            admit(&all, &second).expect_err("the leader checks it again");
+        }
+    }
+
+    #[test]
+    fn a_provider_demotes_even_the_last_administrator() {
+        let all = users(&[("ada", "{role:administrator,provider:company}")]);
+        admit(&all, &change("ada", Some("{role:viewer,provider:company}"))).expect("legal");
+        let disabled = "{role:administrator,provider:company,disabled:true}";
+        admit(&all, &change("ada", Some(disabled))).expect_err("the last one");
+    }
+
+    #[test]
+    fn mistakes_name_their_key() {
+        for (name, document, key) in [
+            ("Ada", "{role:viewer}", "name"),
+            ("ada", "{}", "role"),
+            ("ada", "{role:boss}", "role"),
+            ("ada", "{role:administrator,scope:x}", "scope"),
+            ("ada", "{role:viewer,password:clear}", "password"),
+            ("ada", "{role:viewer,provider:company,passwordHash:x}", "provider"),
+        ] {
+            let refusal = admit(&All::new(), &change(name, Some(document))).expect_err(document);
+            assert!(refusal.to_string().starts_with(key), "{refusal}");
+        }
+        assert_eq!(User::legal_name("Jörg (IT)@Plant.example"), "j-rg--it-@plant.example");
+    }
+}

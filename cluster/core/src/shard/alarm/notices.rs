@@ -1,0 +1,223 @@
+//! The notifications of an alarm: which contacts were called for it, and what each one has been told (decision 65).
+//!
+//! A call is committed before its message is sent, and the message is recorded afterwards. The difference between the two is what
+//! the hub still owes a contact.
+
+use minicbor::{Decode, Encode};
+
+use super::{Alarm, Severity};
+use crate::ids::{DeviceId, Etag, LogTime, stable_hash};
+use crate::named::named;
+
+/// A message describes up to this many alarms one by one. With more, it is a digest.
+pub const DETAILED_MAX: usize = 10;
+/// Messages that an alarm remembers. Beyond that, it keeps only the last one of each contact.
+const TOLD_MAX: usize = 32;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Notices {
+    /// They are read once, at the first call, so that all messages agree.
+    #[n(0)]
+    pub details: Details,
+    #[n(1)]
+    pub calls: Vec<Call>,
+    /// Oldest first.
+    #[n(2)]
+    pub told: Vec<Told>,
+}
+
+/// What messages say about the device of an alarm, as names and short texts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Details {
+    /// The readings in the rule's condition, with their units.
+    #[n(0)]
+    pub values: Vec<(String, String)>,
+    #[n(1)]
+    pub tags: Vec<(String, String)>,
+}
+
+/// A step of a notification that was taken for an alarm.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Call {
+    #[n(0)]
+    pub notification: String,
+    /// Counts from 0.
+    #[n(1)]
+    pub step: u32,
+    #[n(2)]
+    pub contacts: Vec<String>,
+    #[n(3)]
+    pub at: LogTime,
+    /// The alarm was shelved afterwards. Then the notification starts again with its first step.
+    #[n(4)]
+    pub is_lapsed: bool,
+}
+
+/// A message that the system of a contact has accepted.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Told {
+    #[n(0)]
+    pub contact: String,
+    #[n(1)]
+    pub news: News,
+    #[n(2)]
+    pub severity: Severity,
+    #[n(3)]
+    pub at: LogTime,
+    /// The number of [urgent](Notice::is_urgent) alarms in the message. 0 if this one was not urgent.
+    #[n(4)]
+    pub among: u32,
+}
+
+named! {
+    /// Why a contact gets a message about an alarm.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Encode, Decode)]
+    #[cbor(index_only)]
+    pub enum News {
+        #[n(0)]
+        Raised = "raised",
+        /// The contacts of an earlier step have not acknowledged it in time.
+        #[n(1)]
+        Unacknowledged = "unacknowledged",
+        /// Its severity has risen.
+        #[n(2)]
+        Escalated = "escalated",
+        #[n(3)]
+        Acknowledged = "acknowledged",
+        #[n(4)]
+        Cleared = "cleared",
+        /// A person tests the contact. There is no such alarm.
+        #[n(5)]
+        Test = "test",
+    }
+}
+
+/// One alarm in a message.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Notice {
+    #[n(0)]
+    pub device: DeviceId,
+    #[n(1)]
+    pub news: News,
+    #[n(2)]
+    pub alarm: Alarm,
+}
+
+impl Notice {
+    /// The content of a test message.
+    pub fn example(now: LogTime) -> Self {
+        let pair = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];
+        let details =
+            Details { values: pair("temperature", "9.5 °C"), tags: pair("site", "north") };
+        let alarm = Alarm {
+            text: "Test of this contact".to_owned(),
+            advice: "No action is needed.".to_owned(),
+            notices: Some(Box::new(Notices { details, ..Notices::default() })),
+            ..Alarm::new("test", Etag::new(0), Severity::Low, now)
+        };
+        Self { device: "example".parse().expect("a legal id"), news: News::Test, alarm }
+    }
+
+    /// Identifies the alarm in all its messages, and in every build. At most 37 characters.
+    pub fn id(&self) -> String {
+        let names = [self.device.as_str(), " ", &self.alarm.rule].concat();
+        format!("{:016x}-{}", stable_hash(names.bytes()), self.alarm.raised.get())
+    }
+
+    /// Whether the alarm is open and not acknowledged.
+    pub fn is_urgent(&self) -> bool {
+        self.alarm.is_open() && self.alarm.acknowledged.is_none()
+    }
+
+    /// Whether a contact has got the alarm outside of a digest.
+    pub fn was_detailed(&self) -> bool {
+        self.alarm.told().iter().any(|told| (1..=DETAILED_MAX).contains(&(told.among as usize)))
+    }
+}
+
+impl Alarm {
+    pub fn calls(&self) -> &[Call] {
+        self.notices.as_deref().map_or(&[], |notices| &notices.calls)
+    }
+
+    pub fn told(&self) -> &[Told] {
+        self.notices.as_deref().map_or(&[], |notices| &notices.told)
+    }
+
+    /// The calls of a contact, oldest first.
+    pub fn calls_of(&self, contact: &str) -> impl Iterator<Item = &Call> {
+        self.calls().iter().filter(move |call| call.contacts.iter().any(|name| name == contact))
+    }
+
+    /// The last step that a notification has taken since the alarm was raised or shelved.
+    pub(crate) fn last_call(&self, notification: &str) -> Option<&Call> {
+        self.calls().iter().rfind(|call| call.notification == notification && !call.is_lapsed)
+    }
+
+    /// False if a person has acknowledged or cleared it, or if the alarm of its group stands for it.
+    pub(crate) fn is_unattended(&self) -> bool {
+        let is_cleared_by_hand = self.cleared.as_ref().is_some_and(|note| !note.by.is_empty());
+        self.acknowledged.is_none() && !is_cleared_by_hand && self.held_by().is_none()
+    }
+
+    /// What a contact has not been told yet. Of a shelved alarm, it learns only the end.
+    pub fn news_for(&self, contact: &str) -> Option<News> {
+        let call = self.calls_of(contact).max_by_key(|call| !call.is_lapsed)?;
+        let told = self.told().iter().rfind(|told| told.contact == contact);
+        if !self.is_open() {
+            return told.is_none_or(|told| told.news != News::Cleared).then_some(News::Cleared);
+        }
+        let told = told.filter(|told| told.at >= call.at);
+        match told {
+            _ if call.is_lapsed => None,
+            None if call.step == 0 || self.acknowledged.is_some() => Some(News::Raised),
+            None => Some(News::Unacknowledged),
+            Some(told) if told.severity < self.severity => Some(News::Escalated),
+            Some(told) => {
+                let is_new = self.acknowledged.is_some() && told.news != News::Acknowledged;
+                is_new.then_some(News::Acknowledged)
+            }
+        }
+    }
+
+    /// The contacts for which a message is pending, sorted. Acknowledgements do not count, because few contacts get them.
+    pub fn pending(&self) -> Vec<String> {
+        let mut names: Vec<_> = self.calls().iter().flat_map(|call| &call.contacts).collect();
+        names.sort_unstable();
+        names.dedup();
+        names.retain(|name| self.news_for(name).is_some_and(|news| news != News::Acknowledged));
+        names.into_iter().cloned().collect()
+    }
+
+    /// Takes a step of a notification, if it is the next one. Returns whether it was.
+    pub(crate) fn call(&mut self, call: Call, details: &Details) -> bool {
+        let next = self.last_call(&call.notification).map_or(0, |last| last.step + 1);
+        if call.step != next || !self.is_unattended() || self.is_shelved(call.at) {
+            return false;
+        }
+        let first = || Box::new(Notices { details: details.clone(), ..Notices::default() });
+        let calls = &mut self.notices.get_or_insert_with(first).calls;
+        calls.retain(|known| known.notification != call.notification || known.step != call.step);
+        calls.push(call);
+        true
+    }
+
+    pub(crate) fn record_told(&mut self, told: Told) {
+        let all = &mut self.notices.get_or_insert_default().told;
+        all.push(told);
+        let is_outdated = |place: &usize| {
+            all[place + 1..].iter().any(|later| later.contact == all[*place].contact)
+        };
+        if all.len() > TOLD_MAX
+            && let Some(place) = (0..all.len()).find(is_outdated)
+        {
+            all.remove(place);
+        }
+    }
+
+    pub(super) fn lapse_calls(&mut self) {
+        for call in self.notices.iter_mut().flat_map(|notices| &mut notices.calls) {
+            call.is_lapsed = true;
+        }
+    }
+}

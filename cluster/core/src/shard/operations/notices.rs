@@ -1,0 +1,84 @@
+//! Operations on the notifications of an alarm. The hub proposes them itself, and they are never refused.
+
+use minicbor::{Decode, Encode};
+
+use super::{Facts, Operation};
+use crate::access;
+use crate::alarm::notices::{Call, Details, Told};
+use crate::alarm::{Alarm, Step};
+use crate::ids::LogTime;
+use crate::level::FeatureLevel;
+use crate::refusal::Refusal;
+use crate::subject::Subject;
+
+/// Takes steps of notifications. A repeat has no effect, and neither has a step that a person's action has overtaken.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Notify {
+    #[n(0)]
+    pub rule: String,
+    /// Distinguishes the alarm from a later one of its rule.
+    #[n(1)]
+    pub raised: LogTime,
+    /// Apply replaces their times with that of the entry.
+    #[n(2)]
+    pub calls: Vec<Call>,
+    /// Only those of the first call count.
+    #[n(3)]
+    pub details: Details,
+}
+
+/// Records that a contact has got a message.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct RecordTold {
+    #[n(0)]
+    pub rule: String,
+    #[n(1)]
+    pub raised: LogTime,
+    /// Apply replaces its time with that of the entry.
+    #[n(2)]
+    pub told: Told,
+}
+
+impl Operation for Box<Notify> {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = access::LEVEL;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { alarms: true, ..Facts::NONE }
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        let Some(mut alarm) = same_alarm(subject, &self.rule, self.raised) else { return Ok(()) };
+        let mut has_called = false;
+        for call in &self.calls {
+            has_called |= alarm.call(Call { at: subject.at, ..call.clone() }, &self.details);
+        }
+        if has_called {
+            subject.store(Some(Step::Notifying), alarm);
+        }
+        Ok(())
+    }
+}
+
+impl Operation for Box<RecordTold> {
+    type Answer = ();
+
+    const LEVEL: FeatureLevel = access::LEVEL;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { alarms: true, ..Facts::NONE }
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        if let Some(mut alarm) = same_alarm(subject, &self.rule, self.raised) {
+            alarm.record_told(Told { at: subject.at, ..self.told.clone() });
+            subject.store(Some(Step::Notified), alarm);
+        }
+        Ok(())
+    }
+}
+
+fn same_alarm(subject: &Subject<'_>, rule: &str, raised: LogTime) -> Option<Alarm> {
+    subject.alarm(rule).filter(|alarm| alarm.raised == raised).cloned()
+}

@@ -1,0 +1,181 @@
+//! The audit log: methods of the [`Cluster`] handle that name the actor of a request, record events, and read the log.
+//!
+//! A protocol runs each request in [`Cluster::acting`]. The handle reads the actor where it proposes a change, so no handler passes
+//! it on. A spawned task has no actor: that keeps the hub's own work out of the log.
+
+use std::sync::Arc;
+
+use drover_core::access;
+use drover_core::audit::{Actor, Audited, Category, Page, Record, Repeats, Version};
+use drover_core::change::Change;
+use drover_core::definitions::Kind;
+use drover_core::document::Object;
+use drover_core::ids::{GroupId, ShardId};
+use drover_core::meta::MetaChange;
+use drover_core::shard_operations::AppendAudit;
+use futures::future::BoxFuture;
+use tokio::task::futures::TaskLocalFuture;
+
+use crate::error::{Error, check_limit, error_of};
+use crate::hub::cluster::Cluster;
+use crate::reads::audit::ListVersions;
+pub use crate::reads::audit::ReadAudit;
+use crate::wire::request::Request;
+
+/// Records of events in one entry of the log. Each has about a kilobyte at most.
+const EVENTS_AT_ONCE: usize = 250;
+/// A search returns a page that is not full after this many reads of each shard.
+const ROUNDS_MAX: usize = 4;
+
+tokio::task_local! {
+    static ACTOR: Arc<Actor>;
+}
+
+fn current_actor() -> Option<Arc<Actor>> {
+    ACTOR.try_with(Arc::clone).ok()
+}
+
+/// [`Cluster::acting`] for one poll, such as that of a response stream.
+pub fn as_actor<T>(actor: &Arc<Actor>, poll: impl FnOnce() -> T) -> T {
+    ACTOR.sync_scope(Arc::clone(actor), poll)
+}
+
+impl Cluster {
+    /// Runs a request. Each change that it makes through any handle is committed with a record that names the actor.
+    pub fn acting<F: Future>(
+        &self,
+        actor: impl Into<Arc<Actor>>,
+        request: F,
+    ) -> TaskLocalFuture<Arc<Actor>, F> {
+        ACTOR.scope(actor.into(), request)
+    }
+
+    /// Records an event that changes nothing, such as a sign-in or a refusal. It never waits.
+    ///
+    /// The record is committed within about a second, and its repeats as one record at the end of the minute. A crash of this node
+    /// loses those that are not committed yet.
+    pub fn record(&self, record: Record) {
+        self.shared.audit.tally.lock().add(record, self.now());
+    }
+
+    /// [`Self::record`] for the actor of the running request, if it has one.
+    pub fn record_event(&self, category: Category, action: &str, target: &str, detail: &Object) {
+        if let Some(actor) = current_actor() {
+            self.record(Record::new(Actor::clone(&actor), category, action, target).with(detail));
+        }
+    }
+
+    /// Records that the running request returns secrets. `noun`: such as `device`. `target`: its name, or `*` for a list.
+    pub fn record_secret_read(&self, noun: &str, target: &str) {
+        self.record_event(Category::Secret, &format!("{noun}.read-secret"), target, &Object::new());
+    }
+
+    /// A page of the whole log. It includes every change that was acknowledged before the first page was requested (P10).
+    ///
+    /// Fails below feature level 7, and if a shard has no leader.
+    pub async fn audit_log(&self, mut read: ReadAudit) -> Result<Page, Error> {
+        let limit = check_limit(read.limit)? as usize;
+        self.prepare_read(read.is_first).await?;
+        let mut entries = Vec::new();
+        for _ in 0..ROUNDS_MAX {
+            let pages = self.read_all(read.clone()).await?.into_iter().map(|(_, page)| page);
+            let page = Page::merge(pages.collect(), limit - entries.len());
+            entries.extend(page.entries);
+            read.before = page.next;
+            if read.before.is_none() || entries.len() == limit {
+                break;
+            }
+        }
+        Ok(Page { entries, next: read.before })
+    }
+
+    /// The same for one shard.
+    pub async fn audit_log_of(&self, shard: ShardId, read: ReadAudit) -> Result<Page, Error> {
+        check_limit(read.limit)?;
+        self.prepare_read(shard == ShardId::FIRST && read.is_first).await?;
+        self.read(shard, read).await
+    }
+
+    /// The earlier versions of a definition, which may be deleted, the newest first. Only the version that `wanted` means and
+    /// the one that followed it have their documents.
+    pub async fn versions(
+        &self,
+        kind: Kind,
+        name: &str,
+        wanted: Option<u64>,
+    ) -> Result<Vec<Version>, Error> {
+        self.check_audit_level()?;
+        self.relay_audit().await?;
+        self.read(ShardId::FIRST, ListVersions { kind, name: name.to_owned(), wanted }).await
+    }
+
+    async fn prepare_read(&self, is_first_page: bool) -> Result<(), Error> {
+        self.check_unscoped()?;
+        self.check_audit_level()?;
+        if is_first_page { self.settle_audit().await } else { Ok(()) }
+    }
+
+    fn check_audit_level(&self) -> Result<(), Error> {
+        self.shared.check_level(access::LEVEL).map_err(|failure| error_of(GroupId::Meta, failure))
+    }
+
+    /// Whether all members can read records. Until then, changes are made without them.
+    pub(crate) fn is_auditing(&self) -> bool {
+        self.shared.check_level(access::LEVEL).is_ok()
+    }
+
+    pub(super) fn audited(&self, change: Change) -> Change {
+        match current_actor().filter(|_| self.is_auditing()) {
+            Some(actor) => change.audited(&actor),
+            None => change,
+        }
+    }
+
+    pub(super) fn audit_of(&self, change: &MetaChange) -> Option<Box<Audited>> {
+        let actor = current_actor().filter(|_| self.is_auditing())?;
+        Audited::of(&actor, change).map(Box::new)
+    }
+
+    /// Brings this node's events and the outbox of group 0 to the first shard.
+    pub(super) async fn settle_audit(&self) -> Result<(), Error> {
+        self.commit_events(Repeats::Now).await?;
+        self.relay_audit().await
+    }
+
+    /// Commits the events that are due. After an unknown outcome they are sent again, and may then appear twice.
+    pub(crate) fn commit_events(&self, repeats: Repeats) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let queue = &self.shared.audit;
+            let (mut unsent, mut has_taken) = (queue.unsent.lock().await, false);
+            while !(unsent.is_empty() && has_taken) && self.is_auditing() {
+                if unsent.is_empty() {
+                    (*unsent, has_taken) = (queue.tally.lock().take(self.now(), repeats), true);
+                    continue;
+                }
+                let count = unsent.len().min(EVENTS_AT_ONCE);
+                let records = unsent[..count].to_vec();
+                self.ask_shard(ShardId::FIRST, AppendAudit { records }).await?;
+                unsent.drain(..count);
+            }
+            Ok(())
+        })
+    }
+
+    /// Empties the outbox of group 0. Several nodes may do so at once: the shard drops the records that it has already.
+    pub(crate) fn relay_audit(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let (request, mut has_more) = (Request::AuditOutbox, self.is_auditing());
+            while has_more {
+                let here = || self.shared.outbox_here();
+                let (records, is_full) =
+                    self.shared.router.ask_meta(&request, self.deadline(), here).await?;
+                let ends = [records.first(), records.last()].map(|pending| pending?.index);
+                let [Some(first), Some(last)] = ends else { break };
+                self.ask_shard(ShardId::FIRST, AppendAudit { records }).await?;
+                self.ask_meta(MetaChange::ForgetAudit { first, last }, self.deadline()).await?;
+                has_more = is_full;
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,189 @@
+//! Scopes: a [`Cluster`] handle that reaches only a part of the fleet (decision 67).
+//!
+//! Every protocol serves a scoped caller with [`Cluster::within`]. That handle fails closed:
+//!
+//! | request | result |
+//! |---|---|
+//! | a read or a back end's operation on one identity | not found, unless the scope covers the identity |
+//! | lists, queries, streams and live readers | filtered |
+//! | any other read of a shard, operations on shards, changes of the meta state | refused |
+//!
+//! Definitions are read from memory, and are not filtered.
+
+mod changes;
+mod live;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use drover_core::alarm::{Alarm, Grouping};
+use drover_core::change::Refusal;
+use drover_core::definitions::Scope;
+use drover_core::document::Object;
+use drover_core::event::Event;
+use drover_core::ids::{DeviceId, GenerationId, ShardId};
+use drover_core::message::{Source, StoredMessage};
+use futures::future::BoxFuture;
+
+use crate::error::{Error, check_limit};
+use crate::hub::cluster::{Cluster, PageStart};
+use crate::reads::scopes::Covered;
+use crate::reads::{Listed, Page};
+
+/// Identities that one read looks up, and that a filtered list reads at once.
+const AT_ONCE: u32 = 1_000;
+
+impl Cluster {
+    /// A handle that reaches only the devices of a scope. Without one, it is the same as this handle.
+    pub fn within(&self, scope: Option<&Scope>) -> Self {
+        let mut handle = self.clone();
+        handle.scope = handle.scope.or_else(|| scope.cloned());
+        handle
+    }
+
+    /// A handle for the hub's own work during a scoped request. Its results must not reach the caller unfiltered.
+    pub fn unscoped(&self) -> Self {
+        let mut handle = self.clone();
+        handle.scope = None;
+        handle
+    }
+
+    /// `None`: the handle reaches the whole fleet.
+    pub fn scope(&self) -> Option<&Scope> {
+        self.scope.as_ref()
+    }
+
+    /// Refuses a request that cannot be limited to a scope, if this handle has one.
+    pub fn check_unscoped(&self) -> Result<(), Error> {
+        self.scope().map_or(Ok(()), |scope| Err(scope.refusal().into()))
+    }
+
+    /// Those of the identities that exist and that the scope covers, with their generations. Linearizable.
+    pub async fn covered(
+        &self,
+        scope: &Scope,
+        identities: BTreeSet<DeviceId>,
+    ) -> Result<BTreeMap<DeviceId, GenerationId>, Error> {
+        let mut by_shard: BTreeMap<ShardId, Vec<DeviceId>> = BTreeMap::new();
+        for id in identities {
+            by_shard.entry(self.shard_of(&id)?).or_default().push(id);
+        }
+        let mut covered = BTreeMap::new();
+        for (shard, identities) in by_shard {
+            for part in identities.chunks(AT_ONCE as usize) {
+                let read = Covered { scope: scope.clone(), identities: part.to_vec() };
+                let found = self.read_unscoped(shard, read).await?;
+                let found = part.iter().zip(found);
+                covered.extend(found.filter_map(|(id, found)| Some((id.clone(), found?))));
+            }
+        }
+        Ok(covered)
+    }
+
+    /// Fails with the same error for an identity outside the scope as for one that does not exist.
+    pub(super) fn check_covered<'a>(
+        &'a self,
+        id: &'a DeviceId,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Some(scope) = self.scope() else { return Ok(()) };
+            if self.covered(scope, BTreeSet::from([id.clone()])).await?.is_empty() {
+                return Err(Refusal::not_found(id).into());
+            }
+            Ok(())
+        })
+    }
+
+    /// Whether the scope covers an identity that does not exist, if it has these tags.
+    async fn would_cover(
+        &self,
+        scope: &Scope,
+        id: &DeviceId,
+        own: Arc<Object>,
+    ) -> Result<bool, Error> {
+        let mut tags = BTreeMap::from([(id.clone(), own)]);
+        for above in [id.is_module().then(|| id.owner()), id.gateway()].into_iter().flatten() {
+            match self.unscoped().twin(&above).await {
+                Ok(twin) => drop(tags.insert(above, twin.tags)),
+                Err(Error::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(scope.covers(id, |id| Ok::<_, Infallible>(tags.get(id).cloned())) == Ok(true))
+    }
+
+    /// Runs a read that is about one identity, and refuses all others.
+    pub(super) async fn read_within<R: Listed>(
+        &self,
+        scope: &Scope,
+        shard: ShardId,
+        read: R,
+    ) -> Result<R::Answer, Error> {
+        let subject = read.subject().cloned().ok_or_else(|| scope.refusal())?;
+        self.check_covered(&subject).await?;
+        let answer = self.read_unscoped(shard, read).await;
+        // The device may have left the scope before the read ran.
+        self.check_covered(&subject).await?;
+        answer
+    }
+
+    /// Like [`Self::scan`], but only the items of covered identities. The start of the next page names no other identity.
+    pub(super) async fn scan_covered<T, R: Listed<Answer = Page<T>>>(
+        &self,
+        from: Option<PageStart>,
+        limit: u32,
+        read: impl Fn(Option<DeviceId>, u32) -> R,
+        id_of: fn(&T) -> &DeviceId,
+    ) -> Result<(Vec<T>, Option<PageStart>), Error> {
+        let Some(scope) = self.scope() else { return self.scan(from, limit, read).await };
+        let limit = check_limit(limit)? as usize;
+        let (unscoped, mut items, mut next) = (self.unscoped(), Vec::new(), from);
+        loop {
+            let (mut found, after) = unscoped.scan(next, AT_ONCE, &read).await?;
+            let identities = found.iter().map(|item| id_of(item).clone()).collect();
+            let covered = self.covered(scope, identities).await?;
+            found.retain(|item| covered.contains_key(id_of(item)));
+            items.append(&mut found);
+            if after.is_none() && items.len() <= limit {
+                return Ok((items, None));
+            }
+            if items.len() >= limit {
+                items.truncate(limit);
+                let last = id_of(&items[limit - 1]).clone();
+                return Ok((items, Some((self.shard_of(&last)?, Some(last)))));
+            }
+            next = after;
+        }
+    }
+
+    /// Removes the items of identities outside the scope.
+    pub(super) async fn retain_covered(&self, items: &mut Vec<StoredMessage>) -> Result<(), Error> {
+        let Some(scope) = self.scope() else { return Ok(()) };
+        let identities = items.iter().map(|item| item.device.clone()).collect();
+        let covered = self.covered(scope, identities).await?;
+        items.retain(|item| is_own(item, &covered));
+        Ok(())
+    }
+
+    /// The alarm of a group counts and names devices of any scope. So a scoped caller gets the held alarms instead, as if they
+    /// stood alone.
+    pub(super) fn ungroup(&self, alarm: &mut Alarm) {
+        if self.scope.is_some() {
+            alarm.grouping = Grouping::Alone;
+        }
+    }
+
+    /// The same for the alarm in an event.
+    pub(super) fn ungrouped(&self, mut event: Event) -> Event {
+        if let (Some(_), Event::AlarmChanged { alarm, .. }) = (self.scope(), &mut event) {
+            self.ungroup(Arc::make_mut(alarm));
+        }
+        event
+    }
+}
+
+/// A former device with the same id may have been in another scope. A publication is stored under its topic, not its sender.
+fn is_own(item: &StoredMessage, covered: &BTreeMap<DeviceId, GenerationId>) -> bool {
+    item.source != Source::Publications && covered.get(&item.device) == Some(&item.generation)
+}

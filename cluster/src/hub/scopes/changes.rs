@@ -1,0 +1,108 @@
+//! The changes of a scoped caller. They concern only its own devices, and never move a device into or out of its scope.
+
+use std::sync::Arc;
+
+use drover_core::change::{Change, Condition, DeviceChange, Done, Refusal, TwinUpdate};
+use drover_core::definitions::Scope;
+use drover_core::document::{Object, merged};
+use drover_core::ids::{DeviceId, ShardId};
+use drover_core::operations::UpdateTwin;
+
+use crate::error::Error;
+use crate::hub::cluster::Cluster;
+
+/// How often a write of tags is checked and tried while others write the same twin.
+const ATTEMPTS_MAX: usize = 8;
+
+impl Cluster {
+    /// Carries out the operations that back ends ask of one identity, and refuses all others.
+    pub(in crate::hub) async fn change_within(
+        &self,
+        scope: &Scope,
+        shard: ShardId,
+        change: Change,
+    ) -> Result<Done, Error> {
+        let Change::Device(id, operation) = &change else { return Err(scope.refusal().into()) };
+        if let DeviceChange::UpdateTwin(update) = operation
+            && (update.tags.is_some() || update.mode == TwinUpdate::Replace)
+            && !id.is_module()
+        {
+            return self.write_tags(scope, shard, id, update).await;
+        }
+        if let DeviceChange::Create(create) = operation {
+            self.check_new(scope, id, &create.spec.tags).await?;
+        } else if is_of_back_ends(operation) {
+            self.check_covered(id).await?;
+        } else {
+            return Err(scope.refusal().into());
+        }
+        self.unscoped().change(shard, change).await
+    }
+
+    /// The write is conditional on the twin that was checked. Otherwise it could undo a concurrent move of the device, and take it
+    /// back into the scope.
+    async fn write_tags(
+        &self,
+        scope: &Scope,
+        shard: ShardId,
+        id: &DeviceId,
+        update: &UpdateTwin,
+    ) -> Result<Done, Error> {
+        let (none, mut attempt) = (Object::new(), 1);
+        loop {
+            let twin = self.twin(id).await?;
+            let base = if update.mode == TwinUpdate::Replace { &none } else { &*twin.tags };
+            let after = merged(base, update.tags.as_ref().unwrap_or(&none));
+            if scope.is_affected(&twin.tags, &after) {
+                return Err(Refusal::ScopeTagChanged { scope: scope.text().to_owned() }.into());
+            }
+            let if_match = Condition::Match(twin.etag);
+            if ![Condition::Any, if_match].contains(&update.if_match) {
+                return Err(Refusal::EtagMismatch { current: twin.etag }.into());
+            }
+            let change =
+                Change::Device(id.clone(), UpdateTwin { if_match, ..update.clone() }.into());
+            match self.unscoped().change(shard, change).await {
+                Err(Error::Refused(Refusal::EtagMismatch { .. })) if attempt < ATTEMPTS_MAX => {
+                    attempt += 1;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// A new identity must be in the scope, and must not bring anything else into it.
+    async fn check_new(&self, scope: &Scope, id: &DeviceId, tags: &Object) -> Result<(), Error> {
+        if id.is_module() {
+            return self.check_covered(&id.owner()).await;
+        }
+        if let Some(gateway) = id.gateway() {
+            self.check_covered(&gateway).await?;
+        }
+        if !self.would_cover(scope, id, Arc::new(merged(&Object::new(), tags))).await? {
+            return Err(Refusal::OutsideScope { scope: scope.text().to_owned() }.into());
+        }
+        // A device would get the alarms of a group with its id, and a gateway the children that a former one has left.
+        let is_taken = id.as_str().starts_with('@')
+            || !id.is_child() && !self.unscoped().children(id).await?.is_empty();
+        if is_taken {
+            return Err(Refusal::DeviceAlreadyExists { device: id.clone() }.into());
+        }
+        Ok(())
+    }
+}
+
+fn is_of_back_ends(operation: &DeviceChange) -> bool {
+    matches!(
+        operation,
+        DeviceChange::Update(_)
+            | DeviceChange::Supplement(_)
+            | DeviceChange::Delete(_)
+            | DeviceChange::UpdateTwin(_)
+            | DeviceChange::SendCommand(_)
+            | DeviceChange::CancelCommand(_)
+            | DeviceChange::PurgeCommands(_)
+            | DeviceChange::EndConnection(_)
+            | DeviceChange::HandleAlarm(_)
+    )
+}

@@ -1,0 +1,149 @@
+//! Takes the steps of notifications for the alarms of one shard, when they are due.
+//!
+//! An alarm stores its steps with their times. So this task keeps only timers, which the next leader derives from the alarms again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_core::alarm::Alarm;
+use drover_core::definitions::{Definition, Kind};
+use drover_core::ids::{DeviceId, Etag, LogTime};
+use drover_core::message::{Source, Sources};
+use drover_core::operations::Notify;
+use futures::future::{BoxFuture, join_all};
+use tokio::time::sleep;
+use tracing::debug;
+
+use super::details::Subjects;
+use crate::error::Error;
+use crate::hub::cluster::Cluster;
+use crate::leader_tasks::supervisor::{ACTIVE_INTERVAL, LeaderTask, Plan};
+use crate::shard::leader::ShardLeader;
+use crate::storage::rules;
+use crate::storage::stream::{self, PageLimit};
+
+const EVENTS: PageLimit =
+    PageLimit { messages: 1_000, bytes: 1024 * 1024, sources: Sources::of(Source::Alarms) };
+const DEVICES_AT_ONCE: usize = 16;
+const RETRY_MS: u64 = 1_000;
+/// How often the condition of a notification is evaluated again for an open alarm, in case the device's tags have changed.
+const RECHECK_MS: u64 = 300_000;
+
+pub(super) struct CallContacts;
+
+impl LeaderTask for CallContacts {
+    type Leader = ShardLeader;
+    /// The versions of the enabled notifications.
+    type Key = Vec<Etag>;
+
+    fn plan(&mut self, cluster: &Cluster) -> Plan<Vec<Etag>> {
+        let versions: Vec<_> = enabled(cluster).iter().map(|it| it.etag).collect();
+        let is_active = !versions.is_empty();
+        Plan::new(is_active.then_some(versions), is_active)
+    }
+
+    fn run(&self, cluster: Cluster, leader: ShardLeader, _: Vec<Etag>) -> BoxFuture<'static, ()> {
+        let caller = Caller { notifications: enabled(&cluster), cluster, leader };
+        Box::pin(async move {
+            while let Err(error) = caller.follow().await {
+                debug!(shard = %caller.leader.shard, %error, "notifications will read the alarms again");
+                sleep(Duration::from_millis(RETRY_MS)).await;
+            }
+        })
+    }
+}
+
+fn enabled(cluster: &Cluster) -> Vec<Arc<Definition>> {
+    let mut all = cluster.all_definitions(Kind::Notification);
+    all.retain(|it| it.notification().is_some_and(|it| it.is_enabled));
+    all
+}
+
+struct Caller {
+    cluster: Cluster,
+    leader: ShardLeader,
+    notifications: Vec<Arc<Definition>>,
+}
+
+impl Caller {
+    /// Reviews all alarms, and then each one whose timer or whose next event says so. Returns only with an error.
+    async fn follow(&self) -> Result<(), Error> {
+        self.leader.catch_up().await?;
+        let end = self.leader.stream_end();
+        let mut next = *end.borrow();
+        let mut timers = self.all_due()?;
+        loop {
+            let until = *end.borrow();
+            while next < until {
+                let page =
+                    self.leader.read(|store, shard| stream::read(store, shard, next, EVENTS))?;
+                timers.extend(page.messages.into_iter().map(|it| (it.device, LogTime::default())));
+                next = if page.next > next { page.next } else { until };
+            }
+            let now = self.cluster.now();
+            let due: Vec<_> = timers.extract_if(.., |_, at| *at <= now).map(|(id, _)| id).collect();
+            for some in due.chunks(DEVICES_AT_ONCE) {
+                let reviews: Vec<_> = some.iter().map(|device| self.review(device)).collect();
+                for (device, timer) in some.iter().zip(join_all(reviews).await) {
+                    let timer = timer.unwrap_or_else(|error| {
+                        debug!(%device, %error, "a step of a notification will be taken later");
+                        Some(now.plus_ms(RETRY_MS))
+                    });
+                    timers.extend(timer.map(|at| (device.clone(), at)));
+                }
+            }
+            sleep(ACTIVE_INTERVAL).await;
+        }
+    }
+
+    /// An expired timer for each device with an alarm for which a step is left.
+    fn all_due(&self) -> Result<BTreeMap<DeviceId, LogTime>, Error> {
+        let (mut timers, mut after, now) = (BTreeMap::new(), None, self.cluster.now());
+        let has_steps =
+            |alarm: &Alarm| self.notifications.iter().any(|it| it.next_call(alarm, now).is_some());
+        loop {
+            let page = self.leader.read(|store, shard| {
+                rules::alarms_after(store, shard, after.as_ref(), EVENTS.messages)
+            })?;
+            let Some((last, _)) = page.last() else { return Ok(timers) };
+            after = Some(last.clone());
+            let waiting = page.into_iter().filter(|(_, alarms)| alarms.values().any(has_steps));
+            timers.extend(waiting.map(|(device, _)| (device, LogTime::default())));
+        }
+    }
+
+    /// Takes the steps that are due for the alarms of a device. Returns when to review them again.
+    async fn review(&self, device: &DeviceId) -> Result<Option<LogTime>, Error> {
+        let alarms = self.leader.read(|store, shard| rules::alarms(store, shard, device))?;
+        let (now, mut timers) = (self.cluster.now(), Vec::new());
+        for alarm in alarms.values() {
+            let mut due = Vec::new();
+            for definition in &self.notifications {
+                match definition.notification().zip(definition.next_call(alarm, now)) {
+                    Some((_, call)) if call.at > now => timers.push(call.at),
+                    step => due.extend(step),
+                }
+            }
+            if due.is_empty() {
+                continue;
+            }
+            let subjects = Subjects::read(&self.cluster, &self.leader, device, alarm).await?;
+            due.retain(|(notification, _)| notification.selects(subjects.rows()));
+            if due.is_empty() {
+                timers.push(now.plus_ms(RECHECK_MS));
+                continue;
+            }
+            let notify = Notify {
+                rule: alarm.rule.clone(),
+                raised: alarm.raised,
+                calls: due.into_iter().map(|(_, call)| call).collect(),
+                details: subjects.details(&self.cluster, &self.leader, device, alarm)?,
+            };
+            self.cluster.ask(device, Box::new(notify)).await?;
+            // If the log's time is still before the end of a shelf, the change has no effect and no event.
+            timers.push(now.plus_ms(RETRY_MS));
+        }
+        Ok(timers.into_iter().min())
+    }
+}

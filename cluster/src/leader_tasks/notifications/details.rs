@@ -1,0 +1,135 @@
+//! Reads what notifications need to know about an alarm: the devices for their conditions, and the values for their messages.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use drover_core::alarm::Alarm;
+use drover_core::alarm::notices::Details;
+use drover_core::change::Refusal;
+use drover_core::definitions::{Definition, DeviceType, Kind, Rule};
+use drover_core::document::Value;
+use drover_core::ids::DeviceId;
+use drover_core::message::{Sources, StoredMessage};
+use drover_core::query::fleet::Row;
+use drover_core::readings;
+
+use crate::consumers::twins::{Records, Twins};
+use crate::error::Error;
+use crate::hub::cluster::Cluster;
+use crate::shard::leader::ShardLeader;
+use crate::storage::stream::{self, PageLimit};
+use crate::wire::json::render_value;
+use crate::wire::message::samples;
+
+/// The newest messages of a device, in which its values are searched.
+const MESSAGES: PageLimit =
+    PageLimit { messages: 32, bytes: 256 * 1024, sources: Sources::TELEMETRY };
+/// Limits of the details, which each later event of the alarm repeats.
+const VALUES_MAX: usize = 4;
+const TAGS_MAX: usize = 8;
+const TAG_BYTES_MAX: usize = 100;
+
+/// The identities that an alarm is about: a device, a module followed by its device, or the first devices of a group.
+pub(super) struct Subjects(Vec<Records>);
+
+impl Subjects {
+    pub(super) async fn read(
+        cluster: &Cluster,
+        leader: &ShardLeader,
+        id: &DeviceId,
+        alarm: &Alarm,
+    ) -> Result<Self, Error> {
+        let mut all = Vec::new();
+        let Some(common) = alarm.common() else {
+            for id in [Some(id.clone()), id.is_module().then(|| id.owner())].iter().flatten() {
+                all.extend(leader.read(|store, shard| Twins::default().read(store, shard, id))?);
+            }
+            return Ok(Self(all));
+        };
+        let mut failure = None;
+        for id in &common.devices {
+            match tokio::try_join!(cluster.device(id), cluster.twin(id)) {
+                Ok((device, twin)) => all.push(Records(device, Arc::new(twin))),
+                Err(Error::Refused(refusal)) if refusal == Refusal::not_found(id) => {}
+                Err(error) => failure = Some(error),
+            }
+        }
+        // One shard without a leader must not hide the alarm of a whole site.
+        failure.filter(|_| all.is_empty()).map_or(Ok(Self(all)), Err)
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = Row<'_>> {
+        self.0.iter().map(Records::row)
+    }
+
+    /// Empty if the alarm has its details already.
+    pub(super) fn details(
+        &self,
+        cluster: &Cluster,
+        leader: &ShardLeader,
+        id: &DeviceId,
+        alarm: &Alarm,
+    ) -> Result<Details, Error> {
+        let Some(Records(_, twin)) = self.0.last().filter(|_| alarm.notices.is_none()) else {
+            return Ok(Details::default());
+        };
+        let is_shared = |name: &String, value: &Value| {
+            alarm.common().is_none() || self.0.iter().all(|it| it.1.tags.get(name) == Some(value))
+        };
+        let tags = twin.tags.iter().filter(|(name, value)| is_shared(name, value));
+        let tags = tags.filter_map(|(name, value)| Some((name.clone(), shown(value)?)));
+        let tags = tags.filter(|(name, value)| name.len() + value.len() <= TAG_BYTES_MAX);
+        let mut details = Details { values: Vec::new(), tags: tags.take(TAGS_MAX).collect() };
+        let rule = cluster.definition(Kind::Rule, &alarm.rule).ok();
+        let rule = rule.as_deref().and_then(Definition::rule).filter(|rule| rule.reads_samples());
+        if let Some(rule) = rule.filter(|_| alarm.common().is_none() && !alarm.is_recorded()) {
+            let newest = leader.read(|store, shard| stream::newest(store, shard, id, MESSAGES))?;
+            let name = twin.tags.get(DeviceType::TAG).and_then(Value::as_text);
+            let of_type = name.and_then(|name| cluster.definition(Kind::DeviceType, name).ok());
+            let of_type = of_type.as_deref().and_then(Definition::device_type);
+            details.values = values(rule, alarm, &newest, of_type);
+        }
+        Ok(details)
+    }
+}
+
+/// The readings of the rule's condition when the alarm was raised, or else the earliest ones after that.
+fn values(
+    rule: &Rule,
+    alarm: &Alarm,
+    newest_first: &[StoredMessage],
+    of_type: Option<&DeviceType>,
+) -> Vec<(String, String)> {
+    let wanted = rule.when.reading_names();
+    // For each name: whether the value was there in time, and the value.
+    let mut found: BTreeMap<String, (bool, String)> = BTreeMap::new();
+    for stored in newest_first {
+        let is_in_time = stored.offset <= alarm.cause && stored.at <= alarm.noticed();
+        for sample in samples(stored).iter().rev() {
+            readings::visit(&sample.values, &mut |name, value| {
+                if wanted.contains(name) && !found.get(name).is_some_and(|known| known.0) {
+                    found.extend(shown(value).map(|value| (name.to_owned(), (is_in_time, value))));
+                }
+                ControlFlow::Continue(())
+            });
+        }
+        if found.values().filter(|known| known.0).count() == wanted.len() {
+            break;
+        }
+    }
+    let with_unit = |(name, (_, value)): (String, (bool, String))| {
+        let unit = of_type.and_then(|it| it.readings.get(&name)?.unit.as_deref());
+        let value = unit.map_or_else(|| value.clone(), |unit| format!("{value} {unit}"));
+        (name, value)
+    };
+    found.into_iter().take(VALUES_MAX).map(with_unit).collect()
+}
+
+fn shown(value: &Value) -> Option<String> {
+    match value {
+        Value::Text(text) => Some(text.clone()),
+        Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) => Some(render_value(value)),
+        Value::Null | Value::Array(_) | Value::Object(_) => None,
+    }
+}

@@ -1,0 +1,123 @@
+//! The audit log: its limits, changes that race, and an upgrade.
+
+use drover_core::audit::{Actor, ActorKind, Entry, Filter, Protocol, VERSIONS_MAX};
+use drover_core::definitions::Kind;
+use drover_core::documents::{members, text};
+use drover_core::level::FeatureLevel;
+use drover_core::meta::Meta;
+use futures::future::join_all;
+
+use super::*;
+use crate::hub::audit::ReadAudit;
+use crate::storage::{Batch, Table, Write, audit, keys};
+use crate::wire::record;
+
+fn ada() -> Actor {
+    Actor::new(ActorKind::User, "ada", "10.0.0.7", Protocol::Grpc)
+}
+
+async fn halt(cluster: &Cluster, reason: &str) {
+    let put =
+        cluster.define(Kind::Halt, "all", Condition::Any, members([("reason", text(reason))]));
+    cluster.acting(ada(), put).await.expect("it is legal");
+}
+
+/// The records of an action, read in small pages.
+async fn records(cluster: &Cluster, action: &str) -> Vec<Entry> {
+    let filter = Filter { action: action.to_owned(), ..Filter::default() };
+    let (mut read, mut all) =
+        (ReadAudit { filter, before: None, limit: 7, is_first: true }, vec![]);
+    loop {
+        let page = cluster.audit_log(read.clone()).await.expect("a page");
+        all.extend(page.entries);
+        if page.next.is_none() {
+            return all;
+        }
+        (read.before, read.is_first) = (page.next, false);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn floods_remove_their_own_oldest_records_and_no_others() {
+    let nodes = start_in_memory_with(1, |config| {
+        config.retention.age_ms_max = Some(0);
+        // About ten records of a twin fit into the share of a shard.
+        config.audit.bytes_max = 1_400 * 8 * u64::from(SHARDS);
+    })
+    .await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    cluster.acting(ada(), create(cluster, &pump)).await;
+    for value in 0..200 {
+        cluster.acting(ada(), desire(cluster, &pump, value)).await.expect("accepted");
+    }
+    cluster.acting(ada(), desire(cluster, &id("none"), 1)).await.expect_err("no such device");
+    desire(cluster, &pump, 7).await.expect("the hub's own change has no actor");
+    for reason in 0..VERSIONS_MAX + 5 {
+        halt(cluster, &reason.to_string()).await;
+    }
+    let versions = || audit::surplus(&*cluster.shared.storage, ShardId::FIRST).expect("readable");
+    until("the limits to apply", async || {
+        records(cluster, "twin.").await.len() < 20 && versions().is_empty()
+    })
+    .await;
+
+    let twins = records(cluster, "twin.").await;
+    assert_eq!(twins.len(), 9);
+    assert!(twins.is_sorted_by(|newer, older| newer.place.number == older.place.number + 1));
+    assert_eq!(records(cluster, "device.create").await.len(), 1);
+    assert_eq!(records(cluster, "halt.").await.len(), VERSIONS_MAX + 5);
+    let kept = cluster.versions(Kind::Halt, "all", Some(0)).await.expect("versions");
+    assert_eq!(kept.len(), VERSIONS_MAX);
+    assert_eq!(kept[0].former.document["reason"], text((VERSIONS_MAX + 3).to_string()));
+    let (in_order, _) = audit::in_order(&*cluster.shared.storage, twins[0].place.shard, 0, 1_000)
+        .expect("readable");
+    assert_eq!(in_order.iter().filter(|it| it.record.action == "twin.update").count(), 9);
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_and_relays_that_race_keep_each_version_once() {
+    let nodes = start_in_memory(3).await;
+    let reasons = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
+    let race = reasons.iter().zip(nodes.iter().cycle()).map(async |(reason, node)| {
+        halt(&node.cluster, reason).await;
+        node.cluster.relay_audit().await.expect("relayed");
+    });
+    join_all(race).await;
+    let cluster = &nodes[0].cluster;
+    let deleted = cluster.delete_definition(Kind::Halt, "all", Condition::Any);
+    cluster.acting(ada(), deleted).await.expect("it exists");
+
+    assert_eq!(records(cluster, "halt.").await.len(), reasons.len() + 1);
+    let stored = &*nodes[0].cluster.shared.storage;
+    let all = || audit::versions(stored, ShardId::FIRST, Kind::Halt, "all").expect("readable");
+    until("this replica to have the last one", async || all().len() == reasons.len()).await;
+    let mut kept: Vec<_> = all().iter().map(|it| it.former.document["reason"].clone()).collect();
+    kept.sort();
+    assert_eq!(kept, reasons.map(text));
+    until("an empty outbox", async || audit::outbox(stored).is_ok_and(|it| it.0.is_empty())).await;
+}
+
+#[tokio::test]
+async fn changes_succeed_without_records_until_the_upgrade_has_ended() {
+    let node = single().await;
+    let mut meta = Meta::clone(&node.cluster.meta().expect("a cluster"));
+    (meta.levels.active, meta.levels.is_held) = (FeatureLevel::new(6), true);
+    let put = Write::Put { table: Table::Group, key: keys::meta(), value: record::encode(&meta) };
+    node.cluster.shared.storage.write(Batch { writes: vec![put] }).expect("a sound disk");
+    let Node { cluster, .. } = &restart(node).await;
+    until("the node is ready", async || cluster.ready().is_ok()).await;
+
+    cluster.acting(ada(), create(cluster, &id("pump"))).await;
+    halt(cluster, "before").await;
+    let read = ReadAudit { filter: Filter::default(), before: None, limit: 1, is_first: true };
+    let refused = cluster.audit_log(read).await.expect_err("there is no log yet").to_string();
+    assert!(refused.contains("needs feature level 7"), "{refused}");
+
+    cluster.finish_upgrade().await.expect("its only node supports the level");
+    halt(cluster, "after").await;
+    let actions: Vec<_> =
+        records(cluster, "").await.into_iter().map(|it| it.record.action).collect();
+    assert_eq!(actions, ["halt.update"]);
+    let kept = cluster.versions(Kind::Halt, "all", Some(0)).await.expect("versions");
+    assert_eq!(kept[0].former.document["reason"], text("before"));
+}

@@ -1,0 +1,205 @@
+//! `drover contacts`: the routes that send messages about alarms to people.
+
+use clap::{Args, Subcommand};
+use drover_core::definitions::{Channel, PASSWORD_IN_URL};
+use drover_proto::admin::{Definition, ShardProgress, TestContactRequest};
+use serde_json::{Value, json};
+
+use super::client::Client;
+use super::definitions::{self, document, text};
+use super::output::Output;
+use super::routes::put::{address, pairs};
+use super::routes::{self, KIND};
+use super::{Failure, files, json};
+
+const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Create or replace a contact. It is a route, so `drover routes` can pause it and show its dead letters.
+    Put(Box<Put>),
+    /// List the contacts and their health.
+    List,
+    /// Send a test message, and report whether it was accepted.
+    Test { name: String },
+    /// Delete a contact that no notification names.
+    Delete { name: String },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Put {
+    /// The name: 1 to 64 letters, digits, - . _
+    name: String,
+    /// The kind of system that gets the messages.
+    #[arg(long = "type", value_name = "TYPE", default_value = "mail", value_parser = Channel::ALL.map(Channel::name))]
+    channel: String,
+    /// The address of that system.
+    ///
+    /// mail          smtp://user@host (STARTTLS, port 587), smtps:// (TLS, 465), or smtp+plain:// (25)
+    /// alertmanager  http://host:9093
+    /// slack, teams  the URL of the webhook. Its path is stored as a secret
+    /// ntfy          https://ntfy.sh/TOPIC
+    /// pagerduty     optional. Give the integration key with --password-file
+    /// webhook       any web address. {password} in it stands for the password
+    #[arg(long, value_name = "URL", verbatim_doc_comment)]
+    #[expect(clippy::doc_markdown, reason = "the command line shows this text as it is")]
+    url: Option<String>,
+    /// File with the password or the key, to keep it out of the shell's history.
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<String>,
+    /// The sender of mail.
+    #[arg(long, value_name = "ADDRESS")]
+    from: Option<String>,
+    /// A recipient of mail. Can be repeated.
+    #[arg(long, value_name = "ADDRESS")]
+    to: Vec<String>,
+    /// The body of a webhook's request as a Jinja template; @FILE reads it from a file.
+    #[arg(long, value_name = "TEMPLATE")]
+    template: Option<String>,
+    /// A header for each request, such as 'authorization: Bearer …'. Can be repeated.
+    #[arg(long = "header", value_name = "NAME: VALUE")]
+    headers: Vec<String>,
+    /// PEM file with CA certificates for the URL, in addition to those that the system trusts.
+    #[arg(long, value_name = "FILE")]
+    to_ca: Option<String>,
+    /// The longest pause between two messages during a flood, in seconds [default: 60].
+    #[arg(long, value_name = "SECONDS")]
+    every: Option<u32>,
+    /// The address of the console, for links [default: that of the node that sends the message].
+    #[arg(long, value_name = "URL")]
+    console: Option<String>,
+}
+
+pub(super) async fn call(
+    command: Command,
+    client: &Client,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    match command {
+        Command::Put(put) => {
+            let document = put.document()?.to_string();
+            let etag = etag_of(client, &put.name).await?;
+            let contact = definitions::put(client, KIND, put.name, document, etag).await?;
+            list(&[(contact, Vec::new())], out)
+        }
+        Command::List => {
+            let mut all = Vec::new();
+            for contact in definitions::all(client, KIND).await?.into_iter().filter(is_contact) {
+                let shards = routes::progress(client, &contact).await.unwrap_or_default();
+                all.push((contact, shards));
+            }
+            list(&all, out)
+        }
+        Command::Test { name } => {
+            client.call(TestContactRequest { name: name.clone() }).await?;
+            out.either(&json!({ "name": name, "sent": true }), &format!("sent a test to {name}"))
+        }
+        Command::Delete { name } => {
+            let etag = etag_of(client, &name).await?;
+            definitions::delete(client, KIND, name, etag).await
+        }
+    }
+}
+
+fn is_contact(route: &Definition) -> bool {
+    document(route)["contact"].is_object()
+}
+
+/// Contacts share their names with the other routes, which these commands must not replace or delete.
+async fn etag_of(client: &Client, name: &str) -> Result<String, Failure> {
+    match definitions::all(client, KIND).await?.into_iter().find(|route| route.name == name) {
+        Some(route) if is_contact(&route) => Ok(route.etag),
+        Some(_) => {
+            Err(Failure::Usage(format!("{name} is a route, not a contact: use another name")))
+        }
+        None => Ok(String::new()),
+    }
+}
+
+fn list(all: &[(Definition, Vec<ShardProgress>)], out: &mut Output<'_>) -> Result<(), Failure> {
+    let printed = |(contact, shards): &(Definition, Vec<_>)| routes::route_json(contact, shards);
+    let columns = ["CONTACT", "TYPE", "TO", "STATE", "PROBLEM"];
+    out.list(all, printed, &columns, |(contact, shards), table| {
+        let route = document(contact);
+        let recipients = route["contact"]["to"].as_array().into_iter().flatten();
+        let mut to = recipients.filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
+        if to.is_empty() {
+            text(&route, "url").clone_into(&mut to);
+        }
+        let (state, problem) = (routes::state(&route, shards), routes::problem(shards));
+        table.row([&contact.name, text(&route["contact"], "type"), &to, &state, &problem]);
+    })
+}
+
+impl Put {
+    fn document(&self) -> Result<Value, Failure> {
+        let read = |file: &Option<String>| file.as_deref().map(files::read_text).transpose();
+        let (url, pasted) = split(&self.channel, self.url.as_deref())?;
+        let password =
+            read(&self.password_file)?.map(|it| it.trim_end_matches(['\r', '\n']).to_owned());
+        let contact = given(json!({
+            "type": self.channel,
+            "from": self.from,
+            "to": Some(&self.to).filter(|to| !to.is_empty()),
+            "template": self.template.as_deref().map(json::text_argument).transpose()?,
+            "console": self.console,
+        }));
+        Ok(given(json!({
+            "source": "alarms",
+            "url": url,
+            "password": pasted.or(password),
+            "headers": Some(pairs(&self.headers, "--header", ':')?).filter(|it| !it.is_empty()),
+            "ca": read(&self.to_ca)?,
+            "every": self.every,
+            "contact": contact,
+        })))
+    }
+}
+
+/// The object without its members that are `null`.
+pub(super) fn given(mut document: Value) -> Value {
+    if let Some(members) = document.as_object_mut() {
+        members.retain(|_, value| !value.is_null());
+    }
+    document
+}
+
+/// Splits what people paste into the URL, which the hub shows, and its secret part.
+fn split(channel: &str, pasted: Option<&str>) -> Result<(String, Option<String>), Failure> {
+    let channel = Channel::from_name(channel);
+    let url = pasted.or((channel == Some(Channel::PagerDuty)).then_some(PAGERDUTY_URL));
+    let url = url.ok_or_else(|| Failure::Usage("give the address with --url".to_owned()))?;
+    let path = url.match_indices('/').nth(2).map(|(slash, _)| (&url[..slash], &url[slash + 1..]));
+    let path = path.filter(|(_, path)| !path.is_empty() && !path.contains(PASSWORD_IN_URL));
+    Ok(match (channel, path) {
+        (Some(Channel::Slack | Channel::Teams), Some((server, path))) => {
+            (format!("{server}/{PASSWORD_IN_URL}"), Some(path.to_owned()))
+        }
+        (Some(Channel::Ntfy), Some((server, topic))) => (server.to_owned(), Some(topic.to_owned())),
+        _ => address(url)?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_secret_part_of_an_address_becomes_the_password() {
+        for (channel, pasted, url, password) in [
+            (
+                "slack",
+                Some("https://chat/services/T/B/x"),
+                "https://chat/{password}",
+                Some("services/T/B/x"),
+            ),
+            ("teams", Some("https://flow:443/{password}"), "https://flow:443/{password}", None),
+            ("ntfy", Some("https://ntfy.sh/night"), "https://ntfy.sh", Some("night")),
+            ("mail", Some("smtp://ann%40a.b:p%40w@host"), "smtp://ann%40a.b@host", Some("p@w")),
+            ("pagerduty", None, PAGERDUTY_URL, None),
+        ] {
+            let split = split(channel, pasted).expect(channel);
+            assert_eq!(split, (url.to_owned(), password.map(str::to_owned)));
+        }
+    }
+}

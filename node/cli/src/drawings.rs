@@ -1,0 +1,72 @@
+//! `drover drawings`: the images on which boards place live values.
+
+use std::io::Write as _;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use clap::Subcommand;
+use drover_core::definitions::DRAWING_BYTES_MAX;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use serde_json::{Value, json};
+
+use super::client::Client;
+use super::output::Output;
+use super::{Failure, definitions, files};
+
+const KIND: &str = "drawing";
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Create or replace a drawing.
+    Put {
+        name: String,
+        /// An SVG, PNG, JPEG or WebP file of at most 720 KiB; - reads standard input. A larger SVG is compressed first.
+        file: String,
+        /// Only if the drawing still has this etag.
+        #[arg(long, value_name = "ETAG", default_value = "")]
+        if_match: String,
+    },
+    /// List the drawings.
+    List,
+    /// Delete a drawing.
+    Delete {
+        name: String,
+        /// Only if the drawing still has this etag.
+        #[arg(long, value_name = "ETAG", default_value = "")]
+        if_match: String,
+    },
+}
+
+pub(super) async fn call(
+    command: Command,
+    client: &Client,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    match command {
+        Command::Put { name, file, if_match } => {
+            let document = document(&files::read(&file)?).to_string();
+            definitions::list(
+                &[definitions::put(client, KIND, name, document, if_match).await?],
+                out,
+            )
+        }
+        Command::List => definitions::list(&definitions::all(client, KIND).await?, out),
+        Command::Delete { name, if_match } => {
+            definitions::delete(client, KIND, name, if_match).await
+        }
+    }
+}
+
+/// A small SVG stays text, so that a diff of two versions can be read.
+fn document(image: &[u8]) -> Value {
+    match std::str::from_utf8(image) {
+        Ok(svg) if svg.len() > DRAWING_BYTES_MAX && svg.contains("<svg") => {
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+            let compressed = encoder.write_all(image).and_then(|()| encoder.finish());
+            json!({ "base64": STANDARD.encode(compressed.expect("a vector takes all")) })
+        }
+        Ok(svg) => json!({ "svg": svg }),
+        Err(_) => json!({ "base64": STANDARD.encode(image) }),
+    }
+}

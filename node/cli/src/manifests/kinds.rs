@@ -1,0 +1,109 @@
+//! The kinds of definitions that have files, and what is special about each of them.
+
+use drover_base::clock;
+use drover_base::tls::issuer;
+use drover_core::definitions::Kind;
+use drover_core::definitions::secrets::MASK;
+use drover_core::document::{Object, Value};
+use drover_core::documents::{members, text};
+
+/// The member that gives a new user its password. The hub stores a hash instead.
+pub(super) const PASSWORD: &str = "password";
+
+/// A definition refers only to kinds of a lower rank. `None`: the kind has no files.
+fn rank(kind: Kind) -> Option<u8> {
+    match kind {
+        Kind::Authority | Kind::Issuer | Kind::LinkedHub | Kind::SigningKey | Kind::Codec => {
+            Some(0)
+        }
+        Kind::DeviceType | Kind::Drawing | Kind::Enrollment | Kind::EnrollmentGroup => Some(1),
+        Kind::Route | Kind::SavedQuery | Kind::Configuration | Kind::MqttUser => Some(2),
+        Kind::Rule | Kind::Board | Kind::Notification => Some(3),
+        Kind::Policy | Kind::User | Kind::IdentityProvider => Some(4),
+        // Putting one of these starts or stops work, and the hub writes its own state into most of them.
+        Kind::Job
+        | Kind::Campaign
+        | Kind::Transfer
+        | Kind::Halt
+        | Kind::Firmware
+        | Kind::Revocations
+        | Kind::Session
+        | Kind::Acme => None,
+    }
+}
+
+/// The kinds that have files, in the order in which they are put. An empty `only` chooses all.
+pub(super) fn chosen(only: &[Kind]) -> Vec<Kind> {
+    let is_chosen = |kind: &Kind| rank(*kind).is_some() && (only.is_empty() || only.contains(kind));
+    let mut kinds: Vec<_> = Kind::ALL.iter().copied().filter(is_chosen).collect();
+    kinds.sort_by_key(|kind| rank(*kind));
+    kinds
+}
+
+/// The hub writes the users of identity providers when they sign in.
+pub(super) fn has_file(kind: Kind, document: &Object) -> bool {
+    kind != Kind::User || document.get("provider").and_then(Value::as_text).is_none()
+}
+
+pub(super) fn parse(name: &str) -> Result<Kind, String> {
+    Kind::from_name(name).filter(|kind| rank(*kind).is_some()).ok_or_else(|| {
+        let names: Vec<_> = chosen(&[]).into_iter().map(Kind::name).collect();
+        format!("use one of these kinds: {}", names.join(", "))
+    })
+}
+
+/// The members that have a file of their own beside the JSON file, each with the ending of that file.
+pub(super) fn sources(kind: Kind) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let all = [
+        (Kind::Codec, "javascript", "js"),
+        (Kind::Codec, "protobuf", "proto"),
+        (Kind::Drawing, "svg", "svg"),
+    ];
+    all.into_iter().filter(move |row| row.0 == kind).map(|(_, member, ending)| (member, ending))
+}
+
+/// Adds what a file may leave out, so that a second apply finds no difference.
+pub(super) fn complete(
+    (kind, name): &(Kind, String),
+    document: &mut Object,
+    stored: Option<&Object>,
+) -> Result<(), String> {
+    let known = |key: &str| stored?.get(key).cloned();
+    if *kind == Kind::Policy {
+        add_masks(document, &["primaryKey", "secondaryKey"]);
+    }
+    if let Some(Value::Object(attestation)) = document.get_mut("attestation") {
+        let (member, keys): (_, &[_]) = match attestation.get("type").and_then(Value::as_text) {
+            Some("symmetricKey") => ("symmetricKey", &["primaryKey", "secondaryKey"]),
+            Some("tpm") => ("tpm", &["challengeKey"]),
+            _ => return Ok(()),
+        };
+        let content = attestation.entry(member.to_owned()).or_insert(Value::Object(Object::new()));
+        if let Value::Object(content) = content {
+            add_masks(content, keys);
+        }
+    }
+    let has_pair = document.contains_key("certificate") || document.contains_key("key");
+    if *kind == Kind::Issuer && !has_pair {
+        let (certificate, key) = if let Some(certificate) = known("certificate") {
+            (certificate, text(MASK))
+        } else {
+            let made = issuer::make(name, clock::unix_ms() / 1_000).map_err(|it| it.to_string())?;
+            (text(made.0), text(made.1))
+        };
+        document.extend(members([("certificate", certificate), ("key", key)]));
+    }
+    // The hub keeps the state of a proof. A file from before the proof must not disconnect the authority's devices.
+    if *kind == Kind::Authority && known("certificate").as_ref() == document.get("certificate") {
+        const CODE: &str = "verificationCode";
+        document.remove(CODE);
+        document.extend(known(CODE).map(|code| (CODE.to_owned(), code)));
+    }
+    Ok(())
+}
+
+fn add_masks(object: &mut Object, keys: &[&str]) {
+    for key in keys {
+        object.entry((*key).to_owned()).or_insert_with(|| text(MASK));
+    }
+}

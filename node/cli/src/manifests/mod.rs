@@ -1,0 +1,202 @@
+//! `drover export`, `drover diff` and `drover apply`: the definitions of a hub as a folder of files (decision 72).
+//!
+//! [`folder`] reads and writes the files, [`plan`] compares them with the hub, and [`checks`] finds mistakes before the first change.
+
+mod checks;
+mod folder;
+mod kinds;
+mod plan;
+mod secret_values;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+
+use clap::Args;
+use drover_core::definitions::Kind;
+use drover_core::document::Object;
+use drover_core::json::{parse_object, render_object};
+use drover_proto::admin::GetCallerRequest;
+use serde_json::json;
+use tonic::{Code, Status};
+
+use self::plan::{Plan, Step};
+use crate::client::{Client, HubArguments};
+use crate::output::{Form, Output, counted, printable};
+use crate::{Failure, definitions};
+
+/// The kind and the name of a definition.
+type Id = (Kind, String);
+/// The definitions of the hub, each with its etag.
+type Stored = BTreeMap<Id, (String, Object)>;
+
+#[derive(Debug, Args)]
+pub(crate) struct Export {
+    /// The folder to write. Each kind gets a subfolder.
+    #[arg(value_name = "DIR", default_value = "drover-config")]
+    folder: PathBuf,
+    /// Replace an earlier export, and remove the files of definitions that the hub does not have.
+    #[arg(long)]
+    overwrite: bool,
+    /// Only these kinds, such as rule,board.
+    #[arg(long = "kind", value_name = "KINDS", value_delimiter = ',', value_parser = kinds::parse)]
+    kinds: Vec<Kind>,
+    #[command(flatten)]
+    connection: HubArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Compare {
+    /// The folder with the definitions, as `drover export` writes it.
+    #[arg(short = 'f', long, value_name = "DIR")]
+    folder: PathBuf,
+    /// Also delete the definitions that have no file. This affects only kinds that have a subfolder.
+    #[arg(long)]
+    prune: bool,
+    /// Only these kinds, such as rule,board.
+    #[arg(long = "kind", value_name = "KINDS", value_delimiter = ',', value_parser = kinds::parse)]
+    kinds: Vec<Kind>,
+    #[command(flatten)]
+    connection: HubArguments,
+}
+
+pub(crate) async fn export(arguments: Export) -> Result<(), Failure> {
+    let Export { folder, overwrite, kinds: only, connection } = arguments;
+    let kinds = kinds::chosen(&only);
+    let mut stored = fetch(&connection.client()?, &kinds, &kinds).await?;
+    stored.retain(|id, (_, document)| kinds::has_file(id.0, document));
+    if overwrite {
+        folder::clear(&folder, &kinds)?;
+    }
+    folder::write(&folder, &kinds, &stored)?;
+    let count = counted(stored.len() as u64, "definition");
+    let text = format!("Exported {count} to {}", folder.display());
+    Output::new(&mut io::stdout(), connection.form())
+        .either(&json!({ "definitions": stored.len() }), &text)
+}
+
+/// The exit code 1 means that there are differences, so no error has it.
+pub(crate) async fn diff(arguments: Compare) -> Result<(), Failure> {
+    let planned = plan(&arguments, &arguments.connection.client()?).await;
+    let Plan { steps, missing, .. } = planned.map_err(|failure| match failure.code() {
+        1 => Failure::Usage(failure.to_string()),
+        _ => failure,
+    })?;
+    warn(&missing);
+    for step in &steps {
+        // A closed output must not change the exit code.
+        show(step, &mut Output::new(&mut io::stdout(), arguments.connection.form())).ok();
+    }
+    if steps.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Failed(format!("apply would make {}", counted(steps.len() as u64, "change"))))
+}
+
+pub(crate) async fn apply(arguments: Compare) -> Result<(), Failure> {
+    let client = arguments.connection.client()?;
+    let Plan { steps, missing, unchanged, .. } = plan(&arguments, &client).await?;
+    refuse(&missing)?;
+    let mut stdout = io::stdout();
+    let mut out = Output::new(&mut stdout, arguments.connection.form());
+    for (done, step) in steps.iter().enumerate() {
+        send(step, &client).await.map_err(|failure| stopped(failure, step, done, steps.len()))?;
+        let text = format!("{}d {}", step.action(), step.title());
+        let text = step.notes.iter().fold(text, |text, note| format!("{text}; {note}"));
+        // A closed output must not end the work halfway.
+        out.either(&step.json(), &text).ok();
+    }
+    match out.form() {
+        Form::People => out.line(&format!("{} changed, {unchanged} unchanged", steps.len())),
+        Form::Json => Ok(()),
+    }
+}
+
+/// The checked changes, in the order in which the hub accepts them.
+async fn plan(arguments: &Compare, client: &Client) -> Result<Plan, Failure> {
+    let (kinds, files) = folder::read(&arguments.folder, &kinds::chosen(&arguments.kinds))?;
+    let stored = fetch(client, &kinds::chosen(&[]), &kinds).await?;
+    let pruned = if arguments.prune { kinds } else { Vec::new() };
+    let environment = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let mut plan = Plan::new(files, &stored, &pruned, &environment);
+    warn(&checks::spare(&mut plan, &caller(client).await?));
+    checks::rehearse(&mut plan, &stored);
+    refuse(&plan.problems)?;
+    refuse(&checks::try_types(client, &plan.steps).await?)?;
+    Ok(plan)
+}
+
+/// The definition that gives the caller its rights.
+async fn caller(client: &Client) -> Result<Id, Failure> {
+    let caller = client.call(GetCallerRequest {}).await?;
+    Ok(if caller.role.is_empty() {
+        (Kind::Policy, caller.name)
+    } else if caller.provider.is_empty() {
+        (Kind::User, caller.name)
+    } else {
+        (Kind::IdentityProvider, caller.provider)
+    })
+}
+
+/// Skips a kind that the caller may not read, unless it is `needed`.
+async fn fetch(client: &Client, kinds: &[Kind], needed: &[Kind]) -> Result<Stored, Failure> {
+    let mut stored = Stored::new();
+    for kind in kinds {
+        let listed = match definitions::all(client, kind.name()).await {
+            Err(Failure::Call(status))
+                if status.code() == Code::PermissionDenied && !needed.contains(kind) =>
+            {
+                continue;
+            }
+            listed => listed?,
+        };
+        for definition in listed {
+            let document = parse_object(definition.document.as_bytes())
+                .map_err(|wrong| Failure::Failed(format!("{}: {wrong}", definition.name)))?;
+            stored.insert((*kind, definition.name), (definition.etag, document));
+        }
+    }
+    Ok(stored)
+}
+
+fn show(step: &Step, out: &mut Output<'_>) -> Result<(), Failure> {
+    if out.form() == Form::Json {
+        return out.json(&step.json());
+    }
+    out.line(&format!("# {} {}", step.action(), step.title()))?;
+    step.notes.iter().try_for_each(|note| out.line(&format!("# {note}")))?;
+    step.diff().lines().try_for_each(|line| out.line(line))
+}
+
+async fn send(step: &Step, client: &Client) -> Result<(), Failure> {
+    let (kind, name, etag) = (step.id.0.name(), step.id.1.clone(), step.etag.clone());
+    let Some(mut document) = step.after.clone() else {
+        return definitions::delete(client, kind, name, etag).await;
+    };
+    document.extend(step.password.clone().map(|it| (kinds::PASSWORD.to_owned(), it)));
+    definitions::put(client, kind, name, render_object(&document), etag).await.map(drop)
+}
+
+/// Adds the place and the progress to an error of the hub. Keeps its exit code.
+fn stopped(failure: Failure, step: &Step, done: usize, all: usize) -> Failure {
+    let Failure::Call(status) = failure else { return failure };
+    let text = format!("{} (stopped after {done} of {all} changes)", step.blame(status.message()));
+    Status::with_details(status.code(), text, status.details().to_vec().into()).into()
+}
+
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {}", printable(warning));
+    }
+}
+
+/// Fails if there are problems, and lists all of them.
+fn refuse(problems: &[String]) -> Result<(), Failure> {
+    if problems.is_empty() {
+        return Ok(());
+    }
+    let lines: Vec<_> = problems.iter().map(|problem| printable(problem)).collect();
+    Err(Failure::Usage(format!("nothing was changed\n{}", lines.join("\n"))))
+}

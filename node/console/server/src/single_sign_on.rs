@@ -1,0 +1,144 @@
+//! The two addresses of single sign-on. One sends the browser to an identity provider, and the provider sends it back to the other.
+//!
+//! Both end on the page that the person has asked for. After a failure that page shows the sign-in form with the reason.
+
+use axum::Router;
+use axum::extract::{Extension, Query, State};
+use axum::http::header::{CACHE_CONTROL, HOST, LOCATION, REFERRER_POLICY};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
+use axum::response::{AppendHeaders, IntoResponse as _, Response};
+use axum::routing::get;
+use drover_base::client_log::{self, Who};
+use drover_base::credentials::session::SCHEME;
+use drover_cluster::Cluster;
+use drover_edge::peer::Peer;
+use drover_edge::users::oidc::Attempt;
+use drover_edge::users::single_sign_on;
+use serde::Deserialize;
+
+use super::browser::origin;
+use super::cookies::{ATTEMPT, PROBLEM, SESSION};
+
+const CALLBACK: &str = "/console/sso/callback";
+/// A cookie has at most 4 KiB. These limits leave room for its encoding.
+const NEXT_BYTES_MAX: usize = 2_000;
+const PROBLEM_CHARACTERS_MAX: usize = 500;
+
+#[derive(Deserialize)]
+struct Start {
+    provider: String,
+    /// The page that is shown afterwards.
+    #[serde(default)]
+    next: String,
+}
+
+/// The provider's answer (RFC 6749, section 4.1.2).
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Callback {
+    state: String,
+    code: String,
+    error: String,
+    error_description: String,
+}
+
+pub(super) fn routes<S: Clone + Send + Sync + 'static>(cluster: Cluster) -> Router<S> {
+    let routes = Router::new().route("/console/sso/start", get(start));
+    routes.route(CALLBACK, get(finish)).with_state(cluster)
+}
+
+async fn start(
+    State(cluster): State<Cluster>,
+    Extension(peer): Extension<Peer>,
+    Query(Start { provider, next }): Query<Start>,
+    headers: HeaderMap,
+) -> Response {
+    // The cookie returns only to this host. The provider checks that the URL is registered.
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let (attempt, next) =
+        (Attempt::new(provider, format!("https://{host}{CALLBACK}")), local(&next));
+    match single_sign_on::begin(&cluster, &attempt).await {
+        Ok(url) => {
+            let kept = serde_json::to_string(&(attempt, next)).expect("it has only texts");
+            redirect(&url, vec![ATTEMPT.set(&cluster, &kept)])
+        }
+        Err(problem) => redirect(next, vec![fail(&cluster, &peer, &headers, &problem.text)]),
+    }
+}
+
+async fn finish(
+    State(cluster): State<Cluster>,
+    Extension(peer): Extension<Peer>,
+    Query(callback): Query<Callback>,
+    headers: HeaderMap,
+) -> Response {
+    let kept = ATTEMPT.get(&cluster, &headers);
+    let kept = kept.and_then(|kept| serde_json::from_str::<(Attempt, String)>(&kept).ok());
+    let Some((attempt, next)) = kept.filter(|(attempt, _)| attempt.has_state(&callback.state))
+    else {
+        let text = "this sign-in has expired, or began in another browser or tab: try again";
+        return redirect("/", vec![fail(&cluster, &peer, &headers, text)]);
+    };
+    let Callback { code, error, error_description, .. } = callback;
+    let token = if error.is_empty() {
+        let token =
+            single_sign_on::finish(&cluster, &attempt, &code, &origin(&peer, &headers)).await;
+        token.map_err(|problem| problem.text)
+    } else {
+        Err(format!("the identity provider refused the sign-in: {error} {error_description}"))
+    };
+    let outcome = match token {
+        Ok(token) => SESSION.set(&cluster, &format!("{SCHEME}{token}")),
+        Err(text) => fail(&cluster, &peer, &headers, &text),
+    };
+    redirect(local(&next), vec![outcome, ATTEMPT.set(&cluster, "")])
+}
+
+/// Records a failure, and returns the cookie that reports it.
+fn fail(cluster: &Cluster, peer: &Peer, headers: &HeaderMap, text: &str) -> (HeaderName, String) {
+    let text = text.trim().chars().filter(|letter| !letter.is_control());
+    let text: String = text.take(PROBLEM_CHARACTERS_MAX).collect();
+    client_log::refused(peer.address, Who::Unknown, None, &text);
+    origin(peer, headers).refuse(cluster, "single sign-on", &text);
+    PROBLEM.set(cluster, &text)
+}
+
+fn redirect(to: &str, cookies: Vec<(HeaderName, String)>) -> Response {
+    let headers = [(LOCATION, to), (CACHE_CONTROL, "no-store"), (REFERRER_POLICY, "no-referrer")];
+    (StatusCode::SEE_OTHER, headers, AppendHeaders(cookies)).into_response()
+}
+
+/// The address, if it is a page of this console; otherwise the Overview.
+///
+/// Browsers take `//host` and `/\host` for other hosts, and skip tabs and line breaks in between.
+fn local(next: &str) -> &str {
+    let is_path = next.starts_with('/') && !next[1..].starts_with(['/', '\\']);
+    let is_plain = next.len() <= NEXT_BYTES_MAX && next.bytes().all(|it| it.is_ascii_graphic());
+    if is_path && is_plain { next } else { "/" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sign_in_ends_on_no_other_host() {
+        for page in ["/", "/alarms/pump%2Fai/hot?span=24h&q=a//b#note"] {
+            assert_eq!(local(page), page);
+        }
+        let long = format!("/{}", "a".repeat(NEXT_BYTES_MAX));
+        for other in [
+            "",
+            "https://evil",
+            "//evil",
+            "/\\evil",
+            "/\t/evil",
+            "\\/evil",
+            "evil",
+            "/a\r\nb:",
+            &long,
+        ] {
+            assert_eq!(local(other), "/", "{other:?}");
+        }
+    }
+}

@@ -1,0 +1,25 @@
+<!-- Which contacts were told of an alarm and when, and which messages are still pending. -->
+<script lang="ts">
+  import type { Alarm } from '../lib/alarm';
+  import { counted } from '../lib/text';
+  import { time } from '../lib/time.svelte';
+
+  let { alarm }: { alarm: Alarm } = $props();
+  const WORDS: Record<string, string> = { unacknowledged: 'not acknowledged in time' };
+</script>
+
+{#if alarm.told.length || alarm.pending.length}
+  <h3>Who was told</h3>
+  <ol aria-label="Who was told">
+    {#each alarm.told as { contact, news, among, time: at = 0 }, i (i)}
+      <li><span>{contact} <span class="mid">{WORDS[news] ?? news}{among > 1 ? `, with ${counted(among - 1, 'other alarm')}` : ''}</span></span><time>{time(at, 'exact')}</time></li>
+    {/each}
+    {#each alarm.pending as contact (contact)}<li><span>{contact} <span class="mid">pending</span></span></li>{/each}
+  </ol>
+{/if}
+
+<style>
+  h3 { font-size: 13px; font-weight: 600; margin: 18px 0 4px; }
+  li { display: grid; grid-template-columns: minmax(0, 1fr) auto; gap: 6px; padding: 1px 0; }
+  time { color: var(--ink3); }
+</style>

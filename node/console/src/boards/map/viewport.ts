@@ -1,0 +1,133 @@
+// The part of a map that Leaflet provides: tiles, the scale, and panning and zooming by pointer, touch and keyboard.
+import { control, latLngBounds, map as leafletMap, tileLayer, type LeafletMouseEvent } from 'leaflet';
+import 'leaflet/dist/leaflet.css';
+
+import { never, soon } from '../../lib/paint';
+import { clusters, paint, paintGrid, type Cluster, type Scene } from './paint';
+import type { Fix } from './positions';
+
+const ZOOM_MAX = 19;
+/** A single device is shown with its streets. */
+const FIT_ZOOM_MAX = 16;
+/** How far from a marker a click still means it, in px. */
+const REACH = 18;
+
+interface Events {
+  /** With an empty id for a click beside all markers. */
+  selected: (id: string) => void;
+  /** Whether the tile server fails. */
+  failing: (isFailing: boolean) => void;
+}
+
+export class Viewport {
+  #map;
+  #canvas = document.createElement('canvas');
+  #scene: Scene = { markers: [], tracks: new Map(), alarms: new Map(), selected: '' };
+  #shown: Cluster[] = [];
+  #hasTiles = false;
+  /** Until the viewer moves the map, it keeps all markers in view. */
+  #isFollowing = true;
+  #isFitting = false;
+
+  /** `tiles`: the URL template of the tile server, or empty. */
+  constructor(element: HTMLElement, tiles: string, events: Events) {
+    // Without animations the canvas is always in step with the tiles.
+    const options = { zoomControl: false, attributionControl: false, zoomAnimation: false, fadeAnimation: false, scrollWheelZoom: false, trackResize: false, maxZoom: ZOOM_MAX };
+    const map = (this.#map = leafletMap(element, options).setView([20, 0], 1));
+    element.append(this.#canvas);
+    control.scale({ imperial: false }).addTo(map);
+    if (tiles) {
+      // Public tile servers refuse requests without a referrer. They get the hub's origin, and no path.
+      const layer = tileLayer(tiles, { maxZoom: ZOOM_MAX, noWrap: true, bounds: [[-86, -180], [86, 180]], referrerPolicy: 'origin' }).addTo(map);
+      layer.on('tileload tileerror', ({ type }) => {
+        events.failing(!(this.#hasTiles = type === 'tileload'));
+        soon(this.#draw);
+      });
+    }
+    map.on('move zoom', () => soon(this.#draw));
+    map.on('movestart zoomstart', () => (this.#isFollowing &&= this.#isFitting));
+    // The wheel scrolls the page until the map has the focus.
+    map.on('focus blur', ({ type }) => map.scrollWheelZoom[type === 'focus' ? 'enable' : 'disable']());
+    map.on('mousemove', (event) => element.classList.toggle('pointing', Boolean(this.#under(event))));
+    map.on('click', (event) => this.#click(event, events.selected));
+  }
+
+  show(scene: Scene): void {
+    const isNew = !this.#scene.markers.length || scene.tracks.size !== this.#scene.tracks.size;
+    this.#scene = scene;
+    const seen = this.#map.getBounds(), [south, west, north, east] = [seen.getSouth(), seen.getWest(), seen.getNorth(), seen.getEast()];
+    const isOutside = ({ latitude, longitude }: Fix) => latitude < south || latitude > north || longitude < west || longitude > east;
+    if (this.#isFollowing && (isNew || scene.markers.some(isOutside))) this.showAll();
+    soon(this.#draw);
+  }
+
+  showAll(): void {
+    const { markers, tracks } = this.#scene;
+    this.#fit((markers as Fix[]).concat(...tracks.values()), FIT_ZOOM_MAX);
+    this.#isFollowing = true;
+  }
+
+  centre({ latitude, longitude }: Fix): void {
+    this.#map.setView([latitude, longitude], Math.max(this.#map.getZoom(), 12), { animate: false });
+  }
+
+  zoom(by: number): void {
+    this.#map.setZoom(this.#map.getZoom() + by);
+  }
+
+  resized(): void {
+    this.#isFitting = true;
+    this.#map.invalidateSize();
+    this.#isFitting = false;
+    if (this.#isFollowing) this.showAll();
+    soon(this.#draw);
+  }
+
+  destroy(): void {
+    this.#map.remove();
+    this.#canvas.remove();
+    never(this.#draw);
+  }
+
+  #fit(fixes: Fix[], maxZoom: number): void {
+    let [south, west, north, east] = [90, 180, -90, -180];
+    for (const { latitude, longitude } of fixes) {
+      south = Math.min(south, latitude);
+      north = Math.max(north, latitude);
+      west = Math.min(west, longitude);
+      east = Math.max(east, longitude);
+    }
+    this.#isFitting = true;
+    if (fixes.length) this.#map.fitBounds(latLngBounds([south, west], [north, east]), { padding: [28, 28], maxZoom, animate: false });
+    this.#isFitting = false;
+  }
+
+  #under({ containerPoint: at }: LeafletMouseEvent): Cluster | undefined {
+    const distance = ({ x, y }: Cluster) => Math.hypot(x - at.x, y - at.y);
+    return this.#shown.filter((cluster) => distance(cluster) < REACH).sort((a, b) => distance(a) - distance(b))[0];
+  }
+
+  /** A cluster opens by zooming in. If its members are at one place, each click selects the next. */
+  #click(event: LeafletMouseEvent, select: Events['selected']): void {
+    const members = this.#under(event)?.members ?? [], [first] = members;
+    if (this.#map.getZoom() < ZOOM_MAX && members.some(({ x, y }) => x !== first?.x || y !== first.y)) {
+      this.#fit(members, ZOOM_MAX);
+      this.#isFollowing = false;
+    } else select(members[(members.findIndex(({ id }) => id === this.#scene.selected) + 1) % members.length]?.id ?? '');
+  }
+
+  #draw = (): void => {
+    const context = this.#canvas.getContext('2d'), { x: width, y: height } = this.#map.getSize(), corner = this.#map.getPixelBounds().getTopLeft();
+    if (!context || !width) return;
+    // On a wall the page is enlarged.
+    const ratio = (devicePixelRatio || 1) * (this.#canvas.getBoundingClientRect().width / width || 1);
+    const [columns, rows] = [Math.round(width * ratio), Math.round(height * ratio)];
+    if (this.#canvas.width !== columns || this.#canvas.height !== rows) Object.assign(this.#canvas, { width: columns, height: rows });
+    context.setTransform(ratio, 0, 0, ratio, 0, 0);
+    context.clearRect(0, 0, width, height);
+    const view = { world: 256 * 2 ** this.#map.getZoom(), left: corner.x, top: corner.y, width, height };
+    if (!this.#hasTiles && this.#scene.markers.length) paintGrid(context, view);
+    this.#shown = clusters(this.#scene.markers, view);
+    paint(context, this.#scene, this.#shown, view);
+  };
+}

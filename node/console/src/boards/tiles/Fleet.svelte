@@ -1,0 +1,48 @@
+<!-- One reading of many devices: their mean as a line, and their range as a band. The hub computes both. -->
+<script lang="ts">
+  import type { FleetTile, TileProps } from '../../lib/boards';
+  import { hub } from '../../lib/hub.svelte';
+  import { Newest } from '../../lib/newest.svelte';
+  import { counted, digits, number } from '../../lib/text';
+  import { clock, HOUR, MINUTE, ms, range, SECOND, stamp, step } from '../../lib/time.svelte';
+  import Chart from '../../parts/Chart.svelte';
+  import Problem from '../../parts/Problem.svelte';
+  import Heading from '../Heading.svelte';
+  import { polled } from '../rota.svelte';
+  import { sampleOf } from '../sample';
+
+  let { tile, where, height }: TileProps<FleetTile> = $props();
+  const POINTS = 240;
+  const span = $derived(range.span);
+  const summary = polled((signal) => {
+    const devices = where, name = tile.reading, length = span, { at } = range;
+    const ask = async (every: number) => {
+      const until = at || clock.read();
+      return { every, ...(await hub.readings.summarizeFleetReadings({ devices, name, from: stamp(until - length), until: stamp(until), every: { seconds: BigInt(every / SECOND) } }, { signal })) };
+    };
+    // Hourly rollups outlive the messages.
+    return () => ask(step(length, POINTS)).then((found) => (!found.buckets.length && found.messagesKeptFrom && found.every < HOUR && length > HOUR ? ask(HOUR) : found));
+  }, () => Math.min(MINUTE, step(span, POINTS)));
+  const sample = sampleOf(() => where), newest = new Newest(() => (sample.value ? { device: sample.value } : undefined));
+
+  const buckets = $derived(summary.value?.buckets.map(({ start, devices, mean, least, greatest }) => ({ start: ms(start) ?? 0, count: devices, mean, least, greatest, last: mean })) ?? []);
+  const { label, unit, decimals: usual } = $derived(newest.meaning(tile.reading));
+  const decimals = $derived(usual ?? digits(buckets.map(({ least }) => least)));
+  const last = $derived(buckets.at(-1));
+</script>
+
+<section>
+  <Heading text={tile.label || `${label}, mean and range`} href="/devices?q={encodeURIComponent(where)}"><span class="dim">{unit}</span></Heading>
+  <p class="mid cut">
+    {#if summary.value?.truncated}<b>Incomplete:</b> only 500 of the matching devices. Narrow the condition.
+    {:else if last}Mean and range of {counted(summary.value?.devices ?? 0, 'device')}, last from <b>{number(last.least, decimals)}</b> to <b>{number(last.greatest, decimals)}</b>
+    {:else if summary.value}{sample.value === '' ? 'No device matches.' : 'No device has sent this reading in this range.'}{/if}
+  </p>
+  <Problem error={summary.error} />
+  <Chart {label} {unit} {decimals} {buckets} every={summary.value?.every ?? SECOND} keptFrom={ms(summary.value?.messagesKeptFrom)} counts="Devices" height={height - 20} />
+</section>
+
+<style>
+  p { height: 20px; font-size: 12px; }
+  b { font-weight: 600; color: var(--ink); }
+</style>

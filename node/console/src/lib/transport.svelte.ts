@@ -1,0 +1,53 @@
+// Calls by gRPC-web to the node that has served this page, and their errors. It knows no service, so it loads quickly.
+import { Code, ConnectError, type Interceptor } from '@connectrpc/connect';
+import { createGrpcWebTransport } from '@connectrpc/connect-web';
+
+/** The node that has answered last, and how long that took. */
+class Answered {
+  node = $state('');
+  ms = $state(0);
+  /** Since when calls fail because no node answers; 0 if the last one was answered. */
+  silentSince = $state(0);
+}
+
+export const answered = new Answered();
+const ended: (() => void)[] = [];
+
+/** Calls `then` when the hub says that nobody is signed in any more. */
+export const onSignedOut = (then: () => void): void => void ended.push(then);
+
+const observe: Interceptor = (next) => async (request) => {
+  const begun = performance.now();
+  try {
+    const response = await next(request);
+    answered.node = response.header.get('drover-node') ?? answered.node;
+    answered.silentSince = 0;
+    if (!request.stream) answered.ms = performance.now() - begun;
+    return response;
+  } catch (error) {
+    const { code } = ConnectError.from(error);
+    if (code === Code.Unauthenticated) ended.forEach((then) => then());
+    if (isSilent(error) && !request.signal.aborted) answered.silentSince ||= Date.now();
+    else if (code !== Code.Canceled) answered.silentSince = 0;
+    throw error;
+  }
+};
+
+/** A service that only one page uses creates its client in that page, so that the first load does not include it. */
+export const transport = createGrpcWebTransport({ baseUrl: location.origin, interceptors: [observe] });
+
+/** Whether no node has answered at all: the browser then reports a failed request, and no status of the hub. */
+function isSilent(error: unknown): boolean {
+  const { code, cause, metadata } = ConnectError.from(error);
+  return cause instanceof TypeError || (code === Code.Unavailable && !metadata.get('grpc-status'));
+}
+
+export const codeOf = (error: unknown): Code => ConnectError.from(error).code;
+
+/** What happened, as a sentence. The hub's own texts say what to do. */
+export function reason(error: unknown): string {
+  if (isSilent(error)) return 'The hub is unreachable. This data may be out of date.';
+  const { rawMessage, code } = ConnectError.from(error);
+  const text = rawMessage || Code[code] || 'unknown';
+  return `${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.!?…]$/.test(text) ? '' : '.'}`;
+}

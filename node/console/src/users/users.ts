@@ -1,0 +1,58 @@
+// Users and identity providers as their definitions have them, and the client for sessions.
+import { createClient } from '@connectrpc/connect';
+
+import { Sessions } from '../gen/drover/admin/v1/users_pb';
+import { hub, transport } from '../lib/hub.svelte';
+
+export const sessions = createClient(Sessions, transport);
+
+/** The etag of a definition that does not exist yet. */
+export const ABSENT = '0';
+export const PASSWORD_MIN = 12;
+
+export const ROLES = [
+  ['viewer', 'sees devices, readings, alarms and boards'],
+  ['operator', 'also handles alarms, sends commands and changes setpoints'],
+  ['engineer', 'also changes devices, rules, boards and firmware'],
+  ['administrator', 'also manages users, routes and the cluster'],
+] as const;
+
+export interface Rights {
+  role: string;
+  scope?: string | null;
+  deviceKeys?: boolean;
+}
+
+export interface User extends Rights {
+  fullName?: string | null;
+  disabled?: boolean;
+  provider?: string | null;
+}
+
+export interface Provider {
+  label?: string;
+  issuer: string;
+  clientId: string;
+  clientSecret?: string;
+  groups: (Rights & { group: string })[];
+}
+
+export interface Stored<T> {
+  name: string;
+  etag: string;
+  document: T;
+}
+
+/** All definitions of a kind. A hub has at most 1,000 users, which is one page. */
+export async function all<T>(kind: string, signal: AbortSignal): Promise<Stored<T>[]> {
+  const { definitions } = await hub.definitions.listDefinitions({ kind, pageSize: 1_000 }, { signal });
+  return definitions.map(({ name, etag, document }) => ({ name, etag, document: JSON.parse(document) as T }));
+}
+
+export const put = (kind: string, { name, etag, document }: Stored<object>) =>
+  hub.definitions.putDefinition({ kind, name: name.trim(), ifMatch: etag, document: JSON.stringify(document) });
+
+export const seesKeys = ({ role, deviceKeys }: Rights): boolean => role === 'administrator' || Boolean(deviceKeys);
+
+/** An administrator has no scope, and an empty field stands for none. */
+export const cleaned = <T extends Rights>(rights: T): T => ({ ...rights, scope: (rights.role !== 'administrator' && rights.scope?.trim()) || undefined });

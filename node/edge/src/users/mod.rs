@@ -1,0 +1,17 @@
+//! People who sign in to the console and to the command line (decision 66).
+//!
+//! | file | does |
+//! |---|---|
+//! | [`sessions`] | opens, finds, renews and ends sessions |
+//! | [`local`] | stores users, and signs them in with their passwords |
+//! | `passwords` | hashes passwords on a bounded pool, and slows down guessing |
+//! | [`single_sign_on`] | makes a user of a person whom an identity provider vouches for |
+//! | [`oidc`] | speaks OpenID Connect with a provider |
+//! | `tally` | counts attempts |
+
+pub mod local;
+pub mod oidc;
+mod passwords;
+pub mod sessions;
+pub mod single_sign_on;
+mod tally;

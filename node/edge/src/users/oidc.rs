@@ -1,0 +1,297 @@
+//! The authorization code flow of OpenID Connect (Core 1.0, section 3.1), with PKCE (RFC 7636).
+//!
+//! The hub stores nothing between the two halves of a sign-in. The browser keeps a random seed in a cookie, and `state`, `nonce`
+//! and the code verifier are hashes of it (section 15.5.2). So any node can finish a sign-in that another one began.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use drover_base::credentials::session;
+use drover_cluster::error::with_causes;
+use drover_core::definitions::IdentityProvider;
+use futures::future::BoxFuture;
+use openidconnect::core::{
+    CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod, CoreGenderClaim, CoreProviderMetadata,
+};
+use openidconnect::{
+    AdditionalClaims, AsyncHttpClient, AuthType, AuthorizationCode, ClientId, ClientSecret,
+    CsrfToken, EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IssuerUrl,
+    Nonce, OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
+    SubjectIdentifier, TokenResponse as _, UserInfoClaims,
+};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use tokio::sync::OnceCell;
+use tokio::time::Instant;
+
+use crate::provisioning::outbound::{CA_OPTIONS, Outbound};
+
+/// How long a provider's endpoints and keys are cached. A new signing key is accepted after this time.
+const DISCOVERY_LIFE: Duration = Duration::from_mins(1);
+/// How long a failure to fetch them is cached.
+const FAILURE_LIFE: Duration = Duration::from_secs(2);
+
+type Client = CoreClient<
+    EndpointSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointMaybeSet,
+    EndpointMaybeSet,
+>;
+/// The result of a discovery with its time. Concurrent sign-ins wait for the same one.
+type Discovery = OnceCell<(Instant, Result<CoreProviderMetadata, String>)>;
+/// An issuer, and the certificates that are trusted for it.
+type Issuer = (String, Option<String>);
+
+static OUTBOUND: LazyLock<Outbound> = LazyLock::new(Outbound::default);
+static DISCOVERIES: Mutex<BTreeMap<Issuer, Arc<Discovery>>> = Mutex::new(BTreeMap::new());
+
+/// A sign-in that has begun. Only the browser that began it may know this.
+#[derive(Serialize, Deserialize)]
+pub struct Attempt {
+    /// The name of the identity provider.
+    pub provider: String,
+    /// The URL to which the provider sends the browser back.
+    callback: String,
+    seed: String,
+}
+
+impl Attempt {
+    pub fn new(provider: String, callback: String) -> Self {
+        Self { provider, callback, seed: session::generate() }
+    }
+
+    /// Whether a callback with this `state` belongs to this attempt.
+    pub fn has_state(&self, state: &str) -> bool {
+        session::digest(state) == session::digest(&self.derive("state"))
+    }
+
+    fn derive(&self, purpose: &str) -> String {
+        session::digest(&format!("{purpose} {}", self.seed))
+    }
+
+    /// The provider's page at which the person signs in.
+    pub(super) async fn url(&self, provider: &IdentityProvider) -> Result<String, String> {
+        let metadata = discover(provider).await?;
+        let mut scopes: Vec<_> = provider.request_scopes.iter().cloned().map(Scope::new).collect();
+        if scopes.is_empty() {
+            // Some providers refuse a scope that they do not know.
+            let known = metadata.scopes_supported().into_iter().flatten();
+            scopes.extend(["profile", "email"].map(|name| Scope::new(name.to_owned())));
+            scopes.extend(known.filter(|scope| scope.as_str() == "groups").cloned());
+        }
+        let (state, nonce) =
+            (CsrfToken::new(self.derive("state")), Nonce::new(self.derive("nonce")));
+        let verifier = PkceCodeVerifier::new(self.derive("verifier"));
+        let client = self.client(provider, metadata)?;
+        let request = client
+            .authorize_url(CoreAuthenticationFlow::AuthorizationCode, move || state, move || nonce)
+            .set_pkce_challenge(PkceCodeChallenge::from_code_verifier_sha256(&verifier));
+        Ok(request.add_scopes(scopes).url().0.into())
+    }
+
+    /// Redeems the code, and checks the ID token: signature, issuer, audience, expiry and nonce.
+    pub(super) async fn redeem(
+        &self,
+        provider: &IdentityProvider,
+        code: &str,
+    ) -> Result<Person, String> {
+        let client = self.client(provider, discover(provider).await?)?;
+        let http = Http { ca: provider.ca.clone() };
+        let unredeemed = "the identity provider did not redeem the code";
+        let request = client.exchange_code(AuthorizationCode::new(code.to_owned()));
+        let request = request.map_err(failure(unredeemed))?;
+        let request = request.set_pkce_verifier(PkceCodeVerifier::new(self.derive("verifier")));
+        let tokens = request.request_async(&http).await.map_err(failure(unredeemed))?;
+        let token = tokens.id_token().ok_or("the identity provider sent no ID token")?;
+        let subject: SubjectIdentifier = token
+            .claims(&client.id_token_verifier(), &Nonce::new(self.derive("nonce")))
+            .map_err(failure("the ID token is not valid"))?
+            .subject()
+            .clone();
+        let mut claims = payload(&token.to_string()).unwrap_or_default();
+        // Providers may leave these claims to the endpoint for user information (section 5.4).
+        let is_complete = find(&claims, &provider.groups_claim).is_some()
+            && claims.contains_key("preferred_username");
+        if !is_complete && client.user_info_url().is_some() {
+            let unknown = "the identity provider did not describe the user";
+            let request = client.user_info(tokens.access_token().clone(), Some(subject.clone()));
+            let request = request.map_err(failure(unknown))?;
+            let described: UserInfoClaims<OtherClaims, CoreGenderClaim> =
+                request.request_async(&http).await.map_err(failure(unknown))?;
+            if let Ok(Value::Object(described)) = serde_json::to_value(described) {
+                claims = described.into_iter().chain(claims).collect();
+            }
+        }
+        Ok(Person::new(provider, &subject, &claims))
+    }
+
+    fn client(
+        &self,
+        provider: &IdentityProvider,
+        metadata: CoreProviderMetadata,
+    ) -> Result<Client, String> {
+        let callback = RedirectUrl::new(self.callback.clone());
+        let callback = callback.map_err(failure("the address of the console is not valid"))?;
+        let methods = metadata.token_endpoint_auth_methods_supported();
+        let is_basic =
+            methods.is_none_or(|it| it.contains(&CoreClientAuthMethod::ClientSecretBasic));
+        let id = ClientId::new(provider.client_id.clone());
+        let secret = provider.client_secret.clone().map(ClientSecret::new);
+        let client = CoreClient::from_provider_metadata(metadata, id, secret);
+        let client = client.set_redirect_uri(callback);
+        Ok(if is_basic { client } else { client.set_auth_type(AuthType::RequestBody) })
+    }
+}
+
+/// A person, as a provider describes them.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Person {
+    /// The issuer and the subject. Only these identify a person (section 5.7).
+    pub(super) subject: String,
+    pub(super) name: String,
+    pub(super) full_name: String,
+    pub(super) groups: Vec<String>,
+}
+
+impl Person {
+    fn new(provider: &IdentityProvider, subject: &str, claims: &Map<String, Value>) -> Self {
+        let text = |claim| claims.get(claim).and_then(Value::as_str).filter(|it| !it.is_empty());
+        let groups = find(claims, &provider.groups_claim).map_or(&[][..], |groups| {
+            groups.as_array().map_or(std::slice::from_ref(groups), Vec::as_slice)
+        });
+        Self {
+            subject: format!("{} {subject}", provider.issuer),
+            name: text("preferred_username").or(text("email")).unwrap_or(subject).to_owned(),
+            full_name: text("name").unwrap_or_default().to_owned(),
+            groups: groups.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+        }
+    }
+}
+
+/// The claim with this name, or else at this path. The names of some claims are URLs, which have dots.
+fn find<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
+    claims.get(path).or_else(|| {
+        let (first, rest) = path.split_once('.')?;
+        find(claims.get(first)?.as_object()?, rest)
+    })
+}
+
+/// All claims of a token that was verified. The library keeps only the standard ones.
+fn payload(token: &str) -> Option<Map<String, Value>> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct OtherClaims {
+    #[serde(flatten)]
+    all: Map<String, Value>,
+}
+
+impl AdditionalClaims for OtherClaims {}
+
+async fn discover(provider: &IdentityProvider) -> Result<CoreProviderMetadata, String> {
+    let discovery = {
+        let mut all = DISCOVERIES.lock();
+        all.retain(|_, discovery| {
+            discovery.get().is_none_or(|(at, found)| {
+                at.elapsed() < if found.is_ok() { DISCOVERY_LIFE } else { FAILURE_LIFE }
+            })
+        });
+        Arc::clone(all.entry((provider.issuer.clone(), provider.ca.clone())).or_default())
+    };
+    let fetched = discovery.get_or_init(|| async {
+        let found = fetch(provider).await;
+        (Instant::now(), found)
+    });
+    fetched.await.1.clone()
+}
+
+async fn fetch(provider: &IdentityProvider) -> Result<CoreProviderMetadata, String> {
+    let unusable = "the hub cannot use the identity provider";
+    let issuer = IssuerUrl::new(provider.issuer.clone()).map_err(failure(unusable))?;
+    let http = Http { ca: provider.ca.clone() };
+    CoreProviderMetadata::discover_async(issuer, &http).await.map_err(failure(unusable))
+}
+
+fn failure<E: std::error::Error + 'static>(what: &'static str) -> impl Fn(E) -> String {
+    move |error| format!("{what}: {}", with_causes(&error))
+}
+
+/// The library's requests, with the limits of [`Outbound`]. It follows no redirect.
+struct Http {
+    ca: Option<String>,
+}
+
+impl<'c> AsyncHttpClient<'c> for Http {
+    type Error = io::Error;
+    type Future = BoxFuture<'c, Result<HttpResponse, io::Error>>;
+
+    fn call(&'c self, request: HttpRequest) -> Self::Future {
+        Box::pin(async move {
+            let (head, body) = request.into_parts();
+            let url = head.uri.to_string();
+            if !IdentityProvider::is_safe_url(&url) {
+                return Err(io::Error::other(format!("{url} has no TLS")));
+            }
+            let headers = head.headers;
+            let answer = OUTBOUND.call(head.method, &url, self.ca.as_deref(), |request| {
+                request.headers(headers).body(body)
+            });
+            let (status, body) = answer.await.map_err(|error| {
+                io::Error::other(error.to_string().replace(CA_OPTIONS, "the provider's member ca"))
+            })?;
+            let mut response = HttpResponse::new(body);
+            *response.status_mut() = status;
+            Ok(response)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_core::definitions::{Content, Kind, Spec};
+    use drover_core::json::parse_object;
+    use serde_json::json;
+
+    use super::*;
+
+    fn person(groups_claim: &str, claims: &Value) -> Person {
+        let groups = json!([{ "group": "*", "role": "viewer" }]);
+        let document = json!({ "issuer": "https://id", "clientId": "hub", "groups": groups, "groupsClaim": groups_claim });
+        let document = parse_object(document.to_string().as_bytes()).expect("it is JSON");
+        let content = Content::read(Kind::IdentityProvider, document).expect("it is valid");
+        let Spec::IdentityProvider(provider) = content.spec() else { panic!("another kind") };
+        Person::new(provider, "7", claims.as_object().expect("an object"))
+    }
+
+    #[test]
+    fn groups_and_names_are_found_where_providers_put_them() {
+        for (claim, claims) in [
+            ("groups", json!({ "groups": ["it", 5] })),
+            ("groups", json!({ "groups": "it" })),
+            ("realm_access.roles", json!({ "realm_access": { "roles": ["it"] } })),
+            ("https://plant.example/roles", json!({ "https://plant.example/roles": ["it"] })),
+        ] {
+            assert_eq!(person(claim, &claims).groups, ["it"], "{claims}");
+        }
+        let unnamed = person("groups", &json!({ "preferred_username": "" }));
+        assert_eq!((&*unnamed.name, &*unnamed.subject), ("7", "https://id 7"));
+        assert_eq!(person("groups", &json!({ "email": "ada@plant" })).name, "ada@plant");
+    }
+
+    #[test]
+    fn the_state_belongs_to_one_attempt_and_reveals_no_other_secret() {
+        let [one, other] = [(); 2].map(|()| Attempt::new(String::new(), String::new()));
+        assert!(one.has_state(&one.derive("state")));
+        for wrong in [other.derive("state"), one.derive("nonce"), one.derive("verifier")] {
+            assert!(!one.has_state(&wrong));
+        }
+    }
+}

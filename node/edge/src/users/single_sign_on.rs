@@ -1,0 +1,100 @@
+//! Signs in a person whom an identity provider vouches for. Each sign-in creates or updates the user, with the rights of their groups.
+
+use std::sync::{Arc, LazyLock};
+
+use drover_cluster::Cluster;
+use drover_cluster::admission::Subnet;
+use drover_core::audit::ActorKind;
+use drover_core::change::Condition;
+use drover_core::definitions::{ABSENT, Definition, IdentityProvider, Kind, User};
+use drover_core::documents::{members, text};
+
+use super::oidc::{Attempt, Person};
+use super::sessions::{self, Grant, Origin};
+use super::tally::{Tally, too_many};
+use crate::service::authorization::{denied, unauthenticated};
+use crate::service::problem::Problem;
+
+/// Failed callbacks from one address in a minute. Each costs the provider a request.
+const FAILURES_MAX: u32 = 60;
+
+static FAILURES: LazyLock<Tally> = LazyLock::new(Tally::default);
+
+/// The URL at the provider to which the browser goes.
+pub async fn begin(cluster: &Cluster, attempt: &Attempt) -> Result<String, Problem> {
+    let stored = cluster.definition(Kind::IdentityProvider, &attempt.provider)?;
+    attempt.url(provider(&stored)).await.map_err(unauthenticated)
+}
+
+/// Redeems the provider's code, opens a session, and returns its token. The caller has checked the `state`.
+pub async fn finish(
+    cluster: &Cluster,
+    attempt: &Attempt,
+    code: &str,
+    origin: &Origin,
+) -> Result<String, Problem> {
+    let stored = cluster.definition(Kind::IdentityProvider, &attempt.provider)?;
+    let subnet = Subnet::of(origin.address);
+    if FAILURES.count(subnet) >= FAILURES_MAX {
+        return Err(too_many());
+    }
+    let person = attempt.redeem(provider(&stored), code).await.map_err(|text| {
+        FAILURES.add(subnet);
+        unauthenticated(text)
+    })?;
+    let user = admit(cluster, &stored, person, origin).await?;
+    Grant::new(cluster, &user, Some(&stored)).open(cluster, origin).await
+}
+
+fn provider(stored: &Definition) -> &IdentityProvider {
+    stored.identity_provider().expect("it was found by its kind")
+}
+
+/// The user of a person. It keeps its first name, even if the provider's name for the person changes.
+async fn admit(
+    cluster: &Cluster,
+    stored: &Definition,
+    person: Person,
+    origin: &Origin,
+) -> Result<Arc<Definition>, Problem> {
+    let is_same = |user: &User| {
+        user.provider.as_ref() == Some(&stored.name) && user.subject == person.subject
+    };
+    let users = cluster.all_definitions(Kind::User);
+    let known = users.into_iter().find(|known| known.user().is_some_and(is_same));
+    let name = known.as_ref().map_or_else(|| User::legal_name(&person.name), |it| it.name.clone());
+    let groups: Vec<_> = person.groups.iter().map(String::as_str).collect();
+    let Some(rights) = provider(stored).rights(&groups) else {
+        // The person has lost access, also in other browsers.
+        for session in known.map(|_| sessions::list(cluster, Some(&name))).unwrap_or_default() {
+            sessions::end(cluster, &session.name).await?;
+        }
+        let sent = if groups.is_empty() { "none".to_owned() } else { groups.join(", ") };
+        return Err(denied(format!(
+            "{name} is in no group that has a role at this hub: ask an administrator. The groups are: {sent}"
+        )));
+    };
+    let mut document = rights.document();
+    document.extend(members([
+        ("fullName", text(User::legal_full_name(&person.full_name))),
+        ("provider", text(&stored.name)),
+        ("subject", text(&person.subject)),
+    ]));
+    let if_match = match known {
+        Some(known) if known.user().is_some_and(|user| user.is_disabled) => {
+            return Err(denied(format!("the user {name} is disabled: ask an administrator")));
+        }
+        // A write would end the user's other sessions.
+        Some(known) if *known.content.document() == document => return Ok(known),
+        Some(known) => Condition::Match(known.etag),
+        // Many providers let people choose their names, so a name must not lead to another person's account.
+        None if cluster.definition(Kind::User, &name).is_ok() => {
+            let text =
+                format!("another user has the name {name}: ask an administrator to delete it");
+            return Err(denied(text));
+        }
+        None => ABSENT,
+    };
+    let actor = Arc::new(origin.actor(ActorKind::User, &name));
+    Ok(cluster.acting(actor, cluster.define(Kind::User, &name, if_match, document)).await?)
+}

@@ -1,0 +1,165 @@
+//! Sends a message as plain-text mail by SMTP, with a new connection each time.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::time::Duration;
+
+use drover_cluster::consumers::SinkError;
+use drover_core::alarm::notices::{News, Notice};
+use drover_core::definitions::{Contact, Route};
+use lettre::message::Mailbox;
+use lettre::message::header::{ContentType, HeaderName, HeaderValue};
+use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
+use lettre::transport::smtp::extension::ClientId;
+use lettre::transport::smtp::{AsyncSmtpTransportBuilder, Error};
+use lettre::{AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor};
+use percent_encoding::percent_decode_str;
+use tokio::time::timeout;
+use url::Url;
+
+use super::message::{Message, cut};
+use super::password;
+
+/// Replies that can depend on the content: too large, and refused by a filter (RFC 5321, section 4.2.3).
+const REJECTIONS: [u16; 2] = [552, 554];
+const PROBLEM_BYTES_MAX: usize = 400;
+
+pub(super) struct Mail {
+    transport: AsyncSmtpTransportBuilder,
+    from: Mailbox,
+    to: Vec<Mailbox>,
+    /// For the whole exchange with the server.
+    timeout: Duration,
+}
+
+impl Mail {
+    pub(super) fn new(route: &Route, contact: &Contact, hub: &str) -> Result<Self, String> {
+        let url: Url = route.url.parse().map_err(|error| format!("url: {error}"))?;
+        let host = url.host_str().ok_or("url: name the mail server")?.trim_matches(['[', ']']);
+        let (tls, port) = match url.scheme() {
+            "smtp" => (Tls::Required(tls(host, route)?), 587),
+            "smtps" => (Tls::Wrapper(tls(host, route)?), 465),
+            _ if route.password.is_none() => (Tls::None, 25),
+            _ => return Err("url: a password needs TLS: use smtp:// or smtps://".to_owned()),
+        };
+        let mut transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host)
+            .port(url.port().unwrap_or(port))
+            .tls(tls);
+        if hub.contains('.') && hub.contains(char::is_alphabetic) {
+            transport = transport.hello_name(ClientId::Domain(hub.to_owned()));
+        }
+        let user = percent_decode_str(url.username()).decode_utf8_lossy().into_owned();
+        if user.is_empty() != route.password.is_none() {
+            return Err(
+                "url: a login needs a password and a user, as in smtp://user@host".to_owned()
+            );
+        }
+        if !user.is_empty() {
+            transport = transport.credentials(Credentials::new(user, password(route).to_owned()));
+        }
+        Ok(Self {
+            transport,
+            from: mailbox("from", &contact.from)?,
+            to: contact.to.iter().map(|to| mailbox("to", to)).collect::<Result<_, _>>()?,
+            timeout: Duration::from_secs(route.timeout_s.into()),
+        })
+    }
+
+    pub(super) async fn send(&self, notices: &[Notice], console: &str) -> Result<(), SinkError> {
+        let mail = self.compose(notices, console).map_err(SinkError::Rejected)?;
+        // One wrong address must not keep an alarm from the other recipients. A test must reveal it.
+        let is_test = notices.iter().any(|notice| notice.news == News::Test);
+        let transport = self.transport.clone().allow_partial_recipients(!is_test);
+        let transport: AsyncSmtpTransport<Tokio1Executor> = transport.build();
+        let sent = timeout(self.timeout, transport.send(mail)).await;
+        let late = |_| format!("the mail server has not answered within {:?}", self.timeout);
+        sent.map_err(late)?.map(drop).map_err(|error| failure(&error))
+    }
+
+    fn compose(&self, notices: &[Notice], console: &str) -> Result<lettre::Message, String> {
+        let Message { title, text, link, .. } = Message::of(notices, console);
+        // A repeat has the same id, so that mail clients can drop it. A reminder has a later call.
+        let mut id = DefaultHasher::new();
+        for notice @ Notice { news, alarm, .. } in notices {
+            let called = alarm.calls().last().map(|call| call.at.get());
+            (notice.id(), news, alarm.severity.name(), called).hash(&mut id);
+        }
+        // RFC 3834: no out-of-office replies.
+        let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
+        let mail = lettre::Message::builder()
+            .from(self.from.clone())
+            .subject(title)
+            .message_id(Some(format!("<{:016x}@{}>", id.finish(), self.from.email.domain())))
+            .raw_header(HeaderValue::new(automatic, "auto-generated".to_owned()))
+            .header(ContentType::TEXT_PLAIN);
+        let mail = self.to.iter().cloned().fold(mail, lettre::message::MessageBuilder::to);
+        let body = format!("{text}\n\nOpen in the console:\n{link}\n");
+        mail.body(body).map_err(|error| error.to_string())
+    }
+}
+
+fn mailbox(key: &str, text: &str) -> Result<Mailbox, String> {
+    let parsed = text.parse().ok().filter(|_| !text.contains(char::is_control));
+    parsed.ok_or_else(|| format!("{key}: {text:?} is not an address such as ann@example.com"))
+}
+
+fn tls(host: &str, route: &Route) -> Result<TlsParameters, String> {
+    let mut parameters = TlsParameters::builder(host.to_owned());
+    if let Some(ca) = &route.ca {
+        let ca = Certificate::from_pem(ca.as_bytes()).map_err(|error| format!("ca: {error}"))?;
+        parameters = parameters.add_root_certificate(ca);
+    }
+    parameters.build().map_err(|error| error.to_string())
+}
+
+fn failure(error: &Error) -> SinkError {
+    let problem = cut(&format!("the mail server: {error}"), PROBLEM_BYTES_MAX);
+    if error.status().is_some_and(|code| REJECTIONS.contains(&code.into())) {
+        return SinkError::Rejected(problem);
+    }
+    SinkError::Unavailable(if problem.contains("STARTTLS is not supported") {
+        format!("{problem}: use smtps:// if it begins with TLS, or smtp+plain:// if it has none")
+    } else if problem.contains("CaUsedAsEndEntity") {
+        // lettre takes no verifier of ours, and webpki refuses such a certificate even if it is trusted.
+        format!("{problem}: give the server a certificate that is not marked as a CA")
+    } else {
+        crate::explained(problem)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::contacts::testing::{notices, route};
+
+    fn mail(url: &str, to: &str, password: Option<&str>) -> Result<Mail, String> {
+        let contact = json!({ "type": "mail", "from": "Hub <hub@example.com>", "to": [to] });
+        let mut document = json!({ "source": "alarms", "url": url, "contact": contact });
+        if let Some(password) = password {
+            document["password"] = password.into();
+        }
+        let route = route(&document);
+        Mail::new(&route, route.contact.as_deref().expect("a contact"), "hub")
+    }
+
+    #[test]
+    fn a_value_adds_no_header_and_a_repeat_has_the_same_id() {
+        let mail = mail("smtp+plain://relay", "ann@example.com", None).expect("a contact");
+        let compose = |count| mail.compose(&notices(count), "https://hub").expect("a mail");
+        let text = String::from_utf8(compose(1).formatted()).expect("UTF-8");
+        assert!(text.contains("Content-Type: text/plain") && !text.contains("\nBcc:"), "{text}");
+        assert_eq!(compose(1).envelope().to().len(), 1);
+        let id = |count| compose(count).headers().get_raw("Message-ID").map(str::to_owned);
+        assert!(id(1) == id(1) && id(1) != id(2));
+    }
+
+    #[test]
+    fn a_wrong_address_and_a_password_without_tls_are_refused() {
+        let problem = |url, to, password| mail(url, to, password).err().expect("refused");
+        assert!(problem("smtp+plain://m", "a@b\r\nBcc: c@d", None).contains("not an address"));
+        assert!(problem("smtp+plain://ann@m", "a@b", Some("pw")).contains("needs TLS"));
+        assert!(problem("smtp+plain://ann@m", "a@b", None).contains("a login needs"));
+    }
+}

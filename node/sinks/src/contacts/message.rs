@@ -1,0 +1,259 @@
+//! The content of a message, in plain text and as the variables of templates.
+//!
+//! Devices choose their values, so every text but the rule's advice is reduced to one line here. Each format escapes the rest.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use drover_core::alarm::notices::{DETAILED_MAX, News, Notice};
+use drover_core::documents::iso_time;
+use drover_core::ids::LogTime;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Serialize;
+
+const TITLE_BYTES_MAX: usize = 200;
+const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+#[derive(Debug, Serialize)]
+pub(super) struct Message {
+    /// That of the only alarm, or one of the digest.
+    pub(super) id: String,
+    pub(super) title: String,
+    pub(super) text: String,
+    pub(super) link: String,
+    /// The status and the severity of the most urgent alarm.
+    status: &'static str,
+    severity: &'static str,
+    count: usize,
+    /// The most urgent ones, at most [`DETAILED_MAX`].
+    alarms: Vec<Shown>,
+}
+
+/// One alarm. Absent times and names are empty.
+#[derive(Debug, Serialize)]
+pub(super) struct Shown {
+    id: String,
+    title: String,
+    news: &'static str,
+    /// `raised`, `acknowledged` or `cleared`.
+    status: &'static str,
+    severity: &'static str,
+    device: String,
+    rule: String,
+    pub(super) text: String,
+    pub(super) advice: String,
+    /// All values as one text.
+    pub(super) value: String,
+    values: BTreeMap<String, String>,
+    pub(super) tags: BTreeMap<String, String>,
+    raised: String,
+    cleared: String,
+    acknowledged_by: String,
+    pub(super) link: String,
+}
+
+impl Message {
+    /// Panics without notices.
+    pub(super) fn of<'a>(notices: impl IntoIterator<Item = &'a Notice>, console: &str) -> Self {
+        let mut all: Vec<_> = notices.into_iter().collect();
+        all.sort_by_key(|it| Reverse((it.alarm.is_open(), it.is_urgent(), it.alarm.severity)));
+        let alarms: Vec<_> =
+            all.iter().take(DETAILED_MAX).map(|it| Shown::of(it, console)).collect();
+        let (first, count) = (&alarms[0], all.len());
+        let (status, severity) = (first.status, first.severity);
+        let (id, title, link) = if count == 1 {
+            (first.id.clone(), first.title.clone(), first.link.clone())
+        } else {
+            (format!("digest-{}", first.id), digest_title(&all), format!("{console}/alarms"))
+        };
+        let text = if count == 1 {
+            first.details(all[0])
+        } else if count <= DETAILED_MAX {
+            let block = |(shown, notice): (&Shown, &&Notice)| {
+                format!("{}\n{}\n{}", shown.title, shown.details(notice), shown.link)
+            };
+            alarms.iter().zip(&all).map(block).collect::<Vec<_>>().join("\n\n")
+        } else {
+            summary(&all, &alarms)
+        };
+        Self { id, title, text, link, status, severity, count, alarms }
+    }
+}
+
+impl Shown {
+    pub(super) fn of(notice: &Notice, console: &str) -> Self {
+        let Notice { device, news, alarm } = notice;
+        let details = alarm.notices.as_ref().map(|it| it.details.clone()).unwrap_or_default();
+        let lines = |pairs: Vec<(String, String)>| -> BTreeMap<_, _> {
+            pairs.iter().map(|(name, value)| (one_line(name), one_line(value))).collect()
+        };
+        let values = lines(details.values);
+        let value: Vec<_> = values.iter().map(|(name, value)| format!("{name} {value}")).collect();
+        let text = one_line(if alarm.text.is_empty() { &alarm.rule } else { &alarm.text });
+        let severity = alarm.severity.name();
+        let label = match news {
+            News::Raised => severity.to_owned(),
+            News::Unacknowledged | News::Escalated => format!("{severity}, {}", news.name()),
+            News::Acknowledged | News::Cleared | News::Test => news.name().to_owned(),
+        };
+        let (id, module) = device.names();
+        let [id, rule] = [id, &alarm.rule].map(|part| utf8_percent_encode(part, IN_PATH));
+        let module = module.map(|it| format!("?module={}", utf8_percent_encode(it, IN_PATH)));
+        Self {
+            id: notice.id(),
+            title: cut(&format!("[{label}] {device}: {text}"), TITLE_BYTES_MAX),
+            news: news.name(),
+            status: status(notice),
+            severity,
+            device: device.to_string(),
+            rule: alarm.rule.clone(),
+            text,
+            advice: alarm.advice.lines().map(one_line).collect::<Vec<_>>().join("\n"),
+            value: value.join(", "),
+            values,
+            tags: lines(details.tags),
+            raised: iso_time(alarm.raised),
+            cleared: alarm.cleared.as_ref().map(|note| iso_time(note.at)).unwrap_or_default(),
+            acknowledged_by: alarm
+                .acknowledged
+                .as_ref()
+                .map(|it| one_line(&it.by))
+                .unwrap_or_default(),
+            link: format!("{console}/alarms/{id}/{rule}{}", module.unwrap_or_default()),
+        }
+    }
+
+    fn details(&self, Notice { alarm, .. }: &Notice) -> String {
+        let cleared = alarm.cleared.as_ref().map(|note| match one_line(&note.by) {
+            by if by.is_empty() => time(note.at),
+            by => format!("{} by {by}", time(note.at)),
+        });
+        let group = alarm
+            .common()
+            .iter()
+            .flat_map(|it| &it.devices)
+            .map(|id| id.as_str())
+            .collect::<Vec<_>>();
+        let value = if alarm.is_open() { "Value" } else { "Value when raised" };
+        let rows = [
+            ("Alarm", self.text.clone()),
+            ("Device", self.device.clone()),
+            ("Includes", group.join(", ")),
+            (value, self.value.clone()),
+            ("Severity", self.severity.to_owned()),
+            ("Rule", self.rule.clone()),
+            ("Raised", time(alarm.raised)),
+            ("Acknowledged by", self.acknowledged_by.clone()),
+            ("Cleared", cleared.unwrap_or_default()),
+            ("What to do", if alarm.is_open() { self.advice.clone() } else { String::new() }),
+        ];
+        let rows = rows.iter().filter(|(_, text)| !text.is_empty());
+        rows.map(|(name, text)| format!("{name}: {text}")).collect::<Vec<_>>().join("\n")
+    }
+}
+
+fn status(notice: &Notice) -> &'static str {
+    match (notice.alarm.is_open(), notice.is_urgent()) {
+        (true, true) => "raised",
+        (true, false) => "acknowledged",
+        (false, _) => "cleared",
+    }
+}
+
+/// `all`: the most urgent first.
+fn digest_title(all: &[&Notice]) -> String {
+    let open = all.iter().filter(|it| it.alarm.is_open()).count();
+    let (cleared, severity) = (all.len() - open, all[0].alarm.severity.name());
+    let again = if all[0].news == News::Unacknowledged { ", unacknowledged" } else { "" };
+    match (open, cleared) {
+        (0, _) => format!("[cleared] {cleared} alarms"),
+        (_, 0) => format!("[{severity}{again}] {open} alarms"),
+        _ => format!("[{severity}{again}] {} alarms: {open} open, {cleared} cleared", all.len()),
+    }
+}
+
+/// The counts of each rule with its advice, and the most urgent alarms. `all`: the most urgent first.
+fn summary(all: &[&Notice], first: &[Shown]) -> String {
+    let mut rules: BTreeMap<_, (usize, usize)> = BTreeMap::new();
+    for (place, notice) in all.iter().enumerate() {
+        rules.entry((&notice.alarm.rule, status(notice))).or_insert((place, 0)).1 += 1;
+    }
+    let mut rules: Vec<_> = rules.into_values().collect();
+    rules.sort_unstable();
+    let mut text = String::new();
+    for (place, count) in rules.iter().take(DETAILED_MAX) {
+        let Shown { status, rule, severity, advice, .. } = Shown::of(all[*place], "");
+        writeln!(text, "{count} {status}: {rule} ({severity})").ok();
+        if all[*place].alarm.is_open() && !advice.is_empty() {
+            writeln!(text, "What to do: {advice}").ok();
+        }
+    }
+    if rules.len() > DETAILED_MAX {
+        text.push_str("… and other rules\n");
+    }
+    for Shown { title, value, .. } in first {
+        let separator = if value.is_empty() { "" } else { "; " };
+        write!(text, "\n{title}{separator}{value}").ok();
+    }
+    format!("{text}\n… and {} more", all.len() - first.len())
+}
+
+/// Such as `2026-12-22 02:10:00 UTC`.
+fn time(at: LogTime) -> String {
+    let exact = iso_time(at);
+    format!("{} UTC", exact.split('.').next().unwrap_or_default().replace('T', " "))
+}
+
+/// Replaces line breaks, other control characters, and the marks that reverse the direction of text.
+fn one_line(text: &str) -> String {
+    let is_layout = |it: char| matches!(it, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    text.replace(|it: char| it.is_control() || is_layout(it), " ")
+}
+
+/// Shortens a text to at most this many bytes, with an ellipsis. `bytes`: at least 3.
+pub(super) fn cut(text: &str, bytes: usize) -> String {
+    if text.len() <= bytes {
+        return text.to_owned();
+    }
+    format!("{}…", &text[..text.floor_char_boundary(bytes.saturating_sub('…'.len_utf8()))])
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_core::alarm::Severity;
+
+    use super::*;
+    use crate::contacts::testing::notices;
+
+    #[test]
+    fn a_message_says_what_is_wrong_and_a_device_cannot_add_lines() {
+        let mut notice = notices(1).remove(0);
+        notice.device = "@site=north".parse().expect("an id");
+        notice.alarm.advice = "Close the door.\nCall Ann.".to_owned();
+        let message = Message::of([&notice], "https://hub");
+        let value = "9  Bcc: thief@example.com \"}<b>&<!channel>\\";
+        assert_eq!(message.title, format!("[low] @site=north: too warm {value}"));
+        assert_eq!(message.link, "https://hub/alarms/%40site%3Dnorth/test");
+        let expected = format!(
+            "Alarm: too warm {value}\nDevice: @site=north\nValue: temperature {value}\nSeverity: low\nRule: test\n\
+             Raised: 2023-11-14 22:13:20 UTC\nWhat to do: Close the door.\nCall Ann."
+        );
+        assert_eq!(message.text, expected);
+    }
+
+    #[test]
+    fn a_digest_of_a_flood_is_short_and_begins_with_the_most_severe_alarm() {
+        let mut all = notices(5_000);
+        (all[4_000].alarm.severity, all[4_000].alarm.rule) =
+            (Severity::Critical, "fire".to_owned());
+        let Message { title, text, link, .. } = Message::of(&all, "https://hub");
+        assert_eq!((&*title, &*link), ("[critical] 5000 alarms", "https://hub/alarms"));
+        assert!(text.starts_with("1 raised: fire (critical)\nWhat to do: ü"), "{text}");
+        assert!(
+            text.contains("\n4999 raised: test (low)\n")
+                && text.contains("\n[critical] pump-4000:")
+        );
+        assert!(text.ends_with("… and 4990 more") && text.len() < 4_000, "{text}");
+    }
+}

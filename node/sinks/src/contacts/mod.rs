@@ -1,0 +1,136 @@
+//! Sends messages about alarms to contacts: by mail, to Alertmanager, or to a webhook with a template.
+
+mod alertmanager;
+mod mail;
+mod message;
+mod template;
+
+use std::sync::Arc;
+
+use drover_cluster::consumers::SinkError;
+use drover_cluster::sessions::trays::{MakeMessenger, Messenger, Undelivered};
+use drover_core::alarm::notices::Notice;
+use drover_core::definitions::{Channel, PASSWORD_IN_URL, Password, Route};
+use drover_core::ids::LogTime;
+use futures::future::BoxFuture;
+
+use self::alertmanager::Alertmanager;
+use self::mail::Mail;
+use self::template::Templated;
+
+/// A shorter part of a secret could be an ordinary word of an error.
+const SECRET_BYTES_MIN: usize = 8;
+
+/// Makes the messenger of a contact. `hub` is the host name of this hub, and `console` the URL of its console.
+pub fn messengers(hub: &str, console: String) -> MakeMessenger {
+    let hub = hub.to_owned();
+    Arc::new(move |route| {
+        let contact = route.contact.as_deref().ok_or("the route is not a contact")?;
+        let console = contact.console.clone().unwrap_or_else(|| console.clone());
+        let url = route.url.replace(PASSWORD_IN_URL, password(route));
+        let protocol = match contact.channel {
+            Channel::Mail => Mail::new(route, contact, &hub).map(Box::new).map(Protocol::Mail),
+            Channel::Alertmanager => Alertmanager::new(route, &url).map(Protocol::Alertmanager),
+            Channel::Slack
+            | Channel::Teams
+            | Channel::Ntfy
+            | Channel::PagerDuty
+            | Channel::Webhook => {
+                Templated::new(route, contact, &url).map(Box::new).map(Protocol::Templated)
+            }
+        };
+        let secrets = Secrets::of(route);
+        let protocol = protocol.map_err(|problem| secrets.conceal(problem))?;
+        Ok(Box::new(Sender { protocol, console, secrets }) as Box<dyn Messenger>)
+    })
+}
+
+enum Protocol {
+    Mail(Box<Mail>),
+    Alertmanager(Alertmanager),
+    Templated(Box<Templated>),
+}
+
+struct Sender {
+    protocol: Protocol,
+    console: String,
+    secrets: Secrets,
+}
+
+impl Messenger for Sender {
+    fn send<'a>(
+        &'a self,
+        notices: &'a [Notice],
+        now: LogTime,
+    ) -> BoxFuture<'a, Result<(), Undelivered>> {
+        Box::pin(async move {
+            let sent = match &self.protocol {
+                Protocol::Mail(mail) => mail.send(notices, &self.console).await,
+                Protocol::Alertmanager(it) => it.send(notices, &self.console, now).await,
+                Protocol::Templated(it) => it.send(notices, &self.console).await,
+            };
+            sent.map_err(|error| {
+                let is_rejected = matches!(error, SinkError::Rejected(_));
+                let (SinkError::Unavailable(problem)
+                | SinkError::Failed(problem)
+                | SinkError::Rejected(problem)) = error;
+                Undelivered { problem: self.secrets.conceal(problem), is_rejected }
+            })
+        })
+    }
+}
+
+fn password(route: &Route) -> &str {
+    route.password.as_ref().map_or("", Password::expose)
+}
+
+/// The password and the headers of a contact, and their parts. A receiver may repeat them in an error, which is shown and logged.
+struct Secrets(Vec<String>);
+
+impl Secrets {
+    fn of(route: &Route) -> Self {
+        let whole =
+            route.headers.iter().filter(|(name, _)| !name.eq_ignore_ascii_case("content-type"));
+        let whole = whole.map(|(_, value)| value.as_str()).chain([password(route)]);
+        let parts = whole.flat_map(|secret| secret.split([' ', '/', '?', '&', '=']));
+        let parts = parts.filter(|part| part.len() >= SECRET_BYTES_MIN);
+        let password = Some(password(route)).filter(|password| !password.is_empty());
+        Self(password.into_iter().chain(parts).map(str::to_owned).collect())
+    }
+
+    fn conceal(&self, problem: String) -> String {
+        self.0.iter().fold(problem, |problem, secret| problem.replace(secret, "<secret>"))
+    }
+}
+
+#[cfg(test)]
+mod testing {
+    use drover_core::alarm::notices::{News, Notice};
+    use drover_core::definitions::{Content, Kind, Route, Spec};
+    use drover_core::ids::LogTime;
+    use drover_core::json::parse_object;
+
+    /// The value of a device that attacks each format.
+    pub(super) const HOSTILE: &str = "9\r\nBcc: thief@example.com\u{2028}\"}<b>&<!channel>\\";
+
+    pub(super) fn route(document: &serde_json::Value) -> Route {
+        let document = parse_object(document.to_string().as_bytes()).expect("JSON");
+        let content = Content::read(Kind::Route, document).expect("a route");
+        let Spec::Route(route) = content.spec() else { panic!("{content:?}") };
+        route.clone()
+    }
+
+    /// Raised alarms of this many devices, with the longest texts.
+    pub(super) fn notices(count: usize) -> Vec<Notice> {
+        let notice = |number| {
+            let mut notice = Notice::example(LogTime::new(1_700_000_000_000));
+            notice.device = format!("pump-{number}").parse().expect("an id");
+            (notice.news, notice.alarm.advice) = (News::Raised, "ü".repeat(512));
+            notice.alarm.text = format!("too warm {HOSTILE}");
+            let details = &mut notice.alarm.notices.as_mut().expect("details").details;
+            details.values[0].1 = HOSTILE.to_owned();
+            notice
+        };
+        (0..count).map(notice).collect()
+    }
+}

@@ -1,0 +1,135 @@
+// A scenario in which a person puts a drawing and a map on a board. The drawing tries to run scripts and to load from other hosts.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { randomBytes } = require('node:crypto');
+const { once } = require('node:events');
+const fs = require('node:fs');
+const net = require('node:net');
+const path = require('node:path');
+const { drover, inspect, say, signedIn } = require('./person');
+
+const TILES = 'https://tiles.example/';
+const TILE = '<svg xmlns="http://www.w3.org/2000/svg" width="256" height="256"><path d="M0 0h256v256H0z" fill="#eee"/><path d="M0 90h256M70 0v256" stroke="#fff" stroke-width="5"/></svg>';
+
+/** Every way that an SVG has to run or to load something. The comment makes it larger than a drawing may be when stored. */
+const hostile = (elsewhere) => `<?xml version="1.0"?><?xml-stylesheet href="${elsewhere}/sheet"?>
+  <svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 800 400" onload="fetch('${elsewhere}/onload')">
+    <script>top.hacked = 1; fetch('${elsewhere}/script')</script><script href="${elsewhere}/file"/>
+    <style>@import url(${elsewhere}/import); rect { fill: none; stroke: #555; stroke-width: 3 }</style>
+    <rect x="80" y="80" width="240" height="240" rx="20"/><rect x="480" y="140" width="200" height="120"/><path d="M320 200h160" stroke="#555"/>
+    <image href="${elsewhere}/image" width="1" height="1"/><use href="${elsewhere}/use#a"/>
+    <foreignObject width="1" height="1"><div xmlns="http://www.w3.org/1999/xhtml">
+      <iframe src="${elsewhere}/frame"/><link rel="preconnect" href="${elsewhere}"/><meta http-equiv="refresh" content="0;url=${elsewhere}/refresh"/>
+    </div></foreignObject><!-- ${'pipe '.repeat(400_000)} -->
+  </svg>`;
+
+/** A bitmap of noise, which no format can make small. */
+function photo(side) {
+  const header = Buffer.alloc(54);
+  header.write('BM');
+  for (const [at, value] of [[2, 54 + 3 * side * side], [10, 54], [14, 40], [18, side], [22, side], [26, (24 << 16) | 1]]) header.writeUInt32LE(value, at);
+  return Buffer.concat([header, randomBytes(3 * side * side)]);
+}
+
+async function placeValues(page, svg) {
+  await page.button('Edit').click();
+  await page.getByLabel('Shown as').selectOption('drawing');
+  const choose = (name, mimeType, buffer) => page.locator('input[type=file]').setInputFiles({ name, mimeType, buffer });
+  await choose('notes.svg', 'image/svg+xml', Buffer.from('<html>no drawing</html>'));
+  await page.getByText('The browser cannot show this image').waitFor();
+  await choose('yard.png', 'image/png', photo(1_000));
+  await page.getByRole('img', { name: 'The drawing yard' }).waitFor();
+  await choose('Hall 1.svg', 'image/svg+xml', Buffer.from(svg));
+  await page.getByRole('img', { name: 'The drawing hall-1' }).waitFor();
+  say('uploaded');
+
+  const sheet = page.locator('.surface'), at = async (x, y) => sheet.boundingBox().then((box) => [box.x + box.width * x, box.y + box.height * y]);
+  await page.button('Add a value').click();
+  await page.getByLabel('Device', { exact: true }).fill('truck');
+  await page.getByLabel('Reading', { exact: true }).fill('load');
+  await page.button('load').hover();
+  await page.mouse.down();
+  await page.mouse.move(...(await at(0.25, 0.5)), { steps: 3 });
+  await page.mouse.up();
+  await page.button('Add a value').click();
+  await page.getByLabel('Reading', { exact: true }).fill('lat');
+  for (const key of ['Shift+ArrowRight', 'Shift+ArrowRight', 'ArrowUp']) await page.button('lat').press(key);
+  assert.deepEqual(await inspect(page, 'drawing-editor'), []);
+  await page.button('Add tile').click();
+  await page.button('Save').click();
+  await page.button('Edit').waitFor();
+}
+
+module.exports = {
+  async maps(browser, given) {
+    let connections = 0;
+    const elsewhere = net.createServer((socket) => (connections++, socket.destroy())).listen(0, '127.0.0.1').unref();
+    await once(elsewhere, 'listening');
+    const svg = hostile(`https://127.0.0.1:${elsewhere.address().port}`), tiles = [];
+    const page = await signedIn(browser, given, { bypassCSP: true });
+    await page.context().route(`${TILES}**`, (route) => route.fulfill({ contentType: 'image/svg+xml', body: TILE }));
+    await page.answer('^1 device is offline, 1 is connected');
+    await page.getByRole('img', { name: 'north: 300 devices, 0 offline' }).waitFor();
+    await page.getByRole('img', { name: 'Without site: 2 devices, 1 offline' }).waitFor();
+    say('counted');
+
+    const moving = { show: 'map', label: 'Moving', devices: 'NOT IS_DEFINED(tags.site)', tracks: true };
+    drover(given, 'definitions', 'put', 'board', 'site', { title: 'Site', tiles: [moving, { show: 'map', label: 'All' }] });
+    await page.at('/boards/site?span=1h');
+    await placeValues(page, svg);
+    const [dragged, pressed] = drover(given, 'definitions', 'get', 'board', 'site')[0].document.tiles[2].points;
+    assert.ok(Math.abs(dragged.x - 25) < 1 && Math.abs(dragged.y - 50) < 1, JSON.stringify(dragged));
+    assert.deepEqual(pressed, { device: 'truck', reading: 'lat', x: 50, y: 39.5 });
+    say('placed');
+
+    // This browser obeys the page's policy.
+    const strict = await signedIn(browser, given);
+    await strict.context().route('https://*.example/**', (route) => (tiles.push(route.request().url()), route.fulfill({ contentType: 'image/svg+xml', body: TILE })));
+    const policy = (await strict.at('/boards/site?span=1h')).headers()['content-security-policy'];
+    assert.match(policy, /^default-src 'self';[^*]*; img-src 'self' blob: data: https:\/\/tiles\.example$/);
+    await strict.getByRole('link', { name: /^Load\s+21\.5/ }).waitFor();
+    await strict.getByRole('application', { name: /^All: 602 devices/ }).waitFor();
+    await strict.getByText('© Example <b>maps</b>').first().waitFor();
+    const find = async (id) => (await strict.getByLabel('Find a device on Moving').fill(id), strict.keyboard.press('Enter'));
+    await find('buoy');
+    await strict.getByText('47.31000, 8.57000, not connected').waitFor();
+    await find('truck');
+    await strict.getByText('47.37000, 8.50000').waitFor();
+    const calls = await strict.evaluate(() => window.calls.map(({ name }) => name));
+    assert.ok(calls.includes('Positions/GetTrack') && calls.length < 60, String(calls));
+    say('shown');
+    await strict.getByRole('link', { name: /^Load\s+22\.5/ }).waitFor();
+    await strict.getByText('47.39000, 8.55000').waitFor();
+    await strict.at(`/boards/site?span=1h&to=${new Date(given.between).toISOString()}`);
+    await strict.getByRole('link', { name: /^Load\s+21\.5/ }).waitFor();
+    await strict.settled();
+    await find('truck');
+    await strict.getByText(/47\.35000, 8\.50000, at/).waitFor();
+    say('moved');
+    assert.deepEqual(await inspect(page, 'drawing-and-map'), []);
+    say('inspected');
+
+    // The image had its only URL while it loaded.
+    const source = await strict.locator('.paper img').getAttribute('src'), direct = await strict.context().newPage();
+    assert.match(source, /^blob:/);
+    await assert.rejects(direct.goto(source), /ERR_FILE_NOT_FOUND/);
+    const file = path.join(given.shots, 'hostile.svg');
+    fs.writeFileSync(file, svg);
+    assert.match(drover(given, 'drawings', 'put', 'hall-1', file)[0].document.base64, /^H4sI/, 'the command line compresses it, too');
+    await page.reload();
+    await page.getByRole('img', { name: 'The drawing hall-1' }).waitFor();
+    await page.settled();
+    for (const each of [page, strict]) {
+      assert.equal(await each.evaluate(() => window.hacked), undefined);
+      assert.deepEqual(each.errors.filter((error) => !error.startsWith(TILES)), []);
+    }
+    assert.ok(tiles.length && tiles.every((url) => url.startsWith(TILES)), String(tiles));
+    assert.equal(connections, 0, 'the drawing has loaded nothing');
+    // As a page of its own, the same file does connect. So the count above can fail.
+    const reached = once(elsewhere, 'connection');
+    await direct.goto(`file://${file}`, { waitUntil: 'commit' });
+    await reached;
+    say('contained');
+  },
+};

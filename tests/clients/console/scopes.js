@@ -1,0 +1,54 @@
+// People with a scope, in the fleet of `scopes/fleet.py`. Everything that they must not see has the word "south" in it.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { drover, inspect, say, signedIn } = require('./person');
+
+const SCOPE = "tags.site = 'north'";
+
+module.exports = {
+  /** An administrator limits a policy. Its holder opens each page, acknowledges, sends a command and adds a device. */
+  async scoped(browser, given) {
+    const access = await signedIn(browser, given);
+    await access.link('Access').click();
+    await access.button('Add a policy').click();
+    await access.getByLabel('Name', { exact: true }).fill('shift');
+    await access.getByLabel('Scope (optional)').fill(SCOPE);
+    for (const right of ['service-connect', 'registry-write']) await access.getByLabel(right).check();
+    await access.button('Add').click();
+    await access.getByRole('row', { name: 'shift' }).getByText(SCOPE).waitFor();
+    await access.close();
+
+    const key = drover(given, 'policies', 'list').find(({ name }) => name === 'shift').primaryKey;
+    const page = await signedIn(browser, { ...given, policy: 'shift', key }, { bypassCSP: true }), refused = [];
+    page.on('response', (response) => response.headers()['grpc-status'] === '7' && refused.push(response.url()));
+    await page.answer('^Too hot at n-pump');
+    assert.deepEqual(await inspect(page, 'scoped'), []);
+    const links = await page.locator('nav[aria-label="Pages"] a').evaluateAll((all) => all.map(({ pathname }) => pathname));
+    const shown = { '/devices': 'n-gate~lamp', '/messages': 'n-fan', '/boards/pumps': 'n-gate', '/cluster': 'requires access to the whole fleet' };
+    const more = ['/devices/n-pump', '/devices/n-pump/log', '/devices/n-gate~lamp', '/alarms/n-pump/hot', `/?to=${new Date().toISOString()}`];
+    for (const address of new Set([...links, ...Object.keys(shown), ...more])) {
+      await page.evaluate((to) => (history.pushState(null, '', to), dispatchEvent(new PopStateEvent('popstate'))), address);
+      if (shown[address]) await page.locator('main').getByText(shown[address]).first().waitFor();
+      await page.settled();
+      assert.doesNotMatch(await page.locator('body').innerText(), /south|unreachable/, address);
+      assert.deepEqual([...(await page.getByRole('alert').allInnerTexts()), ...page.errors, ...refused], [], address);
+      say(`seen ${address}`);
+    }
+
+    await page.at('/');
+    await page.button('Acknowledge').click();
+    await page.answer('^(?!Too hot)\\w');
+    await page.at('/devices/n-fan');
+    await page.button('Send command').click();
+    await page.getByLabel('Command (text or JSON)').fill('start');
+    await page.button('Send').click();
+    await page.getByText('start', { exact: true }).first().waitFor();
+    await page.at('/devices?add=1');
+    await page.getByLabel('Device ids, one per line').fill('n-added');
+    await page.button('Add 1 device').click();
+    await page.getByText('1 device added.').waitFor();
+    assert.equal(drover(given, 'commands', 'list', 'n-fan').length, 1);
+    assert.deepEqual([...page.errors, ...refused], []);
+  },
+};

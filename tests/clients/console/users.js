@@ -1,0 +1,161 @@
+// Scenarios with people who have names: local accounts, single sign-on, and the command line that a browser signs in.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { execFile } = require('node:child_process');
+const { once } = require('node:events');
+const readline = require('node:readline');
+const { promisify } = require('node:util');
+const { drover, inspect, person, say, signedIn, signInWithPassword } = require('./person');
+const { newKey, signInAtProvider, startProvider, token } = require('./provider');
+
+const PASSWORD = 'correct horse battery';
+const ALARM = '/alarms/pump-1/too-warm?span=6h';
+
+const alert = (page, text) => page.getByRole('alert').filter({ hasText: text }).waitFor();
+const row = (page, name) => page.getByRole('row', { name });
+
+async function addUser(page, button, name, fullName, role) {
+  await page.button(button).click();
+  await page.getByLabel('User name').fill(name);
+  await page.getByLabel('Full name').fill(fullName);
+  await page.getByLabel('Password').fill(PASSWORD);
+  if (role) await page.getByLabel('Role').selectOption(role);
+  await page.button('Add user').click();
+  await row(page, new RegExp(`^${name} ${fullName} ${role ?? 'administrator'}`)).waitFor();
+}
+
+/** Each forged token is refused with its reason. The browser has a session at the provider. */
+async function refusesForgedTokens(page, provider) {
+  const stranger = newKey();
+  for (const [reason, forge] of [
+    [/Invalid audiences/, (claims, key) => token({ ...claims, aud: 'another' }, key)],
+    [/No signature found/, (claims) => token(claims)],
+    [/Signature verification failed/, (claims) => token(claims, stranger)],
+    [/Expired/, (claims, key) => token({ ...claims, exp: claims.iat - 60 }, key)],
+    [/Invalid nonce/, (claims, key) => token({ ...claims, nonce: 'another' }, key)],
+    [/Invalid issuer/, (claims, key) => token({ ...claims, iss: 'https://elsewhere.example' }, key)],
+  ]) {
+    provider.forge = forge;
+    await page.button('Continue with Company').click();
+    await alert(page, reason);
+    say('seen a refusal');
+  }
+  provider.forge = undefined;
+  provider.detour = (url) => url.replace('state=', 'state=0');
+  await page.button('Continue with Company').click();
+  await alert(page, 'began in another browser');
+  provider.detour = undefined;
+}
+
+/** `drover login` prints a link, and ends when the person has confirmed its code. */
+async function signsInTheCommandLine(page, { program, login }) {
+  const running = promisify(execFile)(program, ['login', '--json', ...login]);
+  let printed = '';
+  const lines = readline.createInterface(running.child.stderr).on('line', (line) => (printed += `${line}\n`));
+  while (!printed.includes('https://')) await once(lines, 'line');
+  await page.goto(/https:\S+/.exec(printed)[0]);
+  await page.getByText(/code (\S+):/.exec(printed)[1]).waitFor();
+  const found = await inspect(page, 'account-approval');
+  await page.button('Sign in the command line').click();
+  await row(page, /^command line/).waitFor();
+  const { name, role, provider } = JSON.parse((await running).stdout);
+  assert.deepEqual([name, role, provider, found], ['grace', 'operator', 'company', []]);
+}
+
+module.exports = {
+  /** The first administrator adds an operator, who follows a link, acknowledges, changes her password and is signed out. */
+  async accounts(browser, given) {
+    const owner = await signedIn(browser, given, { bypassCSP: true });
+    await owner.link('Users').click();
+    await addUser(owner, 'Add the first administrator', 'root', 'The Administrator');
+    await addUser(owner, 'Add a user', 'ada', 'Ada Byron', 'operator');
+    await row(owner, /^root/).getByRole('button', { name: 'Disable' }).click();
+    await owner.getByText('is the last administrator').waitFor();
+    await row(owner, /^ada/).getByRole('button', { name: 'Edit' }).click();
+    const found = await inspect(owner, 'users-form');
+    say('seen the users');
+
+    const ada = await person(browser, given, { bypassCSP: true });
+    await ada.at(ALARM);
+    await signInWithPassword(ada, 'ada', 'not the password');
+    await alert(ada, 'The user name or the password is wrong.');
+    await signInWithPassword(ada, 'Ada', PASSWORD);
+    await ada.button('Acknowledge').last().click();
+    assert.equal(ada.url(), given.url + ALARM);
+    await ada.getByText('ada (Ada Byron)').first().waitFor();
+    assert.equal(await ada.link('Users').count(), 0);
+    await ada.at('/rules/too-warm');
+    assert.equal(await ada.button('Disable').getAttribute('title'), 'Requires the role engineer. Your role is operator.');
+    await ada.at('/devices/pump-1/keys');
+    await ada.getByText('Requires the right to see device keys').waitFor();
+    assert.equal(await ada.button('Send command').getAttribute('aria-disabled'), 'false');
+    say('seen the operator');
+
+    await ada.link('Ada Byron').click();
+    await row(ada, /^Chrome on Linux this browser/).waitFor();
+    found.push(...(await inspect(ada, 'account')));
+    await ada.getByLabel('Current password').fill(PASSWORD);
+    for (const field of await ada.getByLabel('new password').all()) await field.fill(`${PASSWORD} staple`);
+    await ada.button('Change it and end all sessions').click();
+    await alert(ada, 'The password was changed.');
+    await signInWithPassword(ada, 'ada', `${PASSWORD} staple`);
+    await ada.answer('^You are Ada Byron');
+
+    await owner.link('Sessions').click();
+    await row(owner, /^ada Chrome/).waitFor();
+    found.push(...(await inspect(owner, 'users-sessions')));
+    await owner.button('End session').click();
+    // She does nothing: the hub closes the stream of her page.
+    await alert(ada, 'The session has ended.');
+    assert.deepEqual([...found, ...owner.errors, ...ada.errors], []);
+  },
+
+  /** People sign in at a provider, and their groups decide what they may do. */
+  async provider(browser, given) {
+    const accounts = { grace: { name: 'Grace Hopper', groups: ['canteen', 'north-shift'] }, mallory: { preferred_username: 'ada', groups: ['it'] } };
+    const groups = [{ group: 'it', role: 'administrator' }, { group: 'north-shift', role: 'operator', scope: "deviceId = 'pump-1'" }];
+    const provider = await startProvider(given, accounts, groups);
+    const grace = await person(browser, given, { bypassCSP: true });
+    await grace.at(ALARM);
+    const found = await inspect(grace, 'sign-in-provider');
+    provider.detour = (url) => url.replace(given.url, given.otherUrl);
+    await signInAtProvider(grace, 'grace');
+    await grace.link('Grace Hopper').waitFor();
+    assert.equal(grace.url(), given.otherUrl + ALARM, 'another node has finished the sign-in');
+    const { role, scope } = await grace.evaluate(async () => (await fetch('/console/session')).json());
+    assert.deepEqual([role, scope], ['operator', "deviceId = 'pump-1'"]);
+    provider.detour = undefined;
+    await signsInTheCommandLine(grace, given);
+    say('seen the command line');
+
+    await grace.button('Sign out').click();
+    await refusesForgedTokens(grace, provider);
+    await grace.at(`/console/sso/start?provider=company&next=${encodeURIComponent('/\\elsewhere.example')}`);
+    await grace.link('Grace Hopper').waitFor();
+    assert.equal(grace.url(), `${given.url}/`);
+
+    accounts.grace.groups = ['canteen'];
+    await grace.at('/console/sso/start?provider=company');
+    await alert(grace, 'is in no group that has a role at this hub');
+    assert.deepEqual(drover(given, 'sessions', 'list', '--user', 'grace'), [], 'her other sessions have ended');
+    const mallory = await person(browser, given);
+    await mallory.at('/');
+    await signInAtProvider(mallory, 'mallory');
+    await alert(mallory, 'Another user has the name ada');
+    say('seen the strangers');
+
+    const owner = await signedIn(browser, given, { bypassCSP: true });
+    await owner.at('/users/providers');
+    await owner.button('Edit').click();
+    found.push(...(await inspect(owner, 'users-providers')));
+    await owner.getByRole('group', { name: 'Entry 2' }).getByLabel('Group').fill('canteen');
+    await owner.getByRole('group', { name: 'Entry 2' }).getByLabel('Role').selectOption('viewer');
+    await owner.button("Save and end its users' sessions").click();
+    await row(owner, /canteen: viewer/).waitFor();
+    await grace.button('Continue with Company').click();
+    await grace.link('Grace Hopper').click();
+    await grace.answer('with the role viewer');
+    assert.deepEqual([...found, ...owner.errors], []);
+  },
+};

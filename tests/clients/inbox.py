@@ -1,0 +1,75 @@
+"""Receives notifications, and prints each as a line of JSON: aiosmtpd with a login, and a webhook.
+
+Usage: inbox.py FOLDER PORT. FOLDER has server.pem and server.key. PORT takes STARTTLS, the next port TLS, and the third one HTTP.
+"""
+
+import email
+import email.policy
+import json
+import logging
+import ssl
+import sys
+import warnings
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+from aiosmtpd.controller import Controller
+from aiosmtpd.smtp import AuthResult
+
+LOGIN = (b"hub@example.com", b"PLANTED-se/cret")
+
+
+def say(kind, content):
+    sys.stdout.write(f"{kind} {json.dumps(content)}\n")
+
+
+class Mailbox:
+    async def handle_RCPT(self, server, session, envelope, address, options):
+        if not session.authenticated:
+            return "530 5.7.0 Authentication required"
+        if address.startswith("gone@"):
+            return "550 5.1.1 No such user"
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
+    async def handle_DATA(self, server, session, envelope):
+        mail = email.message_from_bytes(envelope.content, policy=email.policy.default)
+        text = mail.get_content().replace("\r\n", "\n")
+        content = {"subject": mail["subject"], "headers": mail.keys(), "type": mail.get_content_type(), "text": text}
+        say(f"mail {','.join(envelope.rcpt_tos)}", content)
+        return "250 OK"
+
+
+class Hook(BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        is_known = "revoked" not in self.path
+        if is_known:
+            say(f"hook {self.path}", body)
+        self.send_response(200 if is_known else 404)
+        self.end_headers()
+        # Like many web frameworks, it repeats an unknown path.
+        self.wfile.write(b"ok" if is_known else f"Cannot POST {self.path}".encode())
+
+    def log_message(self, *_):
+        pass
+
+
+def authenticate(server, session, envelope, mechanism, given):
+    return AuthResult(success=(given.login, given.password) == LOGIN, handled=False)
+
+
+def main(folder, port):
+    logging.disable(logging.WARNING)
+    warnings.simplefilter("ignore")
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    tls.load_cert_chain(f"{folder}/server.pem", f"{folder}/server.key")
+    common = {"hostname": "127.0.0.1", "authenticator": authenticate, "ready_timeout": 60}
+    Controller(Mailbox(), port=port, tls_context=tls, require_starttls=True, **common).start()
+    # aiosmtpd counts only STARTTLS as TLS.
+    Controller(Mailbox(), port=port + 1, ssl_context=tls, auth_require_tls=False, **common).start()
+    hooks = HTTPServer(("127.0.0.1", port + 2), Hook)
+    print("ready")
+    hooks.serve_forever()
+
+
+main(sys.argv[1], int(sys.argv[2]))

@@ -1,0 +1,157 @@
+"""The fleet of the tests of scopes, and a gRPC client that knows only the hub's descriptors. As a program, it creates the fleet.
+
+The policy `north` has the scope `tags.site = 'north'`. Everything that it must not see has the word "south" in it.
+"""
+
+import base64
+import hmac
+import json
+import os
+import pathlib
+import subprocess
+import time
+import urllib.parse
+
+import grpc
+import requests
+from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.json_format import ParseDict
+from google.protobuf.message_factory import GetMessageClass
+from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
+
+HOST = "localhost"
+HTTPS = f"https://{HOST}:{os.environ['HTTPS_PORT']}"
+VERSION = {"api-version": "2021-04-12"}
+CHECKOUT = pathlib.Path(__file__).parents[3]
+PACKAGE = "drover.admin.v1."
+PATIENCE_SECONDS = 60
+KEY = base64.b64encode(b"k" * 32).decode()
+SCOPE = "tags.site = 'north'"
+REFUSAL = f"your access is limited to the scope {SCOPE}"
+
+NORTH, SOUTH = {"site": "north", "kind": "pump"}, {"site": "south", "kind": "pump"}
+# A child without the tag has that of its gateway.
+OWN = {"n-pump": NORTH, "n-fan": NORTH, "n-gate": NORTH, "n-gate~lamp": {}}
+OTHERS = {"south-pump": SOUTH, "south-pump~lamp": {}, "n-gate~south-lamp": SOUTH, **{f"{first}-south": SOUTH for first in "abcdefuvwxyz"}}
+# The tags of a module do not count.
+MODULES = {"n-pump": {"site": "east"}, "south-pump": NORTH}
+
+
+def same(actual, expected, what=""):
+    assert actual == expected, f"{what}: {actual!r} is not {expected!r}"
+
+
+def until(what, look):
+    """Waits until `look` returns something true, and returns that."""
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while not (seen := look()):
+        assert time.monotonic() < deadline, f"waited in vain for {what}"
+        time.sleep(0.05)
+    return seen
+
+
+def drover(*words):
+    program, *connection = json.loads(os.environ["DROVER"])
+    return subprocess.run([program, *words, *connection], text=True, capture_output=True, check=False)
+
+
+def token(path="", policy=None, key=KEY):
+    resource, expiry = urllib.parse.quote(HOST + path, safe=""), int(time.time()) + 3600
+    signature = base64.b64encode(hmac.digest(base64.b64decode(key), f"{resource}\n{expiry}".encode(), "sha256"))
+    return f"SharedAccessSignature sr={resource}&sig={urllib.parse.quote(signature, safe='')}&se={expiry}" + (f"&skn={policy}" if policy else "")
+
+
+def stamp(seconds_from_now=0):
+    at = time.time() + seconds_from_now
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(at)) + f".{int(at % 1 * 1000):03}Z"
+
+
+channel = grpc.secure_channel(f"{HOST}:{os.environ['GRPC_PORT']}", grpc.ssl_channel_credentials(pathlib.Path(os.environ["CA"]).read_bytes()))
+reflection = ProtoReflectionDescriptorDatabase(channel)
+pool = DescriptorPool(reflection)
+web = requests.Session()
+
+
+class Caller:
+    def __init__(self, policy, key):
+        self.policy, self.key, self.token = policy, key, token(policy=policy, key=key)
+
+    def open(self, name, request):
+        """Begins a call of any kind, such as `Twins/GetTwin`, and returns its responses."""
+        service, method = name.split("/")
+        method = pool.FindServiceByName(PACKAGE + service).methods_by_name[method]
+        invoke = channel.stream_stream(f"/{PACKAGE}{name}", lambda it: it.SerializeToString(), GetMessageClass(method.output_type).FromString)
+        message = ParseDict(request, GetMessageClass(method.input_type)())
+        return invoke(iter([message]), metadata=[("authorization", self.token)], timeout=PATIENCE_SECONDS)
+
+    def call(self, name, **request):
+        (response,) = self.open(name, request)
+        return response
+
+    def outcome(self, name, request):
+        """The status of a call, and its responses or its error as text."""
+        try:
+            return "OK", "".join(map(str, self.open(name, request)))
+        except grpc.RpcError as error:
+            return error.code().name, error.details()
+
+    def rest(self, request, body=None, **headers):
+        method, path = request.split(" ")
+        return web.request(method, HTTPS + path, params=VERSION, json=body, headers={"Authorization": self.token, **headers}, timeout=PATIENCE_SECONDS)
+
+
+given = dict(part.split("=", 1) for part in os.environ["HUB"].split(";"))
+owner, north = Caller(given["SharedAccessKeyName"], given["SharedAccessKey"]), Caller("north", KEY)
+WITH_KEY = {"sas": {"primary_key": KEY, "secondary_key": KEY}}
+
+
+def create(caller, device, tags):
+    return caller.call("Devices/CreateDevice", id=device, tags=json.dumps(tags), authentication=WITH_KEY)
+
+
+def retag(device, **tags):
+    owner.call("Twins/PatchTwin", device_id=device, tags=json.dumps(tags))
+
+
+def send(device, **body):
+    """Sends telemetry. `device/module` names a module."""
+    path = "/devices/" + device.replace("/", "/modules/")
+    web.post(f"{HTTPS}{path}/messages/events", params=VERSION, json=body, headers={"Authorization": token(path)}, timeout=PATIENCE_SECONDS).raise_for_status()
+
+
+def define(kind, name, document):
+    owner.call("Definitions/PutDefinition", kind=kind, name=name, document=json.dumps(document))
+
+
+def state_of_others():
+    """Changes if anything was done to a device outside the scope."""
+    calls = ["Twins/GetTwin", "Commands/ListCommands", "Modules/ListModules"]
+    return [(owner.call("Devices/GetDevice", id=it).etag, [owner.call(name, device_id=it) for name in calls]) for it in OTHERS]
+
+
+def main():
+    made = drover("policies", "put", "north", "--permissions", "registry-write,service-connect", "--scope", SCOPE, "--primary-key", KEY)
+    assert SCOPE in made.stdout, made
+    define("rule", "hot", {"when": "temperature > 50", "text": "Too hot", "enabled": True, "group": {"by": "tags.kind", "atLeast": 2, "wait": "1h"}})
+    own, other = ({"device": device, "reading": "temperature"} for device in ("n-pump", "south-pump"))
+    define("board", "pumps", {"title": "Pumps", "tiles": [{**own, "lines": [other]}, other, {"show": "table", "readings": ["temperature"]}]})
+    define("board", "south", {"tiles": [other]})
+    for device, tags in {**OWN, **OTHERS}.items():
+        create(owner, device, tags)
+        send(device, temperature=20 if device in OWN else 40, latitude=1, longitude=2)
+    for device, tags in MODULES.items():
+        owner.call("Modules/CreateModule", device_id=device, module_id="ai", tags=json.dumps(tags), authentication=WITH_KEY)
+        send(f"{device}/ai", load=1)
+        owner.call("Commands/SendCommand", device_id=device, message_id="first")
+
+    def common_alarm():
+        # A new rule begins within moments.
+        for device in MODULES:
+            send(device, temperature=60)
+        return any(alarm.device_count == 2 for alarm in owner.call("Alarms/ListAlarms").alarms)
+
+    until("one alarm for both sites", common_alarm)
+
+
+if __name__ == "__main__":
+    main()

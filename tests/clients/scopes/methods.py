@@ -1,0 +1,217 @@
+"""Calls every gRPC method as a scoped caller. A method that no list here names fails the test: decide what a scope means for it."""
+
+import base64
+import json
+
+from fleet import KEY, NORTH, OTHERS, OWN, PACKAGE, REFUSAL, SCOPE, Caller, create, define, north, owner, pool, reflection, same, stamp, state_of_others
+
+HOUR = {"from": stamp(-1800), "until": stamp(1800)}
+NOW = stamp()
+PLACE = {"latitude": "latitude", "longitude": "longitude"}
+
+
+def of(**more):
+    return lambda device: {"device_id": device, **more}
+
+
+def by_id(**more):
+    return lambda device: {"id": device, **more}
+
+
+# The request for one device, in the order of the calls.
+OF_A_DEVICE = {
+    "Alarms/HandleAlarm": of(rule="hot", comment="seen"),
+    "Alarms/ListAlarms": of(),
+    "Commands/SendCommand": of(message_id="second"),
+    "Commands/SendCommands": lambda device: {"commands": [{"device_id": device}]},
+    "Commands/GetCommand": of(message_id="first"),
+    "Commands/ListCommands": of(),
+    "Commands/CancelCommand": of(message_id="first"),
+    "Commands/PurgeCommands": of(),
+    "Devices/GetDevice": by_id(),
+    "Devices/UpdateDevice": by_id(status_reason="checked"),
+    "Devices/RotateKeys": by_id(secondary=True),
+    "Devices/EndConnection": of(),
+    "Devices/ImportDevices": lambda device: {"lines": [json.dumps({"id": device, "importMode": "updateTwin", "tags": {"a": 1}})]},
+    "Messages/ReadHistory": of(**HOUR),
+    "Methods/InvokeMethod": of(method_name="reboot", payload="1"),
+    "Modules/CreateModule": of(module_id="new"),
+    "Modules/GetModule": of(module_id="ai"),
+    "Modules/ListModules": of(),
+    "Modules/UpdateModule": of(module_id="ai", authentication={"sas": {}}),
+    "Modules/RotateModuleKeys": of(module_id="ai", secondary=True),
+    "Modules/DeleteModule": of(module_id="ai"),
+    "Past/CompareDevice": of(**{"from": NOW}),
+    "Past/GetDeviceThen": of(time=NOW),
+    "Past/ListDeviceProblems": of(),
+    "Positions/GetTrack": of(coordinates=PLACE, **HOUR),
+    "Readings/GetNewestReadings": of(),
+    "Readings/ListReadings": of(name="temperature", **HOUR),
+    "Readings/SummarizeReadings": of(name="temperature", every="600s", **HOUR),
+    "Twins/GetTwin": of(),
+    "Twins/PatchTwin": of(desired='{"rate": 5}'),
+    "Twins/ReplaceTwin": of(tags=json.dumps(NORTH)),
+}
+# Requests whose answers to the owner name devices of both sites.
+OF_THE_FLEET = {
+    "Alarms/ListAlarms": [{}, {"include_held": True}, {"time": NOW}],
+    "Definitions/GetDefinition": [{"kind": "board", "name": "pumps"}],
+    "Definitions/ListDefinitions": [{"kind": "board"}],
+    "Devices/ListDevices": [{}],
+    "Messages/ReadStream": [{"shard": shard, "sources": ["telemetry", "lifecycle", "alarms", "commands"]} for shard in range(4)],
+    "Positions/ListPositions": [{}],
+    "Queries/QueryDevices": [
+        {"query": "SELECT * FROM devices WHERE true OR tags.site = 'south'"},
+        {"query": "SELECT * FROM devices WHERE tags.kind = 'pump'"},
+        {"query": "SELECT * FROM devices.modules"},
+        {"query": "SELECT * FROM devices", "time": NOW},
+    ],
+    "Readings/ListLatestReadings": [{"names": ["temperature"]}],
+}
+# `special` below calls the first ones, and moves.py the streams.
+SPECIAL = """Devices/CreateDevice Devices/BulkCreateDevices Devices/DeleteDevice Past/TraceMessage Readings/SummarizeFleetReadings
+    Alarms/WatchAlarms Devices/WatchDevices Messages/Tail Queries/WatchQuery Views/Follow""".split()
+# They concern no device.
+UNAFFECTED = {
+    "Cluster": "GetHub",
+    "Sessions": "ApproveToken ChangePassword EndSessions GetCaller ListSessions",
+    "SignIn": "CheckApproval GetSignInOptions SignInWithPassword",
+    "Types": "GetType ListTypes",
+}
+REFUSED = {
+    "Alarms": "CheckRule CompareRule TestContact TestRule",
+    "Audit": "GetVersion ListAudit ListVersions RestoreVersion",
+    "Authorities": "CreateAuthority DeleteAuthority GenerateVerificationCode GetAuthority ListAuthorities SetAuthorityStatus VerifyAuthority",
+    "Backups": "BeginRestore CopyGroup EndRestore RestoreArtifact RestorePart RestoreShard",
+    "Campaigns": "ControlCampaign DeleteCampaign GetCampaign ListCampaigns StartCampaign",
+    "Cluster": "DeletePolicy GetStatus Initialize ListPolicies PutPolicy",
+    "Commands": "CommitFeedbackCursor ListFeedbackCursors ReadFeedback SeekFeedbackCursor",
+    "Configurations": "DeleteConfiguration GetConfiguration ListConfigurations PutConfiguration",
+    "Definitions": "DeleteDefinition GetProgress ListDeadLetters PutDefinition ReplayDeadLetters",
+    "FirmwareImages": "AddFirmwareDelta BeginUpload CreateFirmware DeleteFirmware DownloadArtifact FinishUpload GetFirmware ListFirmware UploadPart",
+    "History": "EraseDevice ImportReadings",
+    "Jobs": "CancelJob GetJob ListJobs ScheduleJob",
+    "Members": """CancelMoves CreateJoinToken DrainNode FinishUpgrade HoldUpgrade Join PauseMoves RebuildReplica RemoveNode RenameCluster
+        ResumeMoves SetReplicas SplitGroup UndrainNode""",
+    "Messages": "CommitCursor DeleteCursor ListCursors SeekCursor",
+    "Mqtt": "DeleteMqttUser ExplainTopic ListDenials ListMqttSessions ListMqttUsers ListRetained PutMqttUser",
+    "Registrations": "DeleteRegistration GetRegistration ListRegistrations",
+    "Sql": "QuerySql",
+    "Types": "DeleteType PutType TryType",
+    "Views": "CountMessages",
+}
+
+
+def names(by_service):
+    return {f"{service}/{method}" for service, methods in by_service.items() for method in methods.split()}
+
+
+def all_are_known():
+    services = [pool.FindServiceByName(name) for name in reflection.get_services() if name.startswith(PACKAGE)]
+    served = {f"{service.name}/{method.name}" for service in services for method in service.methods}
+    known = {*OF_A_DEVICE, *OF_THE_FLEET, *SPECIAL, *names(UNAFFECTED), *names(REFUSED)}
+    same(sorted(served - known), [], "methods that this test does not know")
+    same(sorted(known - served), [], "methods that the hub does not serve")
+
+
+def refused_and_unaffected():
+    for name in sorted(names(REFUSED)):
+        status, text = north.outcome(name, {})
+        # No scope goes with cluster-admin, the bootstrap token or a join token.
+        assert status in ("PERMISSION_DENIED", "UNAUTHENTICATED") and any(why in text for why in (REFUSAL, "ClusterAdmin", "token")), (name, status, text)
+    for name in sorted(names(UNAFFECTED)):
+        status, text = north.outcome(name, {})
+        assert REFUSAL not in text and "south" not in text, (name, status, text)
+    for name, request in [("Views/Follow", {"cluster": True}), ("Views/Follow", {"campaigns": True}), ("Queries/QueryDevices", {"query": "SELECT * FROM devices.jobs"})]:
+        assert REFUSAL in north.outcome(name, request)[1], request
+
+
+def of_the_fleet():
+    for name, requests in OF_THE_FLEET.items():
+        # The owner asks first, and fills each cache.
+        whole = "".join(owner.outcome(name, request)[1] for request in requests)
+        outcomes = [north.outcome(name, request) for request in requests]
+        assert "south" in whole and any("n-pump" in text for _, text in outcomes), (name, whole, outcomes)
+        assert all(status == "OK" and "south" not in text for status, text in outcomes), (name, outcomes)
+    same(north.outcome("Definitions/GetDefinition", {"kind": "board", "name": "south"})[0], "NOT_FOUND")
+
+
+def pages_and_counts():
+    for name, request, ids in [
+        ("Devices/ListDevices", {}, lambda page: [it.id for it in page.devices]),
+        ("Positions/ListPositions", {}, lambda page: [it.device_id for it in page.positions]),
+        ("Queries/QueryDevices", {"query": "SELECT deviceId FROM devices"}, lambda page: [json.loads(it)["deviceId"] for it in page.rows]),
+    ]:
+        found, token = [], ""
+        while token or not found:
+            page = north.call(name, **request, page_size=1, page_token=token)
+            found, token = found + ids(page), page.next_page_token
+            assert b"south" not in base64.urlsafe_b64decode(token + "=="), (name, token)
+        same(sorted(found), sorted(OWN), name)
+    counted = north.call("Queries/QueryDevices", query="SELECT COUNT() AS n FROM devices")
+    same((list(counted.rows), counted.scanned), ([f'{{"n":{len(OWN)}}}'], len(OWN)))
+    summary = {"name": "temperature", "every": "3600s", **HOUR}
+    same([it.call("Readings/SummarizeFleetReadings", **summary).devices for it in (north, owner)], [len(OWN), len(OWN) + len(OTHERS)])
+
+
+def users():
+    """Two users with different scopes share a node, and one moment of the past."""
+    for name, scope, expected in [("ada", SCOPE, OWN), ("bob", "deviceId = 'south-pump'", ["south-pump", "south-pump~lamp"])]:
+        define("user", name, {"role": "operator", "scope": scope, "password": "correct horse battery"})
+        user = Caller(name, KEY)
+        user.token = "Session " + user.call("SignIn/SignInWithPassword", user=name, password="correct horse battery").token
+        for past in ({}, {"time": NOW}):
+            rows = user.call("Queries/QueryDevices", query="SELECT deviceId FROM devices", **past).rows
+            same(sorted(json.loads(it)["deviceId"] for it in rows), sorted(expected), name)
+        same([user.outcome(it, {})[0] for it in ("Sessions/GetCaller", "Cluster/GetStatus")], ["OK", "PERMISSION_DENIED"])
+    administrator = json.dumps({"role": "administrator", "scope": SCOPE})
+    assert "not both" in owner.outcome("Definitions/PutDefinition", {"kind": "user", "name": "eve", "document": administrator})[1]
+
+
+def common_alarm():
+    """The owner has one alarm for both sites. The scoped caller has that of its own device instead."""
+    (common,), (own,) = (it.call("Alarms/ListAlarms").alarms for it in (owner, north))
+    same((own.device_id, own.held_by, own.device_count), ("n-pump", "", 0))
+    for name, request in [("Alarms/ListAlarms", {}), ("Messages/ReadHistory", HOUR), ("Alarms/HandleAlarm", {"rule": "hot", "clear": True})]:
+        same(north.outcome(name, {"device_id": common.device_id, **request})[0], "NOT_FOUND", name)
+    same(north.outcome("Devices/CreateDevice", {"id": common.device_id, "tags": json.dumps(NORTH)})[0], "ALREADY_EXISTS")
+
+
+def looks_missing(name, request):
+    status, text = north.outcome(name, request("nowhere"))
+    assert "there is no" in text, (name, text)
+    for hidden in ("south-pump", "south-pump~lamp", "n-gate~south-lamp"):
+        same(north.outcome(name, request(hidden)), (status, text.replace("nowhere", hidden)), name)
+
+
+def of_a_device():
+    for name, request in OF_A_DEVICE.items():
+        looks_missing(name, request)
+        status, text = north.outcome(name, request("n-pump"))
+        is_offline = name == "Methods/InvokeMethod" and "not connected" in text
+        assert is_offline or status == "OK" and "error {" not in text, (name, status, text)
+
+
+def special():
+    for device, reply in [("n-pump", "OK"), ("south-pump", "NOT_FOUND")]:
+        message = owner.call("Messages/ReadHistory", device_id=device, **HOUR).messages[0]
+        same(north.outcome("Past/TraceMessage", {"shard": message.shard, "offset": message.offset})[0], reply)
+    wanted = {"n-new": NORTH, "n-gate~new": {}, "n-bare": {}, "n-gate~lent": {"site": "east"}, "south-pump~mine": NORTH}
+    results = north.call("Devices/BulkCreateDevices", devices=[{"id": it, "tags": json.dumps(tags)} for it, tags in wanted.items()]).results
+    same([it.error.reason for it in results], ["", "", "OUTSIDE_SCOPE", "OUTSIDE_SCOPE", "DEVICE_NOT_FOUND"])
+    north.call("Devices/CreateDevice", id="n-token", tags=json.dumps(NORTH), authentication={"token": {}})
+    looks_missing("Devices/DeleteDevice", by_id())
+    for device in ("n-new", "n-gate~new", "n-token"):
+        north.call("Devices/DeleteDevice", id=device)
+    # A new gateway would adopt the children of a deleted one.
+    create(owner, "former", {})
+    create(owner, "former~south", {})
+    owner.call("Devices/DeleteDevice", id="former")
+    same(north.outcome("Devices/CreateDevice", {"id": "former", "tags": json.dumps(NORTH)})[0], "ALREADY_EXISTS")
+
+
+before = state_of_others()
+for step in (all_are_known, refused_and_unaffected, of_the_fleet, pages_and_counts, users, common_alarm, of_a_device, special):
+    print("step", step.__name__)
+    step()
+same(state_of_others(), before)

@@ -1,0 +1,276 @@
+//! Tests notifications with aiosmtpd and Alertmanager, and the way from a reading to a person's name in the audit log.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::process::Stdio;
+
+use anyhow::{Context, Result};
+use drover_chaos::{http, ports};
+use drover_proto::admin::{BulkCreateDevicesRequest, CreateDeviceRequest};
+use drover_tests::certificates::Authority;
+use drover_tests::clients::Device;
+use drover_tests::nodes::{Layout, Nodes};
+use drover_tests::programs::{DEBIAN_PYTHON, Running, checkout};
+use drover_tests::{needs, until, until_ok};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
+
+use crate::alarms::silent_site;
+use crate::console::{given, person};
+use crate::rules::{run, send_until, trucks};
+
+/// The login that `inbox.py` accepts, as it stands in a URL. Each secret of these tests contains `PLANTED`.
+const LOGIN: &str = "hub%40example.com:PLANTED-se%2Fcret";
+const HOSTILE: &str = "open\r\nBcc: thief@example.com\r\n\r\n<b>\"<!channel>";
+
+/// The ports and the certificates of `tests/clients/inbox.py`, which may not run yet.
+struct Inbox {
+    folder: TempDir,
+    port: u16,
+}
+
+impl Inbox {
+    fn new() -> Result<Self> {
+        let (folder, authority) = (TempDir::new()?, Authority::new("mail")?);
+        authority.sign_server()?.write(folder.path(), "server")?;
+        fs::write(folder.path().join("ca.pem"), &authority.certificate)?;
+        Ok(Self { folder, port: ports::consecutive(3)? })
+    }
+
+    async fn start(&self) -> Result<Running> {
+        let mut python = Command::new(DEBIAN_PYTHON);
+        python.arg("-u").arg(checkout().join("tests/clients/inbox.py"));
+        let mut running =
+            Running::start(python.arg(self.folder.path()).arg(self.port.to_string()))?;
+        running.says("ready").await?;
+        Ok(running)
+    }
+
+    /// The command that creates a contact for `NAME@example.com`.
+    fn contact(&self, name: &str, scheme: &str) -> String {
+        let port = self.port + u16::from(scheme == "smtps");
+        let ca = self.folder.path().join("ca.pem");
+        format!(
+            "contacts put {name} --url {scheme}://{LOGIN}@localhost:{port} --from hub@example.com --to {name}@example.com --to-ca {}",
+            ca.display()
+        )
+    }
+
+    fn hooks(&self) -> String {
+        format!("http://127.0.0.1:{}", self.port + 2)
+    }
+}
+
+/// The subject and the text of the next mail, whose recipient must be `NAME@example.com`.
+async fn mail(inbox: &mut Running, name: &str) -> Result<(String, String)> {
+    let line = inbox.says("mail").await?;
+    let mail = line.strip_prefix(&format!("{name}@example.com ")).context(line.clone())?;
+    let mail: Value = serde_json::from_str(mail)?;
+    assert!(mail["type"] == "text/plain" && !mail["headers"].to_string().contains("Bcc"), "{mail}");
+    let [subject, text] = ["subject", "text"].map(|key| mail[key].as_str().map(str::to_owned));
+    subject.zip(text).context("a subject and a text")
+}
+
+/// Waits until `drover alarms told` shows these lines, each as a contact and its news.
+async fn until_told(nodes: &Nodes, node: usize, device: &str, expected: &[&str]) {
+    let told = async || {
+        let lines = run(nodes, node, &format!("alarms told {device}")).await.ok()?.into_iter();
+        let line = |it: Value| format!("{} {}", it["contact"], it["news"]).replace('"', "");
+        Some(lines.map(line).collect::<Vec<_>>())
+    };
+    until(&expected.join(", "), told, |told| told.as_ref().is_some_and(|it| it == expected)).await;
+}
+
+/// The error of a command that must fail. It contains no secret.
+async fn refusal(nodes: &Nodes, command: &str) -> String {
+    let error = run(nodes, 0, command).await.expect_err(command).to_string();
+    let (_, said) = error.split_once(" failed (").expect("the output follows the command");
+    assert!(!said.contains("PLANTED"), "{said}");
+    said.to_owned()
+}
+
+/// The rule `warm`, and a truck in the north whose alarm is open.
+async fn warm_truck(nodes: &Nodes) -> Result<Device> {
+    let mut truck = trucks(nodes, 1).await?;
+    run(nodes, 0, r#"twins patch truck-0 --tags {"site":"north","deviceType":"truck"}"#).await?;
+    run(nodes, 0, r#"definitions put device-type truck {"readings":{"t":{"unit":"°C"}}}"#).await?;
+    let rule = json!({ "when": "t > 8 OR door = 'broken'", "until": "t < 6", "alarm": "high", "text": "Cargo is warm", "advice": "Close the door." });
+    nodes.drover(0, &["definitions", "put", "rule", "warm", &rule.to_string()]).await?;
+    truck[0].send(&json!({ "t": 4, "door": HOSTILE }).to_string()).await?;
+    send_until(nodes, &mut truck, 9, 1).await?;
+    truck.pop().context("one truck")
+}
+
+#[tokio::test]
+async fn mail_waits_for_its_server_goes_to_the_next_contact_and_respects_a_shelf() -> Result<()> {
+    needs!("aiosmtpd");
+    let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
+    let shift = format!("{} --to gone@example.com --every 1", server.contact("shift", "smtp"));
+    run(&nodes, 0, &shift).await?;
+    run(&nodes, 0, &format!("{} --every 1", server.contact("boss", "smtps"))).await?;
+    run(&nodes, 0, "notifications put south --to boss --for tags.site='south'").await?;
+    run(&nodes, 0, "notifications put worst --to boss --severity critical").await?;
+    let night = "notifications put night --to shift --for tags.site='north'";
+    run(&nodes, 0, night).await?;
+    assert!(refusal(&nodes, "contacts test shift").await.contains("Connection refused"));
+    let mut truck = warm_truck(&nodes).await?;
+    until_told(&nodes, 0, "truck-0", &["shift pending"]).await;
+    let contacts = async || nodes.drover(0, &["contacts", "list"]).await.unwrap_or_default();
+    until("the outage is shown", contacts, |shown| shown.contains("Connection refused")).await;
+
+    let mut inbox = server.start().await?;
+    let (subject, text) = mail(&mut inbox, "shift").await?;
+    assert_eq!(subject, "[high] truck-0: Cargo is warm");
+    let value = format!("\nValue: door {}, t 9 °C\n", HOSTILE.replace(['\r', '\n'], " "));
+    let link = format!("\nhttps://localhost:{}/alarms/truck-0/warm\n", nodes.https(0).port());
+    for part in [&value, "\nWhat to do: Close the door.\n", &link] {
+        assert!(text.contains(part), "{part} in {text}");
+    }
+    until_told(&nodes, 0, "truck-0", &["shift raised"]).await;
+    run(&nodes, 0, "alarms shelve truck-0 warm --for 1h").await?;
+    run(&nodes, 0, &format!("{night} --then 3s=boss")).await?;
+    // The alarm of a group is one mail, and the shelved alarm sends none meanwhile.
+    silent_site(&nodes, 3, "1h --for deviceId!='truck-0'").await?;
+    assert_eq!(mail(&mut inbox, "shift").await?.0, "[medium] @site=north: 3 devices");
+    let (subject, text) = mail(&mut inbox, "boss").await?;
+    assert!(subject.starts_with("[medium, unacknowledged]") && text.contains("pump-0, pump-1"));
+    run(&nodes, 0, "alarms shelve truck-0 warm --for 1s").await?;
+    assert_eq!(mail(&mut inbox, "shift").await?.0, "[high] truck-0: Cargo is warm");
+    assert!(mail(&mut inbox, "boss").await?.0.starts_with("[high, unacknowledged] truck-0"));
+    run(&nodes, 0, "routes pause boss").await?;
+    truck.send(r#"{"t":5}"#).await?;
+    assert_eq!(mail(&mut inbox, "shift").await?.0, "[cleared] truck-0: Cargo is warm");
+    let told = ["shift raised", "shift raised", "boss unacknowledged", "shift cleared"];
+    until_told(&nodes, 0, "truck-0", &[&told[..], &["boss pending"]].concat()).await;
+
+    assert!(refusal(&nodes, "contacts test shift").await.contains("No such user"));
+    run(&nodes, 0, &shift.replace("se%2Fcret", "wrong")).await?;
+    assert!(refusal(&nodes, "contacts test shift").await.contains("535"));
+    run(&nodes, 0, "contacts test boss").await?;
+    assert!(mail(&mut inbox, "boss").await?.0.starts_with("[test]"));
+    assert!(!nodes.log(0).contains("PLANTED"));
+    Ok(())
+}
+
+/// An Alertmanager with no state, whose only receiver drops everything.
+fn alertmanager(folder: &TempDir, address: SocketAddr) -> Result<Child> {
+    let config = folder.path().join("alertmanager.yml");
+    fs::write(&config, "route: {receiver: none}\nreceivers: [{name: none}]\n")?;
+    let mut command = Command::new("prometheus-alertmanager");
+    command.arg("--config.file").arg(config).arg("--storage.path").arg(folder.path());
+    command.args([&format!("--web.listen-address={address}"), "--cluster.listen-address="]);
+    Ok(command.stderr(Stdio::null()).kill_on_drop(true).spawn()?)
+}
+
+async fn until_alerts(address: SocketAddr, count: usize) -> Result<Vec<Value>> {
+    let alerts = async || -> Result<Vec<Value>> {
+        Ok(serde_json::from_str(&http::get(address, "/api/v2/alerts").await?)?)
+    };
+    until("the alerts", alerts, |found| found.as_ref().is_ok_and(|it| it.len() == count)).await
+}
+
+#[tokio::test]
+async fn alertmanager_gets_an_alarm_again_after_a_restart_and_a_webhook_hides_its_secret()
+-> Result<()> {
+    needs!("aiosmtpd", "prometheus-alertmanager");
+    let (nodes, server, address) = (Nodes::start(1).await?, Inbox::new()?, ports::free()?);
+    let (mut inbox, mut manager) = (server.start().await?, alertmanager(&server.folder, address)?);
+    // An alert lives for ten times `every`, which is longer than a test waits. So only a message can resolve it.
+    let put = format!("contacts put manager --type alertmanager --url http://{address} --every 7");
+    run(&nodes, 0, &put).await?;
+    let chat = format!("contacts put chat --every 1 --url {}", server.hooks());
+    run(&nodes, 0, &format!("{chat}/revoked/PLANTED-token --type slack")).await?;
+    assert!(refusal(&nodes, "contacts test chat").await.contains("404 Not Found Cannot POST"));
+    let endless = "{%for(a)in(range(9999))%}{%for(b)in(range(9999))%}{%endfor%}{%endfor%}";
+    let refused = refusal(&nodes, &format!("{chat} --type webhook --template {endless}")).await;
+    assert!(refused.contains("too many steps"), "{refused}");
+    run(&nodes, 0, &format!("{chat}/PLANTED-token --type slack")).await?;
+    run(&nodes, 0, "notifications put all --to manager,chat --rule warm").await?;
+
+    let mut truck = warm_truck(&nodes).await?;
+    let message = inbox.says_json("hook /PLANTED-token").await?.to_string();
+    assert!(message.contains("&lt;!channel&gt;") && !message.contains("<!channel>"), "{message}");
+    let alert = until_alerts(address, 1).await?.remove(0);
+    let labels = json!({ "alertname": "warm", "device": "truck-0", "severity": "high", "source": "drover", "tag_deviceType": "truck", "tag_site": "north" });
+    assert_eq!(alert["labels"], labels);
+    assert_eq!(alert["annotations"]["description"], "Close the door.");
+    manager.kill().await?;
+    let _manager = alertmanager(&server.folder, address)?;
+    assert_eq!(until_alerts(address, 1).await?[0]["annotations"], alert["annotations"]);
+    truck.send(r#"{"t":5}"#).await?;
+    until_alerts(address, 0).await?;
+    let cleared = inbox.says_json("hook /PLANTED-token").await?;
+    assert_eq!(cleared["text"], "[cleared] truck-0: Cargo is warm");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_flood_in_all_shards_of_three_nodes_becomes_a_few_digests() -> Result<()> {
+    const FLOOD: u64 = 5_000;
+    needs!("aiosmtpd");
+    let nodes = Nodes::start_in(3, Layout { shards: 32, groups: 3 }, &[]).await?;
+    let (mut admin, server) = (nodes.admin(0)?, Inbox::new()?);
+    let mut inbox = server.start().await?;
+    for batch in 0..FLOOD / 100 {
+        let device = |number| CreateDeviceRequest {
+            id: format!("pump-{batch}-{number}"),
+            ..CreateDeviceRequest::default()
+        };
+        let devices = (0..100).map(device).collect();
+        admin.devices.bulk_create_devices(BulkCreateDevicesRequest { devices }).await?;
+    }
+    run(&nodes, 0, &server.contact("shift", "smtp")).await?;
+    run(&nodes, 0, "notifications put all --to shift").await?;
+    run(&nodes, 0, "rules put silent --when missing(t,'1s') --enable").await?;
+    let mut counts = Vec::new();
+    while counts.iter().sum::<u64>() < FLOOD {
+        let (subject, text) = mail(&mut inbox, "shift").await?;
+        assert!(text.len() < 4_000, "{text}");
+        counts.push(subject.split(' ').nth(1).and_then(|count| count.parse().ok()).unwrap_or(1));
+    }
+    assert!(counts.len() <= 5 && counts.iter().sum::<u64>() == FLOOD, "{counts:?}");
+    until_told(&nodes, 1, "pump-49-99", &["shift raised"]).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_mail_survives_the_leader_and_its_link_leads_to_a_name_in_the_audit_log() -> Result<()> {
+    needs!("aiosmtpd", "chromium");
+    // With one group, the same node has the timers and the consumers, and sends the messages.
+    let mut nodes = Nodes::start_in(3, Layout { shards: 4, groups: 1 }, &[]).await?;
+    let server = Inbox::new()?;
+    for name in ["shift", "manager"] {
+        run(&nodes, 0, &format!("{} --every 1", server.contact(name, "smtp"))).await?;
+    }
+    run(&nodes, 0, "notifications put night --to shift --then 5s=manager").await?;
+    let status =
+        until_ok("the status", async || nodes.admin(0)?.status().await.context("a status"));
+    let leader = status.await.shards.iter().find_map(|it| it.shard.and(it.leader));
+    let leader = usize::try_from(leader.context("a leader")?)? - 1;
+    let _truck = warm_truck(&nodes).await?;
+    let pending = async || run(&nodes, 0, "alarms told truck-0").await.unwrap_or_default();
+    until("a pending mail", pending, |lines| !lines.is_empty()).await;
+    nodes.kill(leader)?;
+
+    let (mut inbox, survivor) = (server.start().await?, (leader + 1) % 3);
+    let mut mails = [inbox.says("mail").await?, inbox.says("mail").await?];
+    mails.sort();
+    assert!(mails[0].starts_with("manager@") && mails[0].contains("unacknowledged"), "{mails:?}");
+    let mail: Value = serde_json::from_str(mails[1].trim_start_matches("shift@example.com"))?;
+    let link = mail["text"].as_str().and_then(|text| text.lines().next_back()).context("a link")?;
+    let mut given = given(&nodes)?;
+    given["url"] = link.strip_suffix("/alarms/truck-0/warm").context("no credential")?.into();
+    (given["link"], given["hooks"]) = (link.into(), server.hooks().into());
+    given["hub"] = nodes.cli_arguments(survivor)?.into();
+    let mut person = person("onCall", &given)?;
+    person.says("acknowledged").await?;
+    let audit = async || run(&nodes, survivor, "audit --action alarm.acknowledge").await.ok();
+    let records =
+        until("the record", audit, |it| it.as_ref().is_some_and(|it| it.len() == 1)).await;
+    let record = &records.context("one record")?[0];
+    assert!(record["actor"].as_str().is_some_and(|actor| actor.contains("ada")), "{record}");
+    assert_eq!((&record["target"], &record["protocol"]), (&json!("truck-0"), &json!("console")));
+    assert!(inbox.says("hook /services/PLANTED-token").await?.contains("[test]"));
+    person.says("done").await.map(drop)
+}
