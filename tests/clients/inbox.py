@@ -23,11 +23,16 @@ def say(kind, content):
 
 
 class Mailbox:
+    deferrals = 2
+
     async def handle_RCPT(self, server, session, envelope, address, options):
         if not session.authenticated:
             return "530 5.7.0 Authentication required"
         if address.startswith("gone@"):
             return "550 5.1.1 No such user"
+        if address.startswith("grey@") and self.deferrals:
+            self.deferrals -= 1
+            return "450 4.2.0 Greylisted"
         envelope.rcpt_tos.append(address)
         return "250 OK"
 

@@ -36,9 +36,9 @@ pub use spare::Spare;
 pub const HOST: &str = "localhost";
 /// The key of every device in a run, base64 of 32 bytes. Test devices need no secret keys.
 pub const DEVICE_KEY: &str = "ZHJvdmVyLWNoYW9zLWRldmljZS1rZXktMDEyMzQ1Njc=";
-/// Much longer than three nodes on two busy cores need to elect the leaders of all shards.
 /// The key that encrypts the stores and backups of all tests, including those in `tests/data/fixtures`.
 pub const ENCRYPTION_KEY: [u8; 32] = [7; 32];
+/// Much longer than three nodes on two busy cores need to elect the leaders of all shards.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(50);
 

@@ -7,7 +7,7 @@ use sqlparser::ast::Statement;
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Token, Tokenizer};
+use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
 use crate::error::{self, Error, Result};
 
@@ -33,10 +33,10 @@ const DEEPENING: [Keyword; 11] = [
     Keyword::COLLATE,
 ];
 
-/// The statements of a text. None if it has only blanks.
+/// The statements of a text. None if it has only blanks. A syntax error names its line and column.
 pub(crate) fn parse(text: &str) -> Result<Vec<Statement>> {
-    let mut parser =
-        Parser::new(&PostgreSqlDialect {}).with_tokens(bracket_exists(tokenize(text)?));
+    let tokens = bracket_exists(tokenize(text)?);
+    let mut parser = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens);
     let statements = parser.parse_statements()?;
     // The parser stops at a stray END.
     parser.expect_token(&Token::EOF)?;
@@ -55,11 +55,11 @@ pub(crate) fn check_length(text: &str) -> Result<()> {
 }
 
 /// Returns the tokens without white space. Refuses a text that is too large to be planned.
-fn tokenize(text: &str) -> Result<Vec<Token>> {
+fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
     check_length(text)?;
     let tokens = split(text)?;
     let (mut depth, mut operators, mut negations) = (0_usize, 0, 0);
-    for token in &tokens {
+    for TokenWithSpan { token, .. } in &tokens {
         let word = if let Token::Word(word) = token { Some(word.keyword) } else { None };
         if matches!(token, Token::LParen | Token::LBracket) || word == Some(Keyword::CASE) {
             depth += 1;
@@ -84,22 +84,21 @@ fn tokenize(text: &str) -> Result<Vec<Token>> {
 }
 
 /// An operator cannot end in `+` or `-`, unless it has a rare character (PostgreSQL: section 4.1.3). So `x>-5` has two operators.
-fn split(text: &str) -> Result<Vec<Token>> {
+fn split(text: &str) -> Result<Vec<TokenWithSpan>> {
+    let found = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
     let mut tokens = Vec::new();
-    for token in
-        Tokenizer::new(&PostgreSqlDialect {}, text).tokenize().map_err(ParserError::from)?
-    {
-        match &token {
+    for token in found.map_err(ParserError::from)? {
+        match &token.token {
             Token::Whitespace(_) => {}
             Token::CustomBinaryOperator(name)
                 if name.ends_with(['+', '-'])
                     && !name.contains(|letter| "~!@#%^&|`?".contains(letter)) =>
             {
                 let (first, signs) = name.split_at(name.trim_end_matches(['+', '-']).len());
-                tokens.extend(split(first)?);
-                tokens.extend(
-                    signs.chars().map(|sign| if sign == '+' { Token::Plus } else { Token::Minus }),
-                );
+                let signs =
+                    signs.chars().map(|sign| if sign == '+' { Token::Plus } else { Token::Minus });
+                let parts = split(first)?.into_iter().map(|part| part.token).chain(signs);
+                tokens.extend(parts.map(|part| TokenWithSpan::new(part, token.span)));
             }
             _ => tokens.push(token),
         }
@@ -108,18 +107,19 @@ fn split(text: &str) -> Result<Vec<Token>> {
 }
 
 /// Turns `NOT EXISTS (…)` into `NOT (EXISTS (…))`. The parser takes both words as one operand, so that `NOT` would bind too strongly.
-fn bracket_exists(tokens: Vec<Token>) -> Vec<Token> {
-    let (mut all, mut open) = (Vec::new(), Vec::new());
+fn bracket_exists(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    let is = |token: &TokenWithSpan, keyword| matches!(&token.token, Token::Word(word) if word.keyword == keyword);
+    let (mut all, mut open) = (Vec::<TokenWithSpan>::new(), Vec::new());
     for token in tokens {
         if token == Token::LParen {
-            let is_doubled = matches!(&all[..], [.., Token::Word(not), Token::Word(exists)]
-                if (not.keyword, exists.keyword) == (Keyword::NOT, Keyword::EXISTS));
+            let is_doubled = matches!(&all[..], [.., not, exists]
+                if is(not, Keyword::NOT) && is(exists, Keyword::EXISTS));
             if is_doubled {
-                all.insert(all.len() - 1, Token::LParen);
+                all.insert(all.len() - 1, token.clone());
             }
             open.push(is_doubled);
         } else if token == Token::RParen && open.pop() == Some(true) {
-            all.push(Token::RParen);
+            all.push(token.clone());
         }
         all.push(token);
     }
@@ -167,6 +167,13 @@ mod tests {
             let chain = format!("SELECT {}1", prefix.repeat(900));
             assert_eq!(code(&chain), Some(error::TOO_COMPLEX), "{prefix}");
         }
+    }
+
+    #[test]
+    fn a_syntax_error_names_its_place() {
+        let wrong =
+            parse("SELECT 1\nWHERE NOT EXISTS (SELECT) AND 2>-1 x").expect_err("a stray name");
+        assert!(wrong.text.ends_with("found: x at Line: 2, Column: 36"), "{wrong}");
     }
 
     #[test]

@@ -132,6 +132,7 @@ impl<'f> Courier<'f> {
                         self.accepted = Some(event.stored.offset);
                         return Ok(true);
                     }
+                    Err(SinkError::Obsolete) => {}
                     Err(SinkError::Rejected(_)) => count -= 1,
                     // The receiver may be overloaded.
                     Err(SinkError::Failed(_)) => count = 0,
@@ -182,6 +183,7 @@ impl<'f> Courier<'f> {
                     self.is_rejecting = false;
                     return Ok(());
                 }
+                Err(SinkError::Obsolete) => return Ok(()),
                 Err(SinkError::Rejected(reason)) => return Err(reason),
                 Err(SinkError::Failed(reason)) => {
                     failures += 1;

@@ -27,6 +27,7 @@ use futures::future::BoxFuture;
 
 use crate::storage::segments;
 
+pub use crate::wire::consumer::SinkError;
 pub use routed::Routed;
 
 /// Messages as an Apache Parquet file, sorted by device. Only telemetry has the properties that the route adds.
@@ -46,23 +47,6 @@ pub trait Sink: fmt::Debug + Send + Sync {
 
     /// Takes all messages, in this order, or says why it could not.
     fn take<'a>(&'a self, messages: &'a [Routed]) -> BoxFuture<'a, Result<(), SinkError>>;
-}
-
-/// Why a sink did not take a batch. It may have taken a part.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SinkError {
-    /// The same batch may succeed later.
-    Unavailable(String),
-    /// The receiver was reached and has failed, perhaps because of the content. If that repeats, it counts as a rejection.
-    Failed(String),
-    /// The receiver objects to the size of the batch, or to a message in it.
-    Rejected(String),
-}
-
-impl From<String> for SinkError {
-    fn from(problem: String) -> Self {
-        Self::Unavailable(problem)
-    }
 }
 
 /// Limits of one hand-over to a sink.

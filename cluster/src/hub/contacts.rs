@@ -4,13 +4,14 @@ use drover_core::alarm::notices::Notice;
 use drover_core::definitions::{Content, Kind, Route, Spec};
 use drover_core::document::Object;
 
+use crate::consumers::SinkError;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::sessions::trays::{Messenger, Undelivered};
+use crate::sessions::trays::Messenger;
 
 impl Cluster {
     /// Sends a test message from this node, once, even if the contact is paused. The inner error is that of the delivery.
-    pub async fn test_contact(&self, name: &str) -> Result<Result<(), Undelivered>, Error> {
+    pub async fn test_contact(&self, name: &str) -> Result<Result<(), SinkError>, Error> {
         let definition = self.definition(Kind::Route, name)?;
         let route = definition.route().filter(|route| route.contact.is_some());
         let route = route.ok_or_else(|| Error::Invalid {

@@ -11,42 +11,27 @@ use drover_core::alarm::notices::Notice;
 use drover_core::definitions::Route;
 use drover_core::ids::{LogTime, ShardId};
 use futures::future::BoxFuture;
-use minicbor::{Decode, Encode};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::wire::consumer::SinkError;
+
 /// Sends messages to one contact, in the protocol of its system.
 pub trait Messenger: Send + Sync {
-    /// Sends one message about at least one alarm. The notices of one device and rule are in the order of time.
+    /// Sends one message about at least one alarm. The notices of one device and rule are in the order of time. An error
+    /// contains no secret of the contact.
     fn send<'a>(
         &'a self,
         notices: &'a [Notice],
         now: LogTime,
-    ) -> BoxFuture<'a, Result<(), Undelivered>>;
+    ) -> BoxFuture<'a, Result<(), SinkError>>;
 }
 
 /// Makes the messenger of a route that is a contact, without connecting. The error says what is wrong with the contact.
 pub type MakeMessenger = Arc<dyn Fn(&Route) -> Result<Box<dyn Messenger>, String> + Send + Sync>;
 
-/// Why a message was not delivered.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Undelivered {
-    /// Contains no secret of the contact.
-    #[n(0)]
-    pub problem: String,
-    /// The content may be the reason.
-    #[n(1)]
-    pub is_rejected: bool,
-}
-
-impl From<String> for Undelivered {
-    fn from(problem: String) -> Self {
-        Self { problem, is_rejected: false }
-    }
-}
-
 /// On success, the number of urgent alarms in the message.
-pub(crate) type Outcome = Result<u32, Undelivered>;
+pub(crate) type Outcome = Result<u32, SinkError>;
 /// The notices of one shard.
 pub(crate) type Offer = (ShardId, Arc<[Notice]>);
 

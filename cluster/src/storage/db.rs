@@ -10,7 +10,6 @@
 
 use std::fmt;
 use std::fs;
-use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -24,7 +23,7 @@ use super::commit::{Commit, Flush};
 use super::encryption::Keyring;
 use super::encryption::cipher::{Cipher, DataKey, GROWTH_BYTES, is_secret};
 use super::failure::Failure;
-use super::fence::{FenceFile, check_format, sync_folder};
+use super::fence::{FenceFile, check_format, of_file, sync_folder};
 use super::tuning::{self, Settings};
 use super::usage::FreeSpace;
 use super::{
@@ -339,10 +338,6 @@ pub(super) fn of_rocksdb(error: &rocksdb::Error) -> Error {
         | ErrorKind::ColumnFamilyDropped
         | ErrorKind::Unknown => Error::Io { what },
     }
-}
-
-pub(super) fn of_file(path: &Path, error: &io::Error) -> Error {
-    Error::Io { what: format!("{}: {error}", path.display()) }
 }
 
 fn create_folder(folder: &Path) -> Result<(), Error> {

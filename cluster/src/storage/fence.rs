@@ -222,6 +222,10 @@ pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
+pub(super) fn of_file(path: &Path, error: &io::Error) -> Error {
+    Error::Io { what: format!("{}: {error}", path.display()) }
+}
+
 fn failed(path: &Path, error: &io::Error) -> Error {
     Error::Io { what: format!("the fence file {}: {error}", path.display()) }
 }

@@ -231,7 +231,7 @@ impl Answer<'_> {
         found.map(decode).transpose()
     }
 
-    /// Adds telemetry to the last activity, as far as the condition asks for it.
+    /// Adds telemetry to the last activity, as far as the plan needs it.
     fn add_asked_activity(&mut self, device: &mut Device) -> Result<(), Error> {
         let (asked, is_recorded) = (self.plan.activity, device.presence.active.is_some());
         if asked == ActivityUse::Ever && !is_recorded && self.has_telemetry(&device.id)? {

@@ -15,9 +15,9 @@ use std::time::Duration;
 use drover_core::ids::{GroupId, Span};
 use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
-use super::db::{Database, bounded, of_file, of_rocksdb, scan, stored};
+use super::db::{Database, bounded, of_rocksdb, scan, stored};
 use super::encryption::cipher::is_secret;
-use super::fence::{replace, sync_folder};
+use super::fence::{of_file, replace, sync_folder};
 use super::{
     Batch, Chunk, Error, Import, Order, Record, ScanLimit, Table, Write, at_length, keys, tuning,
 };

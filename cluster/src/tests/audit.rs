@@ -41,6 +41,7 @@ async fn records(cluster: &Cluster, action: &str) -> Vec<Entry> {
 async fn floods_remove_their_own_oldest_records_and_no_others() {
     let nodes = start_in_memory_with(1, |config| {
         config.retention.age_ms_max = Some(0);
+        config.limits.retention_interval = Duration::from_millis(500);
         // About ten records of a twin fit into the share of a shard.
         config.audit.bytes_max = 1_400 * 8 * u64::from(SHARDS);
     })
@@ -55,9 +56,12 @@ async fn floods_remove_their_own_oldest_records_and_no_others() {
     for reason in 0..VERSIONS_MAX + 5 {
         halt(cluster, &reason.to_string()).await;
     }
-    let versions = || audit::surplus(&*cluster.shared.storage, ShardId::FIRST).expect("readable");
+    cluster.relay_audit().await.expect("relayed");
+    let (store, limits) = (&*cluster.shared.storage, cluster.shared.config.audit);
+    let place = (shard(cluster, &pump), cluster.shard_count().expect("a cluster"));
     until("the limits to apply", async || {
-        records(cluster, "twin.").await.len() < 20 && versions().is_empty()
+        audit::plan_trim(store, place, limits, cluster.now()).is_ok_and(|it| it.numbers.is_empty())
+            && audit::surplus(store, ShardId::FIRST).is_ok_and(|it| it.is_empty())
     })
     .await;
 
@@ -69,8 +73,7 @@ async fn floods_remove_their_own_oldest_records_and_no_others() {
     let kept = cluster.versions(Kind::Halt, "all", Some(0)).await.expect("versions");
     assert_eq!(kept.len(), VERSIONS_MAX);
     assert_eq!(kept[0].former.document["reason"], text((VERSIONS_MAX + 3).to_string()));
-    let (in_order, _) = audit::in_order(&*cluster.shared.storage, twins[0].place.shard, 0, 1_000)
-        .expect("readable");
+    let (in_order, _) = audit::in_order(store, place.0, 0, 1_000).expect("readable");
     assert_eq!(in_order.iter().filter(|it| it.record.action == "twin.update").count(), 9);
 }
 

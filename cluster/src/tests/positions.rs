@@ -86,11 +86,15 @@ async fn a_device_is_offline_once_it_has_connected_or_sent_a_request() {
         cluster.query(&text, None, 100).await.expect("rows").rows
     };
     for _ in 0..2 {
-        // Only the first condition is answered without the time of each device.
+        // Only the comparison with a real time reads the time of each device.
         let offline = rows("lastActivityTime != '0001-01-01T00:00:00Z'").await;
         assert_eq!(offline.len(), 3, "{offline:?}");
         assert_eq!(offline, rows("lastActivityTime > '2020-01-01T00:00:00Z'").await);
         assert_eq!(rows("lastActivityTime = '0001-01-01T00:00:00Z'").await.len(), 36);
+        assert_eq!(offline, rows("wasActive").await);
+        let text = "SELECT wasActive, COUNT() AS n FROM devices GROUP BY wasActive";
+        let groups = cluster.query(text, None, 100).await.expect("groups").rows;
+        assert_eq!(groups, [r#"{"n":36,"wasActive":false}"#, r#"{"n":4,"wasActive":true}"#]);
         for number in [1, 30] {
             until_sealed(&nodes, shard(cluster, &devices[number])).await;
         }

@@ -37,7 +37,7 @@ pub enum Error {
     Missing(PathBuf),
     #[error("the key file {} exists already", .0.display())]
     Exists(PathBuf),
-    #[error("cannot use the key file {}: {problem}", path.display())]
+    #[error("the key file {} cannot be used: {problem}", path.display())]
     File { path: PathBuf, problem: String },
     #[error("the key file {} does not have key {needed}, only {found}", path.display())]
     Lacks { path: PathBuf, needed: String, found: String },

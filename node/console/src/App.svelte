@@ -25,6 +25,8 @@
   let palette = $state<Palette>();
   let help = $state<Keys>();
   let Shown = $state.raw<Component>();
+  /** The file of `Shown`. Without it, a refused page would run for a moment when the person leaves it. */
+  let shownFile = $state<string>();
   let problem = $state('');
   let isMenuOpen = $state(false);
   const isAdding = $derived(route.path === '/devices' && route.query.has('new'));
@@ -43,7 +45,7 @@
     problem = '';
     const asked = file;
     here.load?.().then(
-      (loaded) => { if (asked === file) Shown = loaded.default; },
+      (loaded) => { if (asked === file) [Shown, shownFile] = [loaded.default, asked]; },
       () => (problem = 'This page failed to load: the node is unreachable or was upgraded. Reload the page.'),
     );
   });
@@ -146,7 +148,7 @@
       {:else if !session.may(here.page.needs)}
         <h1>{here.page.name} requires the permission {here.page.needs}.</h1>
         <p class="empty">You are signed in as {session.name}, which lacks this permission. Add it with <code>drover policies put {session.name} --permissions …</code>.</p>
-      {:else if Shown}
+      {:else if Shown && shownFile === file}
         <Shown />
       {/if}
     </main>

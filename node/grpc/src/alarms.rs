@@ -100,7 +100,7 @@ impl Alarms for Service {
     ) -> Reply<TestContactResponse> {
         let sent = self.cluster.test_contact(&request.get_ref().name).await.map_err(status::of)?;
         sent.map_err(|error| {
-            Status::failed_precondition(format!("the test was not delivered: {}", error.problem))
+            Status::failed_precondition(format!("the test was not delivered: {error}"))
         })?;
         Ok(Response::new(TestContactResponse {}))
     }

@@ -46,6 +46,7 @@ impl Definitions for Service {
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let document = documents::object("document", &document).map_err(status::of)?;
         let mut document = document.unwrap_or_default();
+        let given = secrets::values(kind, &document);
         let if_match = self.unmask(kind, &name, if_match, &mut document)?;
         if kind == Kind::Campaign {
             // Only the hub writes a campaign's state, so a put can only start one.
@@ -69,7 +70,9 @@ impl Definitions for Service {
         let defined =
             define(&self.cluster, &self.host_names, kind, &name, if_match, document).await;
         let defined = defined.map_err(status::of)?;
-        self.record_secrets(&caller, kind, &name, defined.content.document());
+        if secrets::values(kind, defined.content.document()) != given {
+            self.record_secrets(&caller, kind, &name, defined.content.document());
+        }
         Ok(Response::new(definition(&defined)))
     }
 
@@ -133,6 +136,10 @@ impl Definitions for Service {
     ) -> Reply<GetProgressResponse> {
         let caller = caller(&request).clone();
         let GetProgressRequest { kind, name } = request.into_inner();
+        if [Kind::User, Kind::IdentityProvider, Kind::Session].contains(&self::kind(&kind)?) {
+            // The answer would reveal which names exist.
+            caller.require(&[Permission::ClusterAdmin])?;
+        }
         let found = self.cluster.definition(self::kind(&kind)?, &name).map_err(status::of)?;
         let shards = self.cluster.progress(&found).await.map_err(status::of)?.into_iter();
         let now = self.cluster.now();

@@ -9,7 +9,6 @@ use drover_core::definitions::Definition;
 use drover_core::ids::LogTime;
 use drover_core::refusal::Class;
 use drover_edge::peer::Peer;
-use drover_edge::service::audit;
 use drover_edge::service::authorization::Caller;
 use drover_edge::service::problem::Problem;
 use drover_edge::users::local;
@@ -87,10 +86,13 @@ impl Sessions for Service {
             let text = "there is no such session: drover sessions list shows them";
             return Err(Problem::new(Class::NotFound, "SESSION_NOT_FOUND", text).into());
         }
-        let Origin { address, protocol, .. } = origin(&request);
-        let (cluster, actor) = (self.cluster.unscoped(), audit::actor(caller, address, protocol));
+        let cluster = self.cluster.unscoped();
         for stored in &found {
-            sessions::end_as(&cluster, &stored.name, actor.clone()).await.map_err(status::of)?;
+            let ended = match caller.user().filter(|user| user.id() == sessions::id(&stored.name)) {
+                Some(user) => user.sign_out(&cluster, &origin(&request)).await,
+                None => sessions::end(&cluster, &stored.name).await,
+            };
+            ended.map_err(status::of)?;
         }
         Ok(Response::new(EndSessionsResponse { ended: found.len() as u32 }))
     }

@@ -9,7 +9,7 @@ use clap::{ArgMatches, Args as _, Command, CommandFactory, FromArgMatches as _, 
 use super::Arguments;
 
 /// The headings of `drover --help`. A test fails if a command is missing here.
-const GROUPS: [(&str, &[&str]); 9] = [
+const GROUPS: [(&str, &[&str]); 10] = [
     ("Run a hub", &["dev", "node", "config", "console"]),
     ("Manage devices", &["devices", "modules", "twins", "query", "authorities", "import"]),
     ("Connect any device", &["types", "codecs", "mqtt"]),
@@ -20,6 +20,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ),
     ("Monitor devices", &["rules", "alarms", "contacts", "notifications"]),
     ("Provision devices", &["enrollments", "registrations", "issuers", "linked-hubs"]),
+    ("Sign in, and manage users", &["login", "logout", "whoami", "users", "sessions"]),
     ("Keep the configuration in files", &["export", "diff", "apply"]),
     ("Administer", &["cluster", "policies", "definitions", "versions", "audit", "completion"]),
 ];

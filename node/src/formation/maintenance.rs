@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use drover_base::config::Config;
 use drover_base::tls::signer;
@@ -92,7 +92,13 @@ impl Maintenance {
             credentials::publish_ca(config, &signer)?;
             progress.renewed = Some(Instant::now());
         }
-        credentials::save_connection(config, &cluster.trust())?;
+        let trust = cluster.trust();
+        let rotated = config.storage.key_file.metadata().and_then(|file| file.modified()).ok();
+        let is_saved = |(saved, at): &(_, _)| Arc::ptr_eq(saved, &trust) && *at == rotated;
+        if !progress.saved.as_ref().is_some_and(is_saved) {
+            credentials::save_connection(config, &trust)?;
+            progress.saved = Some((trust, rotated));
+        }
         if self.ready().is_err() && (!self.is_new || self.is_replicated(&meta)) {
             self.is_ready.store(true, Ordering::Relaxed);
         }
@@ -113,4 +119,6 @@ impl Maintenance {
 struct Progress {
     /// When the certificate was last found valid.
     renewed: Option<Instant>,
+    /// The policies from which the connection string was written, and when the key file had last changed.
+    saved: Option<(Arc<drover_core::definitions::Trust>, Option<SystemTime>)>,
 }

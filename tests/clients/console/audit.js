@@ -24,8 +24,8 @@ module.exports = {
     await page.getByRole('row').filter({ hasText: 'session.sign-in' }).filter({ hasText: 'console' }).waitFor();
     await look('audit');
     await page.getByLabel('Category').selectOption('administration');
-    await page.getByLabel('Action').fill('route.del');
-    await page.getByLabel('Action').press('Enter');
+    await page.getByRole('searchbox', { name: 'Action' }).fill('route.del');
+    await page.getByRole('searchbox', { name: 'Action' }).press('Enter');
     await page.answer('^1 record matches. The newest is route.delete by iothubowner');
     assert.match(page.url(), /category=administration&action=route\.del/);
 

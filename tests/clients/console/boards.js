@@ -28,7 +28,7 @@ async function controls(page) {
   const [motor, rate] = ['Motor', 'Rate'].map((label) => tileOf(page, label));
   await has(motor, /Off\s*Not set/);
   await motor.getByRole('switch', { checked: false }).click();
-  await has(motor, /Pending\s+Set to On.*The device reports Off/);
+  await has(motor, /Off\s*Pending\s+Set to On/);
   say('switched');
   await has(motor, /On\s*Confirmed/);
   // The first value is above the maximum, so the device must get the second one first.
@@ -36,7 +36,7 @@ async function controls(page) {
     await rate.getByRole('spinbutton').fill(value);
     await rate.getByRole('button', { name: 'Set' }).click();
   }
-  await has(rate, /Pending\s+Set to 7.5 Hz.*The device reports 1 Hz/);
+  await has(rate, /1 Hz.*Pending\s+Set to 7.5 Hz/s);
   say('set');
   await has(rate, /Refused\s+7.5 Hz: too fast/);
   say('refused');
@@ -50,9 +50,9 @@ async function values(page) {
   await has(lines, /Flow, First\s*12\s*l\/s.*Flow, <i>Second<\/i>\s*20.*Flow, Third\s*no data.*2\.5\s*bar/s);
   assert.equal(await lines.getByRole('img').count(), 2, 'one plot for each unit');
   await band.getByRole('img', { name: /between 10 and 20/ }).waitFor();
-  await has(band, 'Mean and range of 2 devices');
+  await has(band, /\b2 devices/);
   await has(table.getByRole('row', { name: /First/ }), /12\s*2\.5.*offline/s);
-  await has(table.getByRole('row', { name: /Second/ }), /1\.00e\+308\s*<img src=x/);
+  await has(table.getByRole('row', { name: /Second/ }), /1e\+308\s*<img src=x/);
   assert.equal(await table.getByRole('row', { name: /Third/ }).getByText('no value').count(), 4);
   await has(own, '1 open, 1 unacknowledged');
   await has(pumps, /2 open, 2 unacknowledged.*<b>Too much<\/b>/s);
@@ -88,6 +88,7 @@ async function edits(page, given) {
   await add('alarms', { Devices: '*' });
   await add('switch', { 'Desired property': 'mode', 'Value for on': 'run', 'Value for off': '0' });
   await add('setpoint', { 'Desired property': 'rate', Maximum: '50' });
+  say('added');
   const tools = (number) => page.getByRole('group', { name: `Tile ${number}` });
   await tools(6).getByLabel('Width').selectOption('4');
   await tools(6).getByLabel('Height').selectOption('2');
@@ -140,6 +141,7 @@ module.exports = {
     await has(tileOf(page, 'Rate'), '{"toString":1e+308}');
     assert.equal(new URL(page.url()).searchParams.get('device'), 'pump-2');
     assert.deepEqual(await inspect(page, 'board-tiles', { width: 390, height: 2_200 }), []);
+    say('accessible');
     await page.link('Show on a wall').click();
     await page.setViewportSize({ width: 1920, height: 1080 });
     await page.picture('board-wall');

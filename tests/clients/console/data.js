@@ -64,7 +64,12 @@ async function routes(page, given) {
 }
 
 async function sql(page) {
-  const run = async (statement) => (await page.getByLabel('Statement').fill(statement), page.keyboard.press('Control+Enter'));
+  const run = async (statement) => {
+    // Chromium would give text that replaces a selection the colour of that selection.
+    for (const key of ['Control+A', 'Backspace']) await page.getByLabel('Statement').press(key);
+    await page.keyboard.insertText(statement);
+    await page.keyboard.press('Control+Enter');
+  };
   await page.link('SQL').click();
   await page.locator('summary', { hasText: /^readings$/ }).click();
   await page.getByRole('listitem').filter({ hasText: /^value\s*float8$/ }).first().waitFor();

@@ -10,7 +10,9 @@ async function acknowledge(browser, given) {
   const page = await person(browser, given, { bypassCSP: true, viewport: { width: 390, height: 844 } });
   await page.goto(given.link);
   await page.answer('Sign in');
+  say('opened');
   await signInAtProvider(page, 'ada');
+  say('signed in');
   const alarm = page.getByRole('complementary', { name: 'Selected alarm' });
   const told = alarm.getByRole('list', { name: 'Who was told' });
   await told.getByText('shift raised').waitFor();
@@ -44,6 +46,7 @@ async function administer(browser, given) {
   assert.equal(await page.getByLabel('Webhook URL').inputValue(), `${given.hooks}/{password}`);
   await page.getByText('More settings').click();
   const found = await inspect(page, 'contact');
+  say('inspected');
   await page.button('Save').click();
   await page.getByRole('form').waitFor({ state: 'detached' });
   assert.equal(drover(given, 'routes', 'get', 'chat')[0].route.password, 'services/PLANTED-token');
@@ -54,6 +57,7 @@ async function administer(browser, given) {
   found.push(...(await inspect(page, 'notification')));
   await page.button('Save').click();
   await page.getByText('then after 15m chat').waitFor();
+  say('edited');
 
   await page.link('chat').click();
   await page.button('Delete').click();

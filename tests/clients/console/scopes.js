@@ -18,12 +18,14 @@ module.exports = {
     await access.button('Add').click();
     await access.getByRole('row', { name: 'shift' }).getByText(SCOPE).waitFor();
     await access.close();
+    say('seen access');
 
     const key = drover(given, 'policies', 'list').find(({ name }) => name === 'shift').primaryKey;
     const page = await signedIn(browser, { ...given, policy: 'shift', key }, { bypassCSP: true }), refused = [];
     page.on('response', (response) => response.headers()['grpc-status'] === '7' && refused.push(response.url()));
     await page.answer('^Too hot at n-pump');
     assert.deepEqual(await inspect(page, 'scoped'), []);
+    say('seen overview');
     const links = await page.locator('nav[aria-label="Pages"] a').evaluateAll((all) => all.map(({ pathname }) => pathname));
     const shown = { '/devices': 'n-gate~lamp', '/messages': 'n-fan', '/boards/pumps': 'n-gate', '/cluster': 'requires access to the whole fleet' };
     const more = ['/devices/n-pump', '/devices/n-pump/log', '/devices/n-gate~lamp', '/alarms/n-pump/hot', `/?to=${new Date().toISOString()}`];
@@ -35,6 +37,8 @@ module.exports = {
       assert.deepEqual([...(await page.getByRole('alert').allInnerTexts()), ...page.errors, ...refused], [], address);
       say(`seen ${address}`);
     }
+
+    say('seen all');
 
     await page.at('/');
     await page.button('Acknowledge').click();

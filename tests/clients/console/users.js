@@ -15,6 +15,8 @@ const ALARM = '/alarms/pump-1/too-warm?span=6h';
 const alert = (page, text) => page.getByRole('alert').filter({ hasText: text }).waitFor();
 const row = (page, name) => page.getByRole('row', { name });
 
+const look = (page, name) => (say(`seen ${name}`), inspect(page, name).finally(() => say(`seen ${name}`)));
+
 async function addUser(page, button, name, fullName, role) {
   await page.button(button).click();
   await page.getByLabel('User name').fill(name);
@@ -56,7 +58,7 @@ async function signsInTheCommandLine(page, { program, login }) {
   while (!printed.includes('https://')) await once(lines, 'line');
   await page.goto(/https:\S+/.exec(printed)[0]);
   await page.getByText(/code (\S+):/.exec(printed)[1]).waitFor();
-  const found = await inspect(page, 'account-approval');
+  const found = await look(page, 'account-approval');
   await page.button('Sign in the command line').click();
   await row(page, /^command line/).waitFor();
   const { name, role, provider } = JSON.parse((await running).stdout);
@@ -73,8 +75,7 @@ module.exports = {
     await row(owner, /^root/).getByRole('button', { name: 'Disable' }).click();
     await owner.getByText('is the last administrator').waitFor();
     await row(owner, /^ada/).getByRole('button', { name: 'Edit' }).click();
-    const found = await inspect(owner, 'users-form');
-    say('seen the users');
+    const found = await look(owner, 'users-form');
 
     const ada = await person(browser, given, { bypassCSP: true });
     await ada.at(ALARM);
@@ -85,16 +86,16 @@ module.exports = {
     assert.equal(ada.url(), given.url + ALARM);
     await ada.getByText('ada (Ada Byron)').first().waitFor();
     assert.equal(await ada.link('Users').count(), 0);
+    say('seen the alarm');
     await ada.at('/rules/too-warm');
     assert.equal(await ada.button('Disable').getAttribute('title'), 'Requires the role engineer. Your role is operator.');
     await ada.at('/devices/pump-1/keys');
     await ada.getByText('Requires the right to see device keys').waitFor();
     assert.equal(await ada.button('Send command').getAttribute('aria-disabled'), 'false');
-    say('seen the operator');
 
     await ada.link('Ada Byron').click();
     await row(ada, /^Chrome on Linux this browser/).waitFor();
-    found.push(...(await inspect(ada, 'account')));
+    found.push(...(await look(ada, 'account')));
     await ada.getByLabel('Current password').fill(PASSWORD);
     for (const field of await ada.getByLabel('new password').all()) await field.fill(`${PASSWORD} staple`);
     await ada.button('Change it and end all sessions').click();
@@ -104,11 +105,12 @@ module.exports = {
 
     await owner.link('Sessions').click();
     await row(owner, /^ada Chrome/).waitFor();
-    found.push(...(await inspect(owner, 'users-sessions')));
+    found.push(...(await look(owner, 'users-sessions')));
     await owner.button('End session').click();
     // She does nothing: the hub closes the stream of her page.
     await alert(ada, 'The session has ended.');
     assert.deepEqual([...found, ...owner.errors, ...ada.errors], []);
+    say('seen all');
   },
 
   /** People sign in at a provider, and their groups decide what they may do. */
@@ -118,7 +120,7 @@ module.exports = {
     const provider = await startProvider(given, accounts, groups);
     const grace = await person(browser, given, { bypassCSP: true });
     await grace.at(ALARM);
-    const found = await inspect(grace, 'sign-in-provider');
+    const found = await look(grace, 'sign-in-provider');
     provider.detour = (url) => url.replace(given.url, given.otherUrl);
     await signInAtProvider(grace, 'grace');
     await grace.link('Grace Hopper').waitFor();
@@ -127,7 +129,6 @@ module.exports = {
     assert.deepEqual([role, scope], ['operator', "deviceId = 'pump-1'"]);
     provider.detour = undefined;
     await signsInTheCommandLine(grace, given);
-    say('seen the command line');
 
     await grace.button('Sign out').click();
     await refusesForgedTokens(grace, provider);
@@ -136,19 +137,20 @@ module.exports = {
     assert.equal(grace.url(), `${given.url}/`);
 
     accounts.grace.groups = ['canteen'];
+    await grace.goto('about:blank');
     await grace.at('/console/sso/start?provider=company');
     await alert(grace, 'is in no group that has a role at this hub');
     assert.deepEqual(drover(given, 'sessions', 'list', '--user', 'grace'), [], 'her other sessions have ended');
+    say('seen a stranger');
     const mallory = await person(browser, given);
     await mallory.at('/');
     await signInAtProvider(mallory, 'mallory');
     await alert(mallory, 'Another user has the name ada');
-    say('seen the strangers');
 
     const owner = await signedIn(browser, given, { bypassCSP: true });
     await owner.at('/users/providers');
     await owner.button('Edit').click();
-    found.push(...(await inspect(owner, 'users-providers')));
+    found.push(...(await look(owner, 'users-providers')));
     await owner.getByRole('group', { name: 'Entry 2' }).getByLabel('Group').fill('canteen');
     await owner.getByRole('group', { name: 'Entry 2' }).getByLabel('Role').selectOption('viewer');
     await owner.button("Save and end its users' sessions").click();
@@ -157,5 +159,6 @@ module.exports = {
     await grace.link('Grace Hopper').click();
     await grace.answer('with the role viewer');
     assert.deepEqual([...found, ...owner.errors], []);
+    say('seen all');
   },
 };

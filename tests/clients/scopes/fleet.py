@@ -84,7 +84,7 @@ class Caller:
         message = ParseDict(request, GetMessageClass(method.input_type)())
         return invoke(iter([message]), metadata=[("authorization", self.token)], timeout=PATIENCE_SECONDS)
 
-    def call(self, name, **request):
+    def call(self, name, /, **request):
         (response,) = self.open(name, request)
         return response
 

@@ -198,7 +198,7 @@ def special():
         same(north.outcome("Past/TraceMessage", {"shard": message.shard, "offset": message.offset})[0], reply)
     wanted = {"n-new": NORTH, "n-gate~new": {}, "n-bare": {}, "n-gate~lent": {"site": "east"}, "south-pump~mine": NORTH}
     results = north.call("Devices/BulkCreateDevices", devices=[{"id": it, "tags": json.dumps(tags)} for it, tags in wanted.items()]).results
-    same([it.error.reason for it in results], ["", "", "OUTSIDE_SCOPE", "OUTSIDE_SCOPE", "DEVICE_NOT_FOUND"])
+    same([it.error.message.split(":")[0] for it in results], ["", "", REFUSAL, REFUSAL, "there is no device south-pump"])
     north.call("Devices/CreateDevice", id="n-token", tags=json.dumps(NORTH), authentication={"token": {}})
     looks_missing("Devices/DeleteDevice", by_id())
     for device in ("n-new", "n-gate~new", "n-token"):

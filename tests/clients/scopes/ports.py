@@ -12,7 +12,7 @@ import psycopg
 from azure.iot.hub import IoTHubRegistryManager
 from azure.iot.hub.protocol import models
 
-from fleet import CHECKOUT, HOST, KEY, NORTH, OWN, REFUSAL, create, north, owner, same, state_of_others, token
+from fleet import CHECKOUT, HOST, KEY, NORTH, OWN, REFUSAL, create, north, owner, same, state_of_others, token, web
 
 DEVICE, MODULE = "/devices/{device}", "/devices/{device}/modules/{module}"
 CALL = {"methodName": "reboot", "payload": 1}
@@ -48,7 +48,7 @@ REFUSED = [
 ]
 TABLES = "alarms audit commands devices events latest messages modules readings readings_hourly".split()
 FILTERS = """$dps/registrations/res/# $iothub/methods/POST/# $iothub/twin/PATCH/properties/desired/# $iothub/twin/res/#
-    devices/+/messages/devicebound/# $drover/#""".split()
+    devices/+/messages/devicebound/# /messages/devicebound/# /# /inputs/# $drover/#""".split()
 
 
 def source(*patterns):
@@ -86,8 +86,11 @@ def paths_of_devices():
         assert routes, file
         for is_relative, path, method in routes:
             request = filled(f"{method.upper()} {prefix if is_relative else ''}{path}", "n-fan")
-            answer = north.rest(request, {"blobName": "a", "correlationId": "a", "isSuccess": True, "registrationId": "x"})
-            assert answer.status_code in (400, 401, 403, 404), (request, answer.status_code, answer.text)
+            body = None if method == "get" else {"blobName": "a", "correlationId": "a", "isSuccess": True, "registrationId": "x"}
+            # The hub closes a connection whose body it has not read.
+            web.close()
+            answer = north.rest(request, body)
+            assert answer.status_code in (401, 403, 404), (request, answer.status_code, answer.text)
 
 
 def with_the_sdk():
@@ -135,7 +138,7 @@ def subscribe(client, user, password):
         return bytes([kind, len(body) % 128 + 128, len(body) // 128] if len(body) > 127 else [kind, len(body)]) + body
 
     connect = packet(0x10, text("MQTT") + b"\x04\xc2\x00\x3c" + text(client) + text(user) + text(password))
-    filters = [it.replace("devices/+", f"devices/{client}") for it in FILTERS]
+    filters = [f"devices/{client}{it}" if it.startswith("/") else it for it in FILTERS]
     context = ssl.create_default_context(cafile=os.environ["CA"])
     with context.wrap_socket(socket.create_connection((HOST, int(os.environ["MQTTS_PORT"])), 60), server_hostname=HOST) as link:
         link.sendall(connect + packet(0x82, b"\x00\x01" + b"".join(text(it) + b"\x00" for it in filters)))
@@ -145,7 +148,7 @@ def subscribe(client, user, password):
 
 def mqtt():
     """The broker admits devices and its own users, and no policy. So the login refuses all filters."""
-    served = re.findall(r'"([^"]*#)"(?: => Some\(Channel|;)', source("node/mqtt/src/topics.rs"))
+    served = re.findall(r'"([^"\n]*#)"', source("node/mqtt/src/topics.rs"))
     served += [f"{it}#" for it in re.findall(r'const HUB: &str = "([^"]+)"', source("node/mqtt/src/broker/**/*.rs"))]
     same(sorted(served), sorted(FILTERS), "the filters of the hub")
     as_device = f"{HOST}/n-fan/?api-version=2021-04-12"

@@ -17,9 +17,10 @@ const OVER_QUOTA: u8 = 0x97;
 /// A group for each shard, so that a backup copies them at different moments.
 const APART: Layout = Layout { shards: 4, groups: 4 };
 
+/// Each encrypted backup has a key of its own, so only those in plaintext can be mixed.
 async fn back_up(nodes: &Nodes, folder: &Path) -> Result<()> {
     let folder = folder.to_str().context("a path")?;
-    nodes.drover(0, &["cluster", "backup", "create", folder]).await.map(drop)
+    nodes.drover(0, &["cluster", "backup", "create", folder, "--unencrypted"]).await.map(drop)
 }
 
 /// Replaces a shard in the backup `late` by its copy in `early`.

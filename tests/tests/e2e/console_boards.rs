@@ -130,7 +130,7 @@ async fn every_tile_shows_hostile_values_and_a_control_waits_for_its_device() ->
     person.says("refused").await?;
     pump.send(r#"{"flow":12,"pressure":2.5}"#).await?;
     drop(pump);
-    for step in ["exported", "inspected", "edited", "viewed", "done"] {
+    for step in ["exported", "accessible", "inspected", "added", "edited", "viewed", "done"] {
         person.says(step).await?;
     }
     Ok(())

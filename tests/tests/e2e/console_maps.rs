@@ -34,8 +34,10 @@ async fn drawings_and_maps_show_live_values_and_load_only_from_the_tile_server()
             ..Default::default()
         }
     });
-    let request = BulkCreateDevicesRequest { devices: masts.collect() };
-    nodes.admin(0)?.devices.clone().bulk_create_devices(request).await?;
+    for devices in masts.collect::<Vec<_>>().chunks(100) {
+        let request = BulkCreateDevicesRequest { devices: devices.to_vec() };
+        nodes.admin(0)?.devices.clone().bulk_create_devices(request).await?;
+    }
     let mut buoy = connected(&nodes, "buoy").await?;
     buoy.subscribe_twin().await?;
     assert_eq!(buoy.report(r#"{"latlng":"47.31,8.57"}"#).await?, 204);

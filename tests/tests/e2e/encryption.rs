@@ -132,14 +132,14 @@ fn open_plain(nodes: &Nodes) -> Result<RocksStorage> {
     Ok(RocksStorage::open(Settings::new(nodes.data(0).join("store")))?)
 }
 
-/// Waits until all nodes have all replicas, and have encrypted them with the first key of their file. Returns its id.
+/// Waits until all nodes have all shards, and have encrypted them with the first key of their file. Returns its id.
 async fn until_encrypted(nodes: &Nodes) -> Result<String> {
     let id = KeyFile::read(&nodes.key_file())?.current().id();
     let is_done = async || {
         let status = nodes.admin(0).ok()?.status().await.ok()?;
-        let replicas = status.shards.len() as u32;
+        let shards = status.shards.iter().filter(|row| row.shard.is_some()).count() as u32;
         let mut all = status.nodes.iter();
-        Some(all.all(|it| it.encryption_key == id && !it.encrypting && it.replicas == replicas))
+        Some(all.all(|it| it.encryption_key == id && !it.encrypting && it.replicas >= shards))
     };
     until("all nodes to use the key", is_done, |is_done| *is_done == Some(true)).await;
     Ok(id)

@@ -108,8 +108,9 @@ pub(crate) fn has(folder: &Path, wanted: &[u8]) -> bool {
 async fn an_erased_device_leaves_no_byte_on_the_disk_even_if_the_node_restarts() -> Result<()> {
     let uploads = tempfile::tempdir()?;
     let url = format!("file://{}", uploads.path().display());
-    let mut nodes =
-        Nodes::start_with(1, &[SEALED_SOON[0], SEALED_SOON[1], ("uploads.url", &url)]).await?;
+    // Encryption would hide the bytes in the Raft log from this test.
+    let settings = [SEALED_SOON[0], SEALED_SOON[1], ("uploads.url", &url), ("key_file", "")];
+    let mut nodes = Nodes::start_with(1, &settings).await?;
     let [sealed, fresh, kept] = [(); 3].map(|()| rand::random::<[u8; 4_000]>());
     let key = nodes.admin(0)?.create_device("camera").await?;
     let mut camera = Device::connect(nodes.mqtt(0), "camera", &key).await?;

@@ -277,6 +277,7 @@ async fn a_node_that_cannot_join_ends_and_says_what_to_do() -> Result<()> {
     let attempt = async |token: &str, data: &Path, more: &[&str]| -> Result<String> {
         let mut command = Command::new(program()?);
         command.args(["node", "--join", token, "--peer-address", "127.0.0.1:9", "--data"]);
+        command.env("DROVER_KEY_FILE", nodes.key_file());
         let ended = programs::output(command.arg(data).args(more)).await?;
         ensure!(!ended.status.success(), "it has joined");
         Ok(String::from_utf8_lossy(&ended.stderr).into_owned())

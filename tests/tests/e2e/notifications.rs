@@ -186,6 +186,8 @@ async fn alertmanager_gets_an_alarm_again_after_a_restart_and_a_webhook_hides_it
     let refused = refusal(&nodes, &format!("{chat} --type webhook --template {endless}")).await;
     assert!(refused.contains("too many steps"), "{refused}");
     run(&nodes, 0, &format!("{chat}/PLANTED-token --type slack")).await?;
+    let team = format!("{} --to grey@example.com --every 1", server.contact("team", "smtp"));
+    run(&nodes, 0, &team).await?;
     run(&nodes, 0, "notifications put all --to manager,chat --rule warm").await?;
 
     let mut truck = warm_truck(&nodes).await?;
@@ -202,6 +204,11 @@ async fn alertmanager_gets_an_alarm_again_after_a_restart_and_a_webhook_hides_it
     until_alerts(address, 0).await?;
     let cleared = inbox.says_json("hook /PLANTED-token").await?;
     assert_eq!(cleared["text"], "[cleared] truck-0: Cargo is warm");
+
+    // A deferred recipient gets its mail later, and the other one gets it at once and only once.
+    run(&nodes, 0, "notifications put all --to team").await?;
+    truck.send(r#"{"t":9}"#).await?;
+    assert_eq!(mail(&mut inbox, "team").await?, mail(&mut inbox, "grey").await?);
     Ok(())
 }
 
@@ -264,7 +271,9 @@ async fn a_mail_survives_the_leader_and_its_link_leads_to_a_name_in_the_audit_lo
     (given["link"], given["hooks"]) = (link.into(), server.hooks().into());
     given["hub"] = nodes.cli_arguments(survivor)?.into();
     let mut person = person("onCall", &given)?;
-    person.says("acknowledged").await?;
+    for step in ["opened", "signed in", "acknowledged"] {
+        person.says(step).await?;
+    }
     let audit = async || run(&nodes, survivor, "audit --action alarm.acknowledge").await.ok();
     let records =
         until("the record", audit, |it| it.as_ref().is_some_and(|it| it.len() == 1)).await;
@@ -272,5 +281,8 @@ async fn a_mail_survives_the_leader_and_its_link_leads_to_a_name_in_the_audit_lo
     assert!(record["actor"].as_str().is_some_and(|actor| actor.contains("ada")), "{record}");
     assert_eq!((&record["target"], &record["protocol"]), (&json!("truck-0"), &json!("console")));
     assert!(inbox.says("hook /services/PLANTED-token").await?.contains("[test]"));
-    person.says("done").await.map(drop)
+    for step in ["inspected", "edited", "done"] {
+        person.says(step).await?;
+    }
+    Ok(())
 }

@@ -35,5 +35,7 @@ async fn a_scoped_person_works_in_the_console_and_sees_no_other_device() -> Resu
     needs!("chromium");
     let nodes = Nodes::start(1).await?;
     run(&nodes, "fleet.py").await?;
-    person("scoped", &given(&nodes)?)?.says("done").await.map(drop)
+    let mut person = person("scoped", &given(&nodes)?)?;
+    while person.says("seen").await? != "all" {}
+    person.says("done").await.map(drop)
 }

@@ -173,7 +173,7 @@ async fn a_session_ends_at_every_node_with_its_streams_and_one_administrator_sta
         assert_eq!(ada.log_in(&nodes, name, PASSWORD).await?, disabled, "{name}");
     }
     let log = async || run(&nodes, "audit --json").await.unwrap_or_default();
-    let wanted = ["session.sign-in", "session.sign-out", "session.end", "the user is disabled"];
+    let wanted = ["session.sign-in", "session.sign-out", "session.delete", "the user is disabled"];
     until("the audit log", log, |log| wanted.iter().all(|text| log.contains(text))).await;
 
     for name in ["one", "two"] {
@@ -205,11 +205,9 @@ async fn people_sign_in_with_a_password_or_at_a_provider_and_histories_name_them
     ]);
     given["login"] = json!(login);
     given["otherUrl"] = json!(format!("https://{HOST}:{}", nodes.https(1).port()));
-    for (scenario, steps) in [("accounts", 2), ("provider", 8)] {
+    for scenario in ["accounts", "provider"] {
         let mut person = console::person(scenario, &given)?;
-        for _ in 0..steps {
-            person.says("seen").await?;
-        }
+        while person.says("seen").await? != "all" {}
         person.says("done").await?;
     }
     Ok(())

@@ -49,6 +49,7 @@ pub const ALL: &[(Addition, FeatureLevel)] = &[
     (Addition::Word(Kind::Policy, "service-operate"), crate::access::LEVEL),
     (Addition::Key(Kind::Policy, "scope"), crate::access::LEVEL),
     (Addition::Kind(Kind::Drawing), crate::access::LEVEL),
+    (Addition::Name("wasActive"), crate::access::LEVEL),
     (Addition::Key(Kind::Board, "deviceType"), crate::access::LEVEL),
     (Addition::Key(Kind::Board, "devices"), crate::access::LEVEL),
     (Addition::Key(Kind::Board, "height"), crate::access::LEVEL),

@@ -50,6 +50,8 @@ enum Fact {
     Configurations,
     /// Not one of Azure IoT Hub's, so `SELECT *` leaves it out.
     Firmware,
+    /// Whether there is a last activity. Groups can use it, unlike the time. `SELECT *` leaves it out, too.
+    WasActive,
 }
 
 const FACTS: &[(&str, Fact)] = &[
@@ -74,6 +76,7 @@ const FACTS: &[(&str, Fact)] = &[
     ("parentScopes", Fact::Absent),
     ("configurations", Fact::Configurations),
     (firmware::NAME, Fact::Firmware),
+    ("wasActive", Fact::WasActive),
 ];
 
 /// Below `properties`.
@@ -152,10 +155,8 @@ impl Attribute {
         first.is_some_and(|key| key.starts_with('$'))
             || self.is_of_campaigns()
             || matches!(self.fact, Fact::Etag | Fact::Version | Fact::Configurations)
-            || matches!(
-                self.fact,
-                Fact::ConnectionState | Fact::LastActivityTime | Fact::CommandCount
-            )
+            || matches!(self.fact, Fact::ConnectionState | Fact::CommandCount)
+            || self.is_activity()
     }
 
     /// Whether it depends on the device's campaigns, which can change without an event.
@@ -167,7 +168,12 @@ impl Attribute {
         self.fact == Fact::ModelId
     }
 
+    /// Whether telemetry can change it, which has no event.
     pub(crate) fn is_activity(&self) -> bool {
+        matches!(self.fact, Fact::LastActivityTime | Fact::WasActive)
+    }
+
+    pub(super) fn is_activity_time(&self) -> bool {
         self.fact == Fact::LastActivityTime
     }
 
@@ -239,7 +245,8 @@ impl<'a> Row<'a> {
     /// The whole twin with what is known of the identity, as `SELECT *` gives it.
     pub fn document(&self) -> Object {
         let mut document = documents::twin(&self.device.id, self.twin);
-        for (name, fact) in FACTS.iter().filter(|(_, fact)| *fact != Fact::Firmware) {
+        let is_of_azure = |fact: Fact| !matches!(fact, Fact::Firmware | Fact::WasActive);
+        for (name, fact) in FACTS.iter().filter(|(_, fact)| is_of_azure(*fact)) {
             let is_missing = !document.contains_key(*name);
             if let Some(value) = is_missing.then(|| self.value(&(*fact).into())).flatten() {
                 document.insert((*name).to_owned(), value);
@@ -289,6 +296,7 @@ impl<'a> Row<'a> {
                 Some(at) => return Some(Target::Time(at)),
                 None => text(NEVER),
             },
+            Fact::WasActive => Value::Bool(device.presence.active.is_some()),
             Fact::CommandCount => Value::Integer(device.mailbox.waiting.into()),
             Fact::AuthenticationType => text(device.authentication.name()),
             Fact::Thumbprints => thumbprints(&device.authentication),

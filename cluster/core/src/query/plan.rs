@@ -10,7 +10,7 @@ use minicbor::Decoder;
 
 use super::expression::{Call, Comparison};
 use super::fleet::{Attribute, NEVER, Row};
-use super::{Column, Expression, Item, Query, Segment, Select};
+use super::{Column, Expression, Query, Segment, Select};
 use crate::device::Device;
 use crate::document::{Object, Value};
 use crate::encoding::{self, Decoded};
@@ -28,7 +28,7 @@ pub enum TwinUse<'q> {
     Whole,
 }
 
-/// What a query's condition asks about the last activity.
+/// What a query needs of the last activity before it takes a device. A column with the time is filled afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ActivityUse {
     Nothing,
@@ -53,12 +53,16 @@ impl<'q> Plan<'q> {
         let mut parts = Vec::new();
         add_parts(&query.condition, &mut parts);
         let is_of_activity = |part: &&Condition| part.names(&Attribute::is_activity);
-        let activity = if !parts.iter().any(is_of_activity) {
-            ActivityUse::Nothing
-        } else if parts.iter().copied().filter(is_of_activity).all(asks_if_ever_active) {
+        let needs_time = |part: &&Condition| {
+            part.names(&Attribute::is_activity_time) && !asks_if_ever_active(part)
+        };
+        let is_shown = columns(query).any(|name| name.is_activity() && !name.is_activity_time());
+        let activity = if parts.iter().any(needs_time) {
+            ActivityUse::Time
+        } else if is_shown || parts.iter().any(is_of_activity) {
             ActivityUse::Ever
         } else {
-            ActivityUse::Time
+            ActivityUse::Nothing
         };
         parts.retain(|part| !part.names(&Attribute::needs_twin));
         let (of_activity, of_identity) = parts.into_iter().partition(is_of_activity);
@@ -123,9 +127,10 @@ fn asks_if_ever_active(part: &Condition) -> bool {
 }
 
 fn twin_use(query: &Query) -> TwinUse<'_> {
-    let Select::Items(items) = &query.select else { return TwinUse::Whole };
-    let names: Vec<_> = items.iter().filter_map(attribute).chain(&query.group_by).collect();
-    let names = RefCell::new(names);
+    if query.select == Select::Documents {
+        return TwinUse::Whole;
+    }
+    let names = RefCell::new(columns(query).collect::<Vec<_>>());
     query.condition.any(&|part| {
         if let Expression::Name(name) = part {
             names.borrow_mut().push(name);
@@ -145,11 +150,14 @@ fn twin_use(query: &Query) -> TwinUse<'_> {
     }
 }
 
-fn attribute(item: &Item) -> Option<&Attribute> {
-    match &item.column {
+/// The names in the columns and after `GROUP BY`.
+fn columns(query: &Query) -> impl Iterator<Item = &Attribute> {
+    let items = if let Select::Items(items) = &query.select { &items[..] } else { &[] };
+    let named = items.iter().filter_map(|item| match &item.column {
         Column::Attribute(attribute) | Column::Aggregate(_, attribute) => Some(attribute),
         Column::Count => None,
-    }
+    });
+    named.chain(&query.group_by)
 }
 
 /// `keys` is sorted. The tags are the third field of an encoded [`Twin`].
@@ -193,6 +201,9 @@ mod tests {
             ("deviceId", &scoped, Tags(vec!["site"]), Activity::Ever),
             ("deviceId", either, Nothing, Activity::Time),
             ("deviceId", "lastActivityTime != '2026-01-01T00:00:00Z'", Nothing, Activity::Time),
+            ("wasActive", "true", Nothing, Activity::Ever),
+            ("lastActivityTime", "true", Nothing, Activity::Nothing),
+            ("deviceId", "NOT wasActive OR tags.a = 1", Tags(vec!["a"]), Activity::Ever),
             ("tags", "true", Whole, Activity::Nothing),
             ("*", "true", Whole, Activity::Nothing),
             ("etag", "true", Whole, Activity::Nothing),

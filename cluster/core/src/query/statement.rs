@@ -187,16 +187,16 @@ impl Query {
         self.condition.names(&Attribute::is_activity)
     }
 
-    /// Whether the rows show the last activity.
+    /// Whether the rows show the time of the last activity.
     pub fn shows_activity(&self) -> bool {
         let Select::Items(items) = &self.select else { return true };
         let attribute = |item: &Item| match &item.column {
             Column::Attribute(attribute) | Column::Aggregate(_, attribute) => {
-                attribute.is_activity()
+                attribute.is_activity_time()
             }
             Column::Count => false,
         };
-        items.iter().any(attribute) || self.group_by.iter().any(Attribute::is_activity)
+        items.iter().any(attribute) || self.group_by.iter().any(Attribute::is_activity_time)
     }
 
     /// The row of a query that does not aggregate. Values that are not there are left out.

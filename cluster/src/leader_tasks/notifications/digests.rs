@@ -11,15 +11,18 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
 use crate::backoff::Backoff;
+use crate::consumers::SinkError;
 use crate::hub::cluster::Cluster;
 use crate::leader_tasks::supervisor::{LeaderTask, Plan};
-use crate::sessions::trays::{Messenger, Offer, Tray, Undelivered};
+use crate::sessions::trays::{Messenger, Offer, Tray};
 use crate::shard::leader::ShardLeader;
 
 /// How long the first alarm waits for others.
 const GATHER: Duration = Duration::from_secs(1);
 /// The pause after a first message. It doubles while further alarms arrive, up to the contact's `every`.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
+/// How long a failed message is split, to find the batch at fault. A receiver that hangs takes longer, and gets one attempt.
+const SEARCH_MAX: Duration = Duration::from_secs(25);
 const DEVICES_AT_ONCE: u32 = 1_000;
 
 pub(super) struct SendDigests;
@@ -68,7 +71,7 @@ async fn serve(cluster: &Cluster, name: &str) {
     }
 }
 
-/// Sends what is in the tray, and pauses. If nothing arrives during two pauses, the next pause is the shortest again.
+/// Sends what is in the tray, and pauses. If nothing arrives during two pauses after a success, the next pause is the shortest again.
 async fn send_paced(
     tray: &Tray,
     messenger: &dyn Messenger,
@@ -76,28 +79,32 @@ async fn send_paced(
     now: &(dyn Fn() -> LogTime + Sync),
 ) {
     sleep(GATHER).await;
-    let offers = tray.waiting();
-    let outcome = send(messenger, &offers, now()).await;
-    if offers.len() > 1 && outcome.as_ref().is_err_and(|error| error.is_rejected) {
-        // Each consumer looks for the event at fault, so it must get the verdict on its own batch.
-        for offer in offers.chunks(1) {
-            tray.settle(offer, &send(messenger, offer, now()).await);
+    let (offers, began) = (tray.waiting(), Instant::now());
+    let (mut parts, mut has_failed) = (vec![&offers[..]], false);
+    while let Some(part) = parts.pop() {
+        let outcome = send(messenger, part, now()).await;
+        has_failed |= outcome.is_err();
+        match outcome {
+            // One alarm may be at fault. Its consumer must get the verdict on its own batch, and the other shards must not wait.
+            Err(SinkError::Rejected(problem) | SinkError::Failed(problem)) if part.len() > 1 => {
+                if began.elapsed() < SEARCH_MAX {
+                    let (first, second) = part.split_at(part.len() / 2);
+                    parts.extend([second, first]);
+                } else {
+                    tray.settle(part, &Err(SinkError::Unavailable(problem)));
+                }
+            }
+            outcome => tray.settle(part, &outcome),
         }
-    } else {
-        tray.settle(&offers, &outcome);
     }
     let pause = pauses.next_delay();
     sleep(pause.saturating_sub(GATHER)).await;
-    if timeout(pause, tray.filled()).await.is_err() {
+    if timeout(pause, tray.filled()).await.is_err() && !has_failed {
         pauses.reset();
     }
 }
 
-async fn send(
-    messenger: &dyn Messenger,
-    offers: &[Offer],
-    now: LogTime,
-) -> Result<u32, Undelivered> {
+async fn send(messenger: &dyn Messenger, offers: &[Offer], now: LogTime) -> Result<u32, SinkError> {
     let notices: Vec<_> =
         offers.iter().flat_map(|(_, batch)| Arc::as_ref(batch)).cloned().collect();
     if !notices.is_empty() {
@@ -119,7 +126,7 @@ async fn refresh(cluster: &Cluster, name: &str, messenger: &dyn Messenger) -> Re
         let notices: Vec<_> =
             open.map(|(device, alarm)| Notice { device, news: News::Raised, alarm }).collect();
         if !notices.is_empty() {
-            messenger.send(&notices, now).await.map_err(|error| error.problem)?;
+            messenger.send(&notices, now).await.map_err(|error| error.to_string())?;
         }
         from = page.next;
         if from.is_none() {
@@ -132,7 +139,7 @@ async fn refresh(cluster: &Cluster, name: &str, messenger: &dyn Messenger) -> Re
 struct Broken(String);
 
 impl Messenger for Broken {
-    fn send<'a>(&'a self, _: &'a [Notice], _: LogTime) -> BoxFuture<'a, Result<(), Undelivered>> {
+    fn send<'a>(&'a self, _: &'a [Notice], _: LogTime) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(std::future::ready(Err(self.0.clone().into())))
     }
 }
@@ -145,7 +152,7 @@ mod tests {
 
     use super::*;
 
-    /// A server that is down until a time, and rejects the rule `poison`. Keeps the second and the size of each message.
+    /// A server that is down until a time, and fails for the rule `poison`. Keeps the second and the size of each message.
     struct Server {
         began: Instant,
         down: Duration,
@@ -157,13 +164,14 @@ mod tests {
             &'a self,
             all: &'a [Notice],
             _: LogTime,
-        ) -> BoxFuture<'a, Result<(), Undelivered>> {
+        ) -> BoxFuture<'a, Result<(), SinkError>> {
             let is_rejected = all.iter().any(|notice| notice.alarm.rule == "poison");
             let is_taken = !is_rejected && self.began.elapsed() >= self.down;
             self.attempts
                 .lock()
                 .push((self.began.elapsed().as_secs(), is_taken.then_some(all.len())));
-            let failure = Undelivered { problem: "no".to_owned(), is_rejected };
+            let failure = if is_rejected { SinkError::Failed } else { SinkError::Unavailable };
+            let failure = failure("no".to_owned());
             Box::pin(std::future::ready(if is_taken { Ok(()) } else { Err(failure) }))
         }
     }
@@ -178,8 +186,8 @@ mod tests {
                 batch[0].alarm.rule = rule.to_owned();
                 loop {
                     match timeout(Duration::from_secs(5), tray.offer(shard, &batch)).await {
-                        Ok(Some(Err(error))) if !error.is_rejected => {
-                            sleep(Duration::from_secs(30)).await
+                        Ok(Some(Err(SinkError::Unavailable(_)))) => {
+                            sleep(Duration::from_secs(30)).await;
                         }
                         Ok(Some(_)) => break,
                         Ok(None) | Err(_) => {}
@@ -222,5 +230,6 @@ mod tests {
         let rules = |shard| vec![if shard == 7 { "poison" } else { "warm" }];
         let attempts = run(Duration::ZERO, rules).await;
         assert_eq!(attempts.iter().filter_map(|(_, size)| *size).sum::<usize>(), 93);
+        assert_eq!(attempts.iter().filter(|(_, size)| size.is_some()).count(), 5);
     }
 }

@@ -58,7 +58,8 @@ impl Sink for ContactSink {
     fn take<'a>(&'a self, events: &'a [Routed]) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async move {
             let notices = at_length(|| self.notices(events)).map_err(|error| error.to_string())?;
-            let Some(first) = events.first().filter(|_| !notices.is_empty()) else { return Ok(()) };
+            let first = events.first().filter(|_| !notices.is_empty());
+            let first = first.ok_or(SinkError::Obsolete)?;
             let (contact, wait_ms) = (self.contact.clone(), self.cluster.bounded_wait(u32::MAX));
             let batch = HandOver { contact, shard: first.stored.shard, notices, wait_ms };
             let among = self.deliver(&batch).await?;
@@ -103,11 +104,8 @@ impl ContactSink {
     async fn deliver(&self, batch: &HandOver) -> Result<u32, SinkError> {
         loop {
             let outcome = self.cluster.read(ShardId::FIRST, batch.clone()).await;
-            match outcome.map_err(|error| error.to_string())? {
-                None => {}
-                Some(Ok(among)) => return Ok(among),
-                Some(Err(it)) if it.is_rejected => return Err(SinkError::Rejected(it.problem)),
-                Some(Err(it)) => return Err(SinkError::Unavailable(it.problem)),
+            if let Some(outcome) = outcome.map_err(|error| error.to_string())? {
+                return outcome;
             }
         }
     }

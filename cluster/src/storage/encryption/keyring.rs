@@ -12,8 +12,7 @@ use ring::aead::{Aad, NONCE_LEN, Nonce};
 
 use super::cipher::{DataKey, aes};
 use crate::storage::Error;
-use crate::storage::db::of_file;
-use crate::storage::fence::replace;
+use crate::storage::fence::{of_file, replace};
 use crate::wire::record;
 
 /// Each start adds a data key. With more than this many, the store is rewritten with the newest one.

@@ -35,7 +35,7 @@ fn has(path: &Path, secret: &[u8]) -> bool {
     fs::read(path).unwrap_or_default().windows(16).any(|window| window == &secret[8..24])
 }
 
-fn plant(store: &RocksStorage, table: Table, group: u32, name: &str) -> Bytes {
+fn put_secret(store: &RocksStorage, table: Table, group: u32, name: &str) -> Bytes {
     let value = secret();
     write(store, vec![Write::set(table, key(group, name), Some(value.clone()))]);
     value
@@ -57,15 +57,15 @@ async fn plaintext_leaves_all_files_even_if_it_was_deleted_or_is_being_received(
     let folder = tempfile::tempdir().expect("a folder");
     let store = open(folder.path(), &[]).expect("a new store");
     let live = [(Table::Log, 1), (Table::Device, 1), (Table::Group, 0), (Table::Job, 0)];
-    let mut secrets = live.map(|(table, group)| plant(&store, table, group, "a")).to_vec();
-    secrets.push(plant(&store, Table::Log, 1, "purged"));
+    let mut secrets = live.map(|(table, group)| put_secret(&store, table, group, "a")).to_vec();
+    secrets.push(put_secret(&store, Table::Log, 1, "purged"));
     drop(store);
     // Opening moves the log into files. A key does not encrypt an existing store by itself.
     let store = open(folder.path(), &[1]).expect("it opens");
     assert_eq!((store.encryption(), needed_key(folder.path())), (None, Ok(None)));
     write(&store, vec![Write::set(Table::Log, key(1, "purged"), None)]);
-    secrets.push(plant(&store, Table::Device, 1, "only in the log"));
-    let telemetry = plant(&store, Table::Stream, 1, "a");
+    secrets.push(put_secret(&store, Table::Device, 1, "only in the log"));
+    let telemetry = put_secret(&store, Table::Stream, 1, "a");
     sync(&store).await.expect("the disk works");
     let mut import = store.import(group(2).into()).expect("there is room");
     let received = [Table::Device, Table::Registration].map(|table| {

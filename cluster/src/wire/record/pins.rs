@@ -216,6 +216,8 @@ fn numbers(source: &str) -> Vec<String> {
                 number = None;
             }
         } else if let Some((number, item)) = row.filter(|_| owner.ends_with('!')) {
+            // The field that names a read's device is no part of its encoding.
+            let item = item.split_once(" [").map_or(item, |(name, _)| name);
             found.push(format!("{owner} {number} {item}"));
         } else if let Some(number) = number.take_if(|_| !text.starts_with("#[")) {
             if indentation > members {

@@ -15,7 +15,7 @@
     {@const page = pageOfTarget(record)}
     <tr>
       <td class="mid">{time(ms(record.time) ?? 0, 'exact')}</td>
-      <td>{#if record.actor}<a href="/audit?actor={encodeURIComponent(record.actor)}">{record.actor}</a> {/if}<span class="dim">{record.actorKind}</span></td>
+      <td>{#if record.actor}<a href="/audit?actor={encodeURIComponent(record.actor)}">{record.actor}</a>&nbsp;{/if}<span class="dim">{record.actorKind}</span></td>
       <td><code>{record.action}</code>{#if record.count > 1}&nbsp;<span class="pill">{count(record.count)} times</span>{/if}</td>
       <td class="long">{#if page}<a href={page}>{record.target}</a>{:else}{record.target === '*' ? 'several' : record.target}{/if}</td>
       <td class="long details">{#each details(record) as [key, value] (key)}<span><span class="dim">{key}</span> {value}</span>{' '}{/each}</td>
@@ -29,5 +29,5 @@
   a { color: var(--accent); font-weight: 550; }
   .long { white-space: normal; overflow-wrap: anywhere; min-width: 140px; }
   .details { min-width: 240px; }
-  .details > span { margin-right: 8px; }
+  .details > span { display: inline-block; margin-right: 8px; }
 </style>

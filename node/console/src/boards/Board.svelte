@@ -9,7 +9,7 @@
   import { route } from '../lib/route.svelte';
   import { session } from '../lib/session.svelte';
   import { counted, short } from '../lib/text';
-  import { time } from '../lib/time.svelte';
+  import { MINUTE, time } from '../lib/time.svelte';
   import Act from '../parts/Act.svelte';
   import Head from '../parts/Head.svelte';
   import Paste from '../parts/Paste.svelte';
@@ -38,6 +38,14 @@
     return isMissing ? `There is no board ${short(name, 64)}.` : saved.error ? 'The board could not be loaded.' : '';
   });
 
+  const isWall = $derived(route.query.has('wall'));
+  $effect(() => {
+    // Nobody reloads a screen on a wall, so it looks for a new version of its board.
+    if (!isWall) return;
+    const timer = setInterval(() => void boards.get(name).then((board) => board.etag === saved.value?.etag || (saved.value = board), () => undefined), MINUTE);
+    return () => clearInterval(timer);
+  });
+
   async function change(run: () => Promise<unknown>) {
     try {
       await run();
@@ -62,14 +70,14 @@
 </script>
 
 <Head {answer}>
-  {#snippet detail()}{#if shown && !route.query.has('wall')}<span class="mono">{name}</span>&ensp;has {counted(shown.tiles.length, 'tile')}. {draft ? 'Changes apply when you save.' : `Saved at ${time(shown.changed)}.`}{/if}{/snippet}
+  {#snippet detail()}{#if shown && !isWall}<span class="mono">{name}</span>&ensp;has {counted(shown.tiles.length, 'tile')}. {draft ? 'Changes apply when you save.' : `Saved at ${time(shown.changed)}.`}{/if}{/snippet}
   {#snippet actions()}
     {#if draft}
       <Act needs="service-connect" fleet bare press={() => draft && remove(draft)}>Delete board</Act>
       <button type="button" class="btn" onclick={() => ([draft, failure] = [undefined, ''])}>Discard</button>
       <Act needs="service-connect" fleet go press={() => draft && save(draft)}>Save</Act>
     {:else if shown}
-      <a class="btn bare" href="{route.path}?{route.query}&wall">Show on a wall</a>
+      <a class="btn bare large" href="{route.path}?{route.query}&wall">Show on a wall</a>
       {#if !session.scope}<a class="btn bare" href="/versions/board/{encodeURIComponent(name)}">Versions</a>{/if}
       <Paste line label="Copy as command" text="drover definitions put board {name} {shell(documentOf(shown))}" />
       <Act needs="service-connect" fleet press={() => ([draft, edited] = [structuredClone(saved.value), undefined])}>Edit</Act>
@@ -112,4 +120,5 @@
   .settings { flex-wrap: wrap; gap: 12px; margin-bottom: 16px; }
   .field { flex-basis: 240px; }
   select { width: auto; }
+  @media (max-width: 900px) { .large { display: none; } }
 </style>

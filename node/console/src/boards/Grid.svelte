@@ -38,7 +38,7 @@
 
 <svelte:window bind:innerHeight={screenHeight} />
 
-<div bind:this={box} bind:clientWidth={width}>
+<div class="board" bind:this={box} bind:clientWidth={width}>
   <ul style:--row="{row}px" style:zoom={zoom > 1 ? zoom : undefined}>
     {#each board.tiles as tile, i (tile)}
       <li
@@ -64,6 +64,7 @@
   .dragged { opacity: 0.4; }
   .tools { flex-wrap: wrap; gap: 4px; margin-top: 8px; }
   .grip { width: 15px; height: 20px; margin-right: 4px; background: radial-gradient(var(--edge) 1.2px, #0000 1.6px) 0 0 / 5px 5px; cursor: grab; }
+  :global(.wall main:has(.board) h1) { font-size: max(22px, 1.15vw); line-height: 1.27; }
   @media (max-width: 1100px) { ul { column-gap: 20px; } }
   @media (max-width: 900px) {
     ul { grid-template-columns: repeat(2, minmax(0, 1fr)); grid-auto-rows: auto; gap: 20px 16px; }

@@ -2,6 +2,7 @@
 import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
 import { hub } from './hub.svelte';
 import { quoted } from './query';
+import { definitions } from './rules.svelte';
 import { ms } from './time.svelte';
 
 /** One reading of one device. Without `device`, it is that of the device that the viewer has chosen. */
@@ -98,7 +99,7 @@ function read({ name, etag, changed, document }: Definition): Board {
 }
 
 export const boards = {
-  list: async (signal: AbortSignal) => (await hub.definitions.listDefinitions({ kind: KIND, pageSize: 1_000 }, { signal })).definitions.map(read),
+  list: async () => (await definitions(KIND)).map(read),
   get: async (name: string, signal?: AbortSignal) => read(await hub.definitions.getDefinition({ kind: KIND, name }, { signal })),
   put: async (board: Board) => read(await hub.definitions.putDefinition({ kind: KIND, name: board.name, document: documentOf(board), ifMatch: board.etag })),
   remove: ({ name, etag }: Board) => hub.definitions.deleteDefinition({ kind: KIND, name, ifMatch: etag }),

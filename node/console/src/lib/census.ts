@@ -1,9 +1,12 @@
 // The fleet by area, for the Overview. A small one is read device by device; a large one is counted by the hub.
+import { Code } from '@connectrpc/connect';
+
 import { ask } from './ask';
 import { groupings, isOffline, OFFLINE, type Row } from './fleet';
 import { segment, statement } from './query';
 import { display } from './text';
 import { range } from './time.svelte';
+import { codeOf } from './transport.svelte';
 
 /** Above this, a square stands for several devices. */
 export const DRAWN_MAX = 5_000;
@@ -32,14 +35,14 @@ export interface Census extends Counts {
   /** The tag that divides the devices best; empty if none does. */
   tag: string;
   areas: Area[];
-  /** By their ids. Of a large fleet only a page of any devices, and one of those that are offline. */
+  /** By their ids. Of a large fleet only a sample. */
   rows: Row[];
   /** How many devices a square stands for. */
   per: number;
 }
 
 type Counted = Row & { commands?: number };
-type Group = { name?: unknown; connectionState?: string; n: number; commands?: number };
+type Group = { name?: unknown; connectionState?: string; wasActive?: boolean; n: number; commands?: number };
 
 /** Squares that stand for several devices. */
 const SOME_CONNECTED: Row = { deviceId: '', connectionState: 'Connected' }, NONE_CONNECTED: Row = { deviceId: '' };
@@ -49,7 +52,7 @@ export const areaOf = ({ tags }: Row, tag: string): string => display(tags?.[tag
 /** A count that began before the page was built. */
 let early: { at: number; result: Promise<Census> } | undefined;
 
-/** Begins the first count, and returns when the hub has its long queries. So the hub counts while the browser builds the page. */
+/** Begins the first count, and returns when the hub has its long query. So the hub counts while the browser builds the page. */
 export const headStart = (): Promise<void> => new Promise((asked) => {
   early = { at: range.at, result: count(new AbortController().signal, () => setTimeout(asked)) };
   early.result.catch(() => asked());
@@ -67,13 +70,12 @@ async function count(signal: AbortSignal, sampled?: () => void): Promise<Census>
   let page = await ask<Counted>(statement(COLUMNS, ''), signal, SAMPLE);
   const { rows } = page, tag = groupings(rows)[0] ?? '';
   sampled?.();
-  const { parts, offline } = page.nextPageToken ? await countAtHub(tag, signal) : { parts: rows.map((row) => countOne(row, tag)), offline: [] };
+  const parts = page.nextPageToken ? await countAtHub(tag, signal) : rows.map((row) => countOne(row, tag));
   const all = sum(parts), isLarge = all.total > DRAWN_MAX;
   while (!isLarge && page.nextPageToken) {
     page = await ask<Counted>(statement(COLUMNS, ''), signal, PAGE, page.nextPageToken);
     rows.push(...page.rows);
   }
-  if (isLarge) rows.push(...offline);
   const names = [...new Set(parts.map(({ name }) => name))].sort((a, b) => Number(!a) - Number(!b) || (a < b ? -1 : 1));
   return {
     ...all, at, tag, per: isLarge ? 25 * Math.ceil(all.total / (25 * DRAWN_MAX)) : 1,
@@ -85,18 +87,24 @@ async function count(signal: AbortSignal, sampled?: () => void): Promise<Census>
 const countOne = (row: Counted, tag: string): Area =>
   ({ name: areaOf(row, tag), total: 1, connected: Number(row.connectionState === 'Connected'), offline: Number(isOffline(row)), commands: row.commands ?? 0 });
 
-/** Also returns a page of the offline devices. If it has them all, they need no count of their own. */
-async function countAtHub(tag: string, signal: AbortSignal): Promise<{ parts: Area[]; offline: Row[] }> {
-  const path = `tags.${segment(tag)}`, columns = `${tag && `${path} AS name, `}connectionState, COUNT() AS n, SUM(cloudToDeviceMessageCount) AS commands`;
-  const groups = (where: string) => ask<Group>(statement(columns, where, `GROUP BY ${tag && `${path}, `}connectionState`), signal);
-  const [all, offline] = await Promise.all([groups(''), ask(statement(COLUMNS, OFFLINE), signal, SAMPLE)]);
-  const away = offline.nextPageToken ? (await groups(OFFLINE)).rows : offline.rows.map((row) => ({ name: areaOf(row, tag), n: 1 }));
-  const parts = [
-    ...all.rows.map(({ name = '', connectionState, n, commands = 0 }) => ({ name: display(name), total: n, connected: connectionState === 'Connected' ? n : 0, offline: 0, commands })),
-    ...away.map(({ name = '', n }) => ({ name: display(name), total: 0, connected: 0, offline: n, commands: 0 })),
-  ];
-  return { parts, offline: offline.rows };
+async function countAtHub(tag: string, signal: AbortSignal): Promise<Area[]> {
+  const path = `tags.${segment(tag)}`, isLive = !range.at;
+  const groups = async (by: string, where = '') =>
+    (await ask<Group>(statement(`${tag && `${path} AS name, `}${by}, COUNT() AS n, SUM(cloudToDeviceMessageCount) AS commands`, where, `GROUP BY ${tag && `${path}, `}${by}`), signal)).rows;
+  const partOf = ({ name = '', connectionState, wasActive, n, commands = 0 }: Group): Area =>
+    ({ name: display(name), total: n, connected: connectionState === 'Connected' ? n : 0, offline: connectionState !== 'Connected' && wasActive ? n : 0, commands });
+  try {
+    if (isLive) return (await groups('connectionState, wasActive')).map(partOf);
+  } catch (error) {
+    if (codeOf(error) !== Code.InvalidArgument) throw error;
+  }
+  // The past does not know `wasActive`, and neither does a node below feature level 7. They need a second scan.
+  const [all, away] = await Promise.all([groups('connectionState'), groups('connectionState', OFFLINE)]);
+  return [...all.map(partOf), ...away.map(({ name = '', n }) => ({ name: display(name), total: 0, connected: 0, offline: n, commands: 0 }))];
 }
+
+/** A page of the offline devices of a large fleet. Finding them takes another scan, which the counts do not wait for. */
+export const offlineRows = async (signal: AbortSignal): Promise<Row[]> => (await ask(statement(COLUMNS, OFFLINE), signal, PAGE)).rows;
 
 function sum(parts: Counts[]): Counts {
   const of = (key: keyof Counts) => parts.reduce((all, part) => all + part[key], 0);

@@ -3,7 +3,7 @@ import { untrack } from 'svelte';
 
 import type { ClusterStatus } from '../gen/drover/admin/v1/cluster_pb';
 import { DeviceEventKind } from '../gen/drover/admin/v1/devices_pb';
-import { census, DRAWN_MAX, type Census } from './census';
+import { census, DRAWN_MAX, offlineRows, type Census } from './census';
 import { isOffline, type Row } from './fleet';
 import { hub } from './hub.svelte';
 import { live } from './live.svelte';
@@ -37,6 +37,16 @@ async function chooseTrends(rows: Row[], signal: AbortSignal): Promise<Watched[]
 export class Overview {
   status = $state.raw<ClusterStatus>();
   #census = loaded((signal) => this.#count(signal));
+  #counted = $derived(this.#census.value?.at === range.at ? this.#census.value : undefined);
+  /** Of a large fleet. They follow the counts. */
+  #offline = loaded(async (signal) => {
+    const { at, per = 1, offline = 0 } = this.#counted ?? {};
+    return { at, rows: per > 1 && offline ? await offlineRows(signal) : [] };
+  });
+  #withOffline = $derived.by(() => {
+    const counted = this.#counted, { at, rows = [] } = this.#offline.value ?? {};
+    return counted && rows.length && at === counted.at ? { ...counted, rows: [...new Map([...rows, ...counted.rows].map((row) => [row.deviceId, row])).values()] } : counted;
+  });
   #isLarge = $derived((this.census?.total ?? 0) > DRAWN_MAX);
   #isChosen = $state(false);
   #trends = loaded((signal) => (this.census && !this.#isChosen ? chooseTrends(this.census.rows, signal) : undefined));
@@ -68,8 +78,8 @@ export class Overview {
   }
 
   /** Never that of another time than the ribbon shows. */
-  get census(): Census | undefined { return this.#census.value?.at === range.at ? this.#census.value : undefined; }
-  get error(): unknown { return this.#census.error; }
+  get census(): Census | undefined { return this.#withOffline; }
+  get error(): unknown { return this.#census.error ?? this.#offline.error; }
   get trends(): Watched[] | undefined { return this.#trends.value; }
   /** Messages and events a second, over the last minute. */
   get rate(): number | undefined { return this.#rate.value; }

@@ -2,7 +2,7 @@
 
 /** Names that begin a path in a query. All others are taken for tags. */
 const KNOWN = new Set(
-  ['deviceId', 'moduleId', 'status', 'statusReason', 'statusUpdateTime', 'authenticationType', 'deviceEtag', 'connectionState', 'lastActivityTime',
+  ['deviceId', 'moduleId', 'status', 'statusReason', 'statusUpdateTime', 'authenticationType', 'deviceEtag', 'connectionState', 'lastActivityTime', 'wasActive',
     'cloudToDeviceMessageCount', 'tags', 'properties', 'etag', 'version', 'capabilities', 'configurations', 'firmware', 'x509Thumbprint'].map((name) => name.toLowerCase()),
 );
 const WORDS = new Set(['and', 'or', 'not', 'in', 'nin', 'true', 'false', 'null', 'undefined']);

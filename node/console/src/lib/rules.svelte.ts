@@ -177,7 +177,7 @@ class Rules {
 
 export const rules = new Rules();
 
-async function definitions(kind: string): Promise<Definition[]> {
+export async function definitions(kind: string): Promise<Definition[]> {
   const found: Definition[] = [];
   for (let pageToken = ''; ; ) {
     const page = await hub.definitions.listDefinitions({ kind, pageSize: PAGE, pageToken });

@@ -11,7 +11,7 @@
   import Problem from '../parts/Problem.svelte';
 
   const name = $derived(route.parts[1] ?? '');
-  const all = loaded((signal) => (name ? undefined : boards.list(signal)));
+  const all = loaded(() => (name ? undefined : boards.list()));
   const answer = $derived.by(() => {
     if (!all.value) return all.error ? 'The boards could not be loaded.' : '';
     const { length } = all.value, tiles = all.value.flatMap(({ tiles }) => tiles);

@@ -3,6 +3,7 @@
   import { hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
+  import { definitions } from '../lib/rules.svelte';
   import { counted, short, verb } from '../lib/text';
   import { time } from '../lib/time.svelte';
   import ContactForm from '../notifications/ContactForm.svelte';
@@ -11,22 +12,16 @@
   import Act from '../parts/Act.svelte';
   import Head from '../parts/Head.svelte';
   import Problem from '../parts/Problem.svelte';
-  import { address, isFailing, KIND as ROUTE, receiver, refresh, routeOf, shardsOf, stateOf, summary, type Progress } from '../routes/routes.svelte';
+  import { address, isFailing, KIND as ROUTE, progressOf, receiver, refresh, routeOf, stateOf } from '../routes/routes.svelte';
 
   /** In the address, this stands for a new one. No name has this character. */
   const NEW = '*';
-  const found = loaded(async (signal) => {
-    const all = async (kind: string) => (await hub.definitions.listDefinitions({ kind, pageSize: 1_000 }, { signal })).definitions;
-    const [routes, notifications] = await Promise.all([all(ROUTE), all(KIND)]);
+  const found = loaded(async () => {
+    const [routes, notifications] = await Promise.all([definitions(ROUTE), definitions(KIND)]);
     return { contacts: routes.map(routeOf).filter(isContact), notifications: notifications.map(notificationOf) };
   });
   const contacts = $derived(found.value?.contacts ?? []), notifications = $derived(found.value?.notifications ?? []);
-  // Each call asks all shards, so the contacts take turns.
-  const progress = loaded(async (signal) => {
-    const known = new Map<string, Progress>();
-    for (const each of contacts) known.set(each.name, summary(await shardsOf(each, signal)));
-    return known;
-  });
+  const progress = loaded((signal) => progressOf(contacts, signal));
   refresh(progress);
 
   const tests = $state<Record<string, string>>({});

@@ -1,24 +1,19 @@
 <!-- The routes: where each sends to, whether the receiver accepts, and how far it is behind. -->
 <script lang="ts">
-  import { hub } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
+  import { definitions } from '../lib/rules.svelte';
   import { count, counted, short, verb } from '../lib/text';
   import { time } from '../lib/time.svelte';
   import Head from '../parts/Head.svelte';
   import Problem from '../parts/Problem.svelte';
   import One from '../routes/One.svelte';
-  import { address, isBuiltIn, isFailing, KIND, receiver, refresh, routeOf, shardsOf, stateOf, summary, type Progress } from '../routes/routes.svelte';
+  import { address, isBuiltIn, isFailing, KIND, progressOf, receiver, refresh, routeOf, stateOf } from '../routes/routes.svelte';
 
   const name = $derived(route.parts[1] ?? ''), isOne = $derived(Boolean(name || route.get('new')));
-  const found = loaded((signal) => (isOne ? undefined : hub.definitions.listDefinitions({ kind: KIND, pageSize: 1_000 }, { signal })));
-  const all = $derived(found.value?.definitions.map(routeOf));
-  // Each call asks all shards, so the routes take turns.
-  const progress = loaded((signal) => (isOne || !all ? undefined : (async (routes) => {
-    const known = new Map<string, Progress>();
-    for (const each of routes) known.set(each.name, summary(await shardsOf(each, signal)));
-    return known;
-  })(all)));
+  const found = loaded(() => (isOne ? undefined : definitions(KIND)));
+  const all = $derived(found.value?.map(routeOf));
+  const progress = loaded((signal) => (isOne || !all ? undefined : progressOf(all, signal)));
   refresh(progress);
   const rows = $derived((all ?? []).map((each) => ({ ...each, now: progress.value?.get(each.name) })));
 

@@ -54,6 +54,6 @@
 <style>
   section { min-width: 0; }
   .head { min-height: 28px; }
-  .figure { flex-wrap: wrap; justify-content: space-between; min-height: 48px; padding-bottom: 10px; border-bottom: 1px solid var(--line); }
+  .figure { flex-wrap: wrap; justify-content: space-between; row-gap: 0; min-height: 34px; }
   b { font-size: 26px; line-height: 32px; font-weight: 600; letter-spacing: -0.014em; }
 </style>

@@ -18,14 +18,13 @@
   let name = $state(''), isSaved = $state(false), error = $state.raw<unknown>();
   /** The version that the fields were filled from. */
   let base = $state.raw(untrack(() => stored)), fields = $state(fieldsOf(untrack(() => stored?.members)));
-  const isChanged = $derived(JSON.stringify(fields) !== JSON.stringify(fieldsOf(base?.members)));
-  // A newer version replaces the fields, unless they are being edited. Then it counts only if it differs in nothing that they show.
+  const isBase = (other: typeof fields) => JSON.stringify(other) === JSON.stringify(fieldsOf(base?.members));
+  const isChanged = $derived(!isBase(fields));
+  const reset = () => ([base, fields, error] = [stored, fieldsOf(stored?.members), undefined]);
+  // Edits survive a newer version. They are saved over it only if it differs in nothing that the form shows, as after a pause.
   $effect(() => {
     const newer = stored;
-    untrack(() => {
-      if (!isChanged) fields = fieldsOf(newer?.members);
-      if (!isChanged || JSON.stringify(fieldsOf(newer?.members)) === JSON.stringify(fieldsOf(base?.members)) || JSON.stringify(fields) === JSON.stringify(fieldsOf(newer?.members))) base = newer;
-    });
+    untrack(() => (!isChanged ? reset() : isBase(fieldsOf(newer?.members)) && (base = newer)));
   });
 
   const isWeb = $derived(/^https?:/.test(fields.url)), isFiles = $derived(/^(s3a?|az|azure|abfss|gs|file):/.test(fields.url));
@@ -44,7 +43,7 @@
     };
     error = await save(stored?.name ?? name.trim(), members, base?.etag).catch((failure: unknown) => failure);
     isSaved = !error;
-    if (isSaved) [base, fields] = [stored, fieldsOf(stored?.members)];
+    if (isSaved) reset();
   }
 </script>
 
@@ -89,7 +88,7 @@
     <Act needs="cluster-admin" go press={submit} off={!stored && !name.trim() ? 'Enter a name.' : !fields.url.trim() ? 'Enter a URL.' : ''}>{stored ? 'Save' : 'Create route'}</Act>
     {#if isWeb}<button type="button" class="btn" onclick={() => fields.headers.push(['', ''])}>Add a header</button>{/if}
     <button type="button" class="btn" onclick={() => fields.enrich.push(['', ''])}>Add a property</button>
-    {#if stored && isChanged}<button type="button" class="btn bare" onclick={() => ([base, fields, error] = [stored, fieldsOf(stored?.members), undefined])}>Discard</button>{/if}
+    {#if stored && isChanged}<button type="button" class="btn bare" onclick={reset}>Discard</button>{/if}
     <span class="mid" role="status">{isSaved && !isChanged ? 'Saved.' : ''}</span>
   </div>
 </section>

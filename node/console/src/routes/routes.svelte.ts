@@ -73,6 +73,13 @@ export async function shardsOf({ name, members }: Route, signal: AbortSignal): P
   return isBuiltIn(members) ? [] : (await hub.definitions.getProgress({ kind: KIND, name }, { signal })).shards;
 }
 
+/** Each call asks all shards, so the routes take turns. */
+export async function progressOf(routes: Route[], signal: AbortSignal): Promise<Map<string, Progress>> {
+  const known = new Map<string, Progress>();
+  for (const each of routes) known.set(each.name, summary(await shardsOf(each, signal)));
+  return known;
+}
+
 /** Asks again a few seconds after each answer, while the tab is visible. */
 export function refresh(asked: Loaded<unknown>): void {
   $effect(() => {

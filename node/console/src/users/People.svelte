@@ -71,7 +71,7 @@
 {/if}
 
 <style>
-  section { display: grid; gap: 14px; margin: 16px 0; }
+  section { display: grid; grid-template-columns: minmax(0, 1fr); gap: 14px; margin: 16px 0; }
   .fields { display: grid; grid-template-columns: repeat(auto-fill, minmax(min(240px, 100%), 1fr)); gap: 12px; max-width: 900px; }
   section .row { flex-wrap: wrap; }
   .scroll { position: relative; }

@@ -7,7 +7,7 @@
 </script>
 
 <label class="field">Role <select bind:value={rights.role}>{#each ROLES as [role] (role)}<option>{role}</option>{/each}</select></label>
-<label class="field">Scope <input class="mono" bind:value={rights.scope} disabled={isAdministrator} spellcheck="false" placeholder={isAdministrator ? 'the whole fleet' : "tags.site = 'north'"}></label>
+<label class="field">Scope <input class="mono" bind:value={rights.scope} disabled={isAdministrator} spellcheck="false" placeholder={isAdministrator ? 'none' : "none, or tags.site = 'north'"}></label>
 <label class="row"><input type="checkbox" disabled={isAdministrator} bind:checked={() => seesKeys(rights), (sees) => (rights.deviceKeys = sees)}> Sees device keys</label>
 
 <style>

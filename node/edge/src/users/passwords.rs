@@ -1,9 +1,11 @@
 //! Hashes the passwords of users with Argon2id on a bounded pool, and slows down guessing.
 //!
 //! An address gets a few attempts for each name, and is then refused without a check. A name or an address with many failures
-//! is never locked, because that would let anyone lock out a control room. Its checks wait in one slow queue for the node.
+//! is never locked, because that would let anyone lock out a control room. Its checks wait in one slow queue for the node, in which
+//! such an address has one place. A name skips that queue at an address from which it has signed in before.
 //! Names that do not exist cost the same work and count in the same way.
 
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use argon2::{Argon2, PasswordHash, PasswordHasher as _, PasswordVerifier as _};
 use drover_cluster::admission::Subnet;
 use drover_cluster::wire::Invalid;
 use drover_core::refusal::Class;
+use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -26,6 +29,8 @@ const PASSWORD_CHARACTERS: RangeInclusive<usize> = 12..=256;
 const ATTEMPTS_MAX: u32 = 10;
 /// Failures in a minute from one address.
 const ADDRESS_FAILURES_MAX: u32 = 30;
+/// Names with their addresses that are remembered. A full set is emptied.
+const FAMILIAR_MAX: usize = 10_000;
 /// The longest wait for the pool. The gRPC API ends a call without a credential after five seconds.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
@@ -36,6 +41,19 @@ pub(super) struct Hasher {
     attempts: Tally,
     /// Only completed checks count here, so a flood cannot fill the table.
     failures: Tally,
+    /// The addresses with many failures that have a check under way.
+    queued: Mutex<HashSet<Subnet>>,
+    /// The names and addresses of right passwords.
+    familiar: Mutex<HashSet<(String, Subnet)>>,
+}
+
+/// The place of an address in the slow queue. Dropping it frees the place.
+struct Place<'a>(&'a Hasher, Subnet);
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.0.queued.lock().remove(&self.1);
+    }
 }
 
 impl Hasher {
@@ -57,23 +75,33 @@ impl Hasher {
         password: &str,
     ) -> Result<bool, Problem> {
         let subnet = Subnet::of(address);
+        let is_familiar = self.familiar.lock().contains(&(name.to_owned(), subnet));
+        let is_noisy = || !is_familiar && self.failures.count(subnet) >= ADDRESS_FAILURES_MAX;
+        let _place = is_noisy().then(|| self.place(subnet)).transpose()?;
         // The attempt counts before the check, so that parallel guesses get no more than sequential ones.
         if self.attempts.add((name, subnet)) > ATTEMPTS_MAX {
             return Err(too_many());
         }
-        let is_suspect = || {
-            self.failures.count(name) >= ATTEMPTS_MAX
-                || self.failures.count(subnet) >= ADDRESS_FAILURES_MAX
-        };
+        let is_suspect = || is_noisy() || !is_familiar && self.failures.count(name) >= ATTEMPTS_MAX;
         let password = password.to_owned();
         let is_right = self.run(is_suspect, move || verify(known.as_deref(), &password)).await?;
         if is_right {
             self.attempts.forget((name, subnet));
+            let mut familiar = self.familiar.lock();
+            if familiar.len() >= FAMILIAR_MAX {
+                familiar.clear();
+            }
+            familiar.insert((name.to_owned(), subnet));
         } else {
             self.failures.add(name);
             self.failures.add(subnet);
         }
         Ok(is_right)
+    }
+
+    fn place(&self, subnet: Subnet) -> Result<Place<'_>, Problem> {
+        let is_free = self.queued.lock().insert(subnet);
+        is_free.then(|| Place(self, subnet)).ok_or_else(too_many)
     }
 
     async fn run<T: Send + 'static>(
@@ -156,5 +184,22 @@ mod tests {
 
         advance(Duration::from_mins(1)).await;
         assert_eq!(check(1, RIGHT).await, Ok(true));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_from_one_address_takes_one_place_in_the_slow_queue() {
+        let (hasher, known) = (Hasher::default(), hash(RIGHT));
+        let ada = |last| hasher.check(("ada", address(last)), Some(known.clone()), RIGHT);
+        assert_eq!(ada(1).await, Ok(true));
+        for _ in 0..ADDRESS_FAILURES_MAX {
+            hasher.failures.add(Subnet::of(address(1)));
+            hasher.failures.add("ada");
+        }
+        let names: Vec<_> = (0..100).map(|number| format!("user-{number}")).collect();
+        let flood = names.iter().map(|name| hasher.check((name, address(1)), None, "guess"));
+        let (flood, beside_it, elsewhere) = tokio::join!(join_all(flood), ada(1), ada(2));
+        assert_eq!(flood.iter().filter(|answer| **answer == Err(too_many())).count(), 99);
+        assert_eq!((beside_it, elsewhere), (Ok(true), Ok(true)));
+        assert!(hasher.queued.lock().is_empty());
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock};
 use drover_base::credentials::console::LIFE_S_MAX;
 use drover_base::credentials::session;
 use drover_cluster::{Cluster, Error};
-use drover_core::audit::{Actor, ActorKind, Category, Protocol, Record};
+use drover_core::audit::{Actor, ActorKind, Protocol, Record};
 use drover_core::change::Condition;
 use drover_core::definitions::{ABSENT, Definition, Kind, Rights, Session};
 use drover_core::meta::MetaRefusal;
@@ -127,7 +127,9 @@ impl SignedIn {
     }
 
     pub async fn sign_out(&self, cluster: &Cluster, origin: &Origin) -> Result<(), Error> {
-        end_as(cluster, &self.digest, origin.actor(ActorKind::User, &self.name)).await
+        end(cluster, &self.digest).await?;
+        cluster.record(Record::sign_out(origin.actor(ActorKind::User, &self.name)));
+        Ok(())
     }
 }
 
@@ -168,7 +170,8 @@ impl Grant {
         let session = Session { user, stamp, client, address, expires_s, ends_s };
         cluster.define(Kind::Session, digest, ABSENT, session.document()).await?;
         cluster.record(Record::sign_in(origin.actor(ActorKind::User, &session.user), how));
-        sweep(cluster, &session.user).await;
+        // In a task of its own, the audit log does not take these deletions for the caller's.
+        tokio::spawn(sweep(cluster.clone(), session.user));
         Ok(())
     }
 }
@@ -189,23 +192,8 @@ pub fn list(cluster: &Cluster, user: Option<&str>) -> Vec<Arc<Definition>> {
     all
 }
 
-/// Ends the session with this digest, and records who has done it.
-pub async fn end_as(cluster: &Cluster, digest: &str, actor: Actor) -> Result<(), Error> {
-    let stored = cluster.definition(Kind::Session, digest).ok();
-    let Some(Session { user, .. }) = stored.as_deref().and_then(Definition::session) else {
-        return Ok(());
-    };
-    end(cluster, digest).await?;
-    cluster.record(if actor.kind == ActorKind::User && actor.name == *user {
-        Record::sign_out(actor)
-    } else {
-        Record::new(actor, Category::Administration, "session.end", user)
-    });
-    Ok(())
-}
-
-/// It is no error if the session has ended already.
-pub(super) async fn end(cluster: &Cluster, digest: &str) -> Result<(), Error> {
+/// Ends the session with this digest. It is no error if it has ended already.
+pub async fn end(cluster: &Cluster, digest: &str) -> Result<(), Error> {
     match cluster.delete_definition(Kind::Session, digest, Condition::Any).await {
         Err(Error::RefusedByMeta(MetaRefusal::DefinitionNotFound { .. })) => Ok(()),
         outcome => outcome,
@@ -213,8 +201,9 @@ pub(super) async fn end(cluster: &Cluster, digest: &str) -> Result<(), Error> {
 }
 
 /// Deletes some ended sessions, and the user's oldest beyond the limit. After a failure, the next sign-in does it.
-async fn sweep(cluster: &Cluster, user: &str) {
-    let surplus = list(cluster, Some(user)).into_iter().rev().skip(SESSIONS_MAX);
+async fn sweep(cluster: Cluster, user: String) {
+    let cluster = &cluster;
+    let surplus = list(cluster, Some(&user)).into_iter().rev().skip(SESSIONS_MAX);
     let all = cluster.all_definitions(Kind::Session).into_iter();
     let ended = all.filter(|stored| holder(cluster, stored).is_none()).take(SWEPT_MAX);
     let digests: Vec<_> = surplus.chain(ended).map(|stored| stored.name.clone()).collect();

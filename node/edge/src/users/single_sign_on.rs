@@ -1,6 +1,7 @@
 //! Signs in a person whom an identity provider vouches for. Each sign-in creates or updates the user, with the rights of their groups.
 
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use drover_cluster::Cluster;
 use drover_cluster::admission::Subnet;
@@ -8,6 +9,8 @@ use drover_core::audit::ActorKind;
 use drover_core::change::Condition;
 use drover_core::definitions::{ABSENT, Definition, IdentityProvider, Kind, User};
 use drover_core::documents::{members, text};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
 
 use super::oidc::{Attempt, Person};
 use super::sessions::{self, Grant, Origin};
@@ -17,8 +20,12 @@ use crate::service::problem::Problem;
 
 /// Failed callbacks from one address in a minute. Each costs the provider a request.
 const FAILURES_MAX: u32 = 60;
+/// The time between two callbacks from addresses with more failures, and their longest wait.
+const SUSPECT_PAUSE: Duration = Duration::from_millis(200);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 static FAILURES: LazyLock<Tally> = LazyLock::new(Tally::default);
+static SUSPECTS: Semaphore = Semaphore::const_new(1);
 
 /// The URL at the provider to which the browser goes.
 pub async fn begin(cluster: &Cluster, attempt: &Attempt) -> Result<String, Problem> {
@@ -36,7 +43,9 @@ pub async fn finish(
     let stored = cluster.definition(Kind::IdentityProvider, &attempt.provider)?;
     let subnet = Subnet::of(origin.address);
     if FAILURES.count(subnet) >= FAILURES_MAX {
-        return Err(too_many());
+        // Many people may share the address, so it is slowed down and not refused.
+        let _turn = timeout(WAIT_MAX, SUSPECTS.acquire()).await.map_err(|_| too_many())?;
+        sleep(SUSPECT_PAUSE).await;
     }
     let person = attempt.redeem(provider(&stored), code).await.map_err(|text| {
         FAILURES.add(subnet);

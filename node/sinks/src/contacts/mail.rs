@@ -1,35 +1,51 @@
 //! Sends a message as plain-text mail by SMTP, with a new connection each time.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::slice;
 use std::time::Duration;
 
 use drover_cluster::consumers::SinkError;
 use drover_core::alarm::notices::{News, Notice};
 use drover_core::definitions::{Contact, Route};
+use lettre::address::Envelope;
 use lettre::message::Mailbox;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
+use lettre::transport::smtp::Error;
 use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
-use lettre::transport::smtp::{AsyncSmtpTransportBuilder, Error};
-use lettre::{AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor};
+use lettre::{Address, AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor};
 use percent_encoding::percent_decode_str;
-use tokio::time::timeout;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+use tracing::warn;
 use url::Url;
 
 use super::message::{Message, cut};
 use super::password;
 
-/// Replies that can depend on the content: too large, and refused by a filter (RFC 5321, section 4.2.3).
-const REJECTIONS: [u16; 2] = [552, 554];
+/// Replies that are about the login, whatever the mail is (RFC 4954, section 6).
+const LOGIN_FAILURES: [u16; 5] = [454, 530, 534, 535, 538];
+/// How long a recipient that the server defers holds up later messages of its contact. Greylisting usually takes five minutes.
+const DEFERRAL_MAX: Duration = Duration::from_mins(10);
 const PROBLEM_BYTES_MAX: usize = 400;
 
 pub(super) struct Mail {
-    transport: AsyncSmtpTransportBuilder,
+    transport: AsyncSmtpTransport<Tokio1Executor>,
     from: Mailbox,
     to: Vec<Mailbox>,
     /// For the whole exchange with the server.
     timeout: Duration,
+    partly_sent: Mutex<PartlySent>,
+}
+
+/// A mail that some recipients have got, while the server defers others.
+#[derive(Default)]
+struct PartlySent {
+    id: String,
+    done: Vec<Address>,
+    /// Since when each message has had a deferred recipient.
+    since: Option<Instant>,
 }
 
 impl Mail {
@@ -58,7 +74,8 @@ impl Mail {
             transport = transport.credentials(Credentials::new(user, password(route).to_owned()));
         }
         Ok(Self {
-            transport,
+            transport: transport.build(),
+            partly_sent: Mutex::default(),
             from: mailbox("from", &contact.from)?,
             to: contact.to.iter().map(|to| mailbox("to", to)).collect::<Result<_, _>>()?,
             timeout: Duration::from_secs(route.timeout_s.into()),
@@ -67,11 +84,56 @@ impl Mail {
 
     pub(super) async fn send(&self, notices: &[Notice], console: &str) -> Result<(), SinkError> {
         let mail = self.compose(notices, console).map_err(SinkError::Rejected)?;
-        // One wrong address must not keep an alarm from the other recipients. A test must reveal it.
-        let is_test = notices.iter().any(|notice| notice.news == News::Test);
-        let transport = self.transport.clone().allow_partial_recipients(!is_test);
-        let transport: AsyncSmtpTransport<Tokio1Executor> = transport.build();
-        let sent = timeout(self.timeout, transport.send(mail)).await;
+        let id = mail.headers().get_raw("Message-ID").unwrap_or_default();
+        let (bytes, mut partly) = (mail.formatted(), self.partly_sent.lock().await);
+        if partly.id != id {
+            (partly.id, partly.done) = (id.to_owned(), Vec::new());
+        }
+        if partly.done.is_empty() {
+            let sent = self.transmit(mail.envelope().to(), &bytes).await;
+            // One wrong address must not keep an alarm from the other recipients. A test must reveal it.
+            let is_test = notices.iter().any(|notice| notice.news == News::Test);
+            let is_refused = matches!(sent, Err(SinkError::Rejected(_) | SinkError::Failed(_)));
+            if !is_refused || is_test || self.to.len() == 1 {
+                partly.since.take_if(|_| sent.is_ok());
+                return sent;
+            }
+        }
+        self.send_to_each(&mut partly, &bytes).await
+    }
+
+    /// Skips a recipient that is refused for good, or that has been deferred for too long, if another one has got the mail.
+    async fn send_to_each(&self, partly: &mut PartlySent, mail: &[u8]) -> Result<(), SinkError> {
+        let (mut refusal, mut deferral) = (None, None);
+        for Mailbox { email, .. } in &self.to {
+            if partly.done.contains(email) {
+                continue;
+            }
+            let sent = self.transmit(slice::from_ref(email), mail).await;
+            if let Err(error) = &sent {
+                warn!(recipient = %email, is_deferred = !matches!(error, SinkError::Rejected(_)), "a recipient has not got a notification: send its contact a test to see why");
+            }
+            match sent {
+                Ok(()) => partly.done.push(email.clone()),
+                Err(SinkError::Rejected(problem)) => refusal = Some(SinkError::Rejected(problem)),
+                Err(SinkError::Failed(problem)) => deferral = Some(problem),
+                Err(error) => return Err(error),
+            }
+        }
+        partly.since = deferral.as_ref().map(|_| partly.since.unwrap_or_else(Instant::now));
+        let is_patient = partly.since.is_some_and(|since| since.elapsed() < DEFERRAL_MAX);
+        let failure = deferral.map(SinkError::Unavailable).or(refusal);
+        if let Some(failure) = failure.filter(|_| is_patient || partly.done.is_empty()) {
+            return Err(failure);
+        }
+        partly.done.clear();
+        Ok(())
+    }
+
+    async fn transmit(&self, to: &[Address], mail: &[u8]) -> Result<(), SinkError> {
+        let envelope = Envelope::new(Some(self.from.email.clone()), to.to_vec());
+        let envelope = envelope.map_err(|error| error.to_string())?;
+        let sent = timeout(self.timeout, self.transport.send_raw(&envelope, mail)).await;
         let late = |_| format!("the mail server has not answered within {:?}", self.timeout);
         sent.map_err(late)?.map(drop).map_err(|error| failure(&error))
     }
@@ -114,8 +176,11 @@ fn tls(host: &str, route: &Route) -> Result<TlsParameters, String> {
 
 fn failure(error: &Error) -> SinkError {
     let problem = cut(&format!("the mail server: {error}"), PROBLEM_BYTES_MAX);
-    if error.status().is_some_and(|code| REJECTIONS.contains(&code.into())) {
-        return SinkError::Rejected(problem);
+    // Any other reply can depend on a recipient or on the content. 421 closes the connection, whatever was sent.
+    match error.status().map(u16::from).filter(|code| !LOGIN_FAILURES.contains(code)) {
+        Some(500..) => return SinkError::Rejected(problem),
+        Some(422..) => return SinkError::Failed(problem),
+        _ => {}
     }
     SinkError::Unavailable(if problem.contains("STARTTLS is not supported") {
         format!("{problem}: use smtps:// if it begins with TLS, or smtp+plain:// if it has none")

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use drover_core::alarm::notices::{DETAILED_MAX, News, Notice};
 use drover_core::documents::iso_time;
-use drover_core::ids::LogTime;
+use drover_core::ids::{DeviceId, LogTime};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
@@ -133,7 +133,7 @@ impl Shown {
             .common()
             .iter()
             .flat_map(|it| &it.devices)
-            .map(|id| id.as_str())
+            .map(DeviceId::as_str)
             .collect::<Vec<_>>();
         let value = if alarm.is_open() { "Value" } else { "Value when raised" };
         let rows = [

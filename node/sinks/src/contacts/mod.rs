@@ -8,7 +8,7 @@ mod template;
 use std::sync::Arc;
 
 use drover_cluster::consumers::SinkError;
-use drover_cluster::sessions::trays::{MakeMessenger, Messenger, Undelivered};
+use drover_cluster::sessions::trays::{MakeMessenger, Messenger};
 use drover_core::alarm::notices::Notice;
 use drover_core::definitions::{Channel, PASSWORD_IN_URL, Password, Route};
 use drover_core::ids::LogTime;
@@ -62,19 +62,21 @@ impl Messenger for Sender {
         &'a self,
         notices: &'a [Notice],
         now: LogTime,
-    ) -> BoxFuture<'a, Result<(), Undelivered>> {
+    ) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async move {
             let sent = match &self.protocol {
                 Protocol::Mail(mail) => mail.send(notices, &self.console).await,
                 Protocol::Alertmanager(it) => it.send(notices, &self.console, now).await,
                 Protocol::Templated(it) => it.send(notices, &self.console).await,
             };
-            sent.map_err(|error| {
-                let is_rejected = matches!(error, SinkError::Rejected(_));
-                let (SinkError::Unavailable(problem)
+            sent.map_err(|mut error| {
+                if let SinkError::Unavailable(problem)
                 | SinkError::Failed(problem)
-                | SinkError::Rejected(problem)) = error;
-                Undelivered { problem: self.secrets.conceal(problem), is_rejected }
+                | SinkError::Rejected(problem) = &mut error
+                {
+                    *problem = self.secrets.conceal(std::mem::take(problem));
+                }
+                error
             })
         })
     }

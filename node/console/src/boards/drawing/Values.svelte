@@ -69,7 +69,7 @@
 
 <style>
   /* A value is centred on its place, unless it would leave the drawing. */
-  li { position: absolute; left: calc(var(--x) * 1%); top: calc(var(--y) * 1%); }
+  li { position: absolute; width: max-content; left: calc(var(--x) * 1%); top: calc(var(--y) * 1%); }
   li { translate: clamp(var(--x) * -1cqw, -50%, (100 - var(--x)) * 1cqw - 100%) clamp(var(--y) * -1cqh, -50%, (100 - var(--y)) * 1cqh - 100%); }
   li:is(:hover, :focus-within), .alarmed { z-index: 1; }
   a { display: grid; padding: 2px 8px 3px; border: 1px solid var(--edge); border-radius: 6px; background: var(--panel); }
@@ -80,7 +80,7 @@
   .value { display: flex; align-items: baseline; gap: 4px; font-size: 11px; line-height: 18px; white-space: nowrap; }
   .value :global(svg) { align-self: center; }
   b { font-size: 14px; font-weight: 600; }
-  :global(.legend) li { position: relative; inset: auto; translate: none; border-top: 1px solid var(--line); }
+  :global(.legend) li { position: relative; width: auto; inset: auto; translate: none; border-top: 1px solid var(--line); }
   :global(.legend) a { display: flex; align-items: center; gap: 8px; min-height: 31px; padding: 0; border: 0; box-shadow: none; }
   :global(.legend) .number { display: block; min-width: 16px; color: var(--ink3); font-size: 12px; }
   :global(.legend) .label { flex: 1; max-width: none; font-size: 13px; line-height: 20px; }

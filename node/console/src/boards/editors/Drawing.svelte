@@ -16,7 +16,7 @@
   const ARROWS: Record<string, [number, number]> = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
   const id = $props.id();
   // A list of the drawings themselves would bring their images along.
-  const known = loaded(async (signal) => new Set((await boards.list(signal)).flatMap(({ tiles }) => tiles.flatMap((each) => (each.show === 'drawing' ? [each.drawing] : [])))));
+  const known = loaded(async () => new Set((await boards.list()).flatMap(({ tiles }) => tiles.flatMap((each) => (each.show === 'drawing' ? [each.drawing] : [])))));
   let selected = $state(0), isUploading = $state(false), error = $state.raw<unknown>();
   /** A file whose name another drawing has. */
   let pending = $state.raw<{ name: string; file: File }>();

@@ -1,6 +1,6 @@
 // Paints a map's markers and tracks on one canvas. Markers that would cover each other become one cluster, so the work for 10,000
 // devices is one pass over them, and a few hundred shapes.
-import type { Alarm } from '../../lib/alarm';
+import { byUrgency, type Alarm } from '../../lib/alarm';
 import { drawAlarm } from '../../lib/alarm-shape';
 import { count, short } from '../../lib/text';
 import { colour } from '../../lib/theme.svelte';
@@ -11,6 +11,10 @@ import { fix, type Fix, type Marker } from './positions';
 const FEW = 60;
 /** The size of a cluster's cell in px, among few markers and among many. */
 const CELL_FEW = 16, CELL_MANY = 56;
+/** The keys of cells in two rows differ by this much. */
+const ROW = 4_096;
+/** Up to this many members of clusters are dots, which show where the devices really are. */
+const DOTS_MAX = 12_000;
 
 export interface Scene {
   markers: Marker[];
@@ -44,19 +48,28 @@ export function clusters(markers: Marker[], { world, left, top, width, height }:
   // The cells are fixed to the world, so that clusters keep still while the map is dragged.
   const [firstColumn, firstRow] = [Math.floor(left / cell), Math.floor(top / cell)];
   for (const marker of seen) {
-    const [x, y] = [marker.x * world, marker.y * world], key = (Math.floor(y / cell) - firstRow) * 4_096 + Math.floor(x / cell) - firstColumn;
+    const [x, y] = [marker.x * world, marker.y * world], key = (Math.floor(y / cell) - firstRow) * ROW + Math.floor(x / cell) - firstColumn;
     let cluster = cells.get(key);
     if (!cluster) cells.set(key, (cluster = { x: 0, y: 0, members: [] }));
     cluster.x += x;
     cluster.y += y;
     cluster.members.push(marker);
   }
+  // The centres of neighbouring cells may lie side by side. Those are joined, so that no number covers another.
+  const apart = ({ x, y, members }: Cluster, other: Cluster) =>
+    Math.abs(x / members.length - other.x / other.members.length) > 0.8 * cell || Math.abs(y / members.length - other.y / other.members.length) > Math.max(12, 0.4 * cell);
+  for (const key of [...cells.keys()].sort((a, b) => a - b)) {
+    const cluster = cells.get(key), into = cluster && [1, ROW - 1, ROW, ROW + 1].map((step) => cells.get(key + step)).find((other) => other && !apart(cluster, other));
+    if (!into) continue;
+    Object.assign(into, { x: into.x + cluster.x, y: into.y + cluster.y, members: into.members.concat(cluster.members) });
+    cells.delete(key);
+  }
   return [...cells.values()].map(({ x, y, members }) => ({ x: x / members.length - left, y: y / members.length - top, members }));
 }
 
 /** Meridians and parallels, for a map without tiles. */
 export function paintGrid(context: Context, { world, left, top, width, height }: View): void {
-  const least = (160 * 360) / world, power = 10 ** Math.floor(Math.log10(least)), step = Math.min(45, [1, 2, 5, 10].map((it) => it * power).find((it) => it >= least) ?? least);
+  const least = (110 * 360) / world, power = 10 ** Math.floor(Math.log10(least)), step = Math.min(45, [1, 2, 5, 10].map((it) => it * power).find((it) => it >= least) ?? least);
   const latitudeAt = (y: number) => (Math.atan(Math.sinh(Math.PI * (1 - (2 * (top + y)) / world))) * 180) / Math.PI, longitudeAt = (x: number) => ((left + x) / world) * 360 - 180;
   const between = (from: number, to: number) => Array.from({ length: Math.max(0, Math.floor(to / step) - Math.ceil(from / step) + 1) }, (_, i) => (Math.ceil(from / step) + i) * step);
   const label = (degrees: number, sides: string) => `${Math.abs(degrees).toFixed(Math.max(0, -Math.floor(Math.log10(step))))}° ${sides[Number(degrees < 0)]}`;
@@ -98,22 +111,23 @@ function paintBox(context: Context, x: number, y: number, width: number, height:
   context.stroke();
 }
 
+const widthOf = ({ length }: Marker[]) => (length > 1 ? 12 + 7 * count(length).length : 12);
+
 /** As on the Overview, a device is a square: filled while it is connected. */
-function paintCluster(context: Context, { x, y, members }: Cluster, alarms: Scene['alarms']): void {
-  let worst: Alarm | undefined;
-  for (const { id } of alarms.size ? members : []) {
-    const alarm = alarms.get(id);
-    if (alarm && alarm.severity < (worst?.severity ?? 5)) worst = alarm;
-  }
+function paintCluster(context: Context, { x, y, members }: Cluster): void {
   if (members.length > 1) {
-    const text = count(members.length), width = 12 + 7 * text.length;
-    paintBox(context, x, y, width, 18, ['wash', 'heard'], 1);
+    paintBox(context, x, y, widthOf(members), 18, ['wash', 'heard'], 1);
     context.fillStyle = colour('ink');
-    context.fillText(text, x, y + 0.5);
-    if (worst) drawAlarm(context, worst, x + width / 2 - 6, y - 17, 14);
-  } else if (worst) drawAlarm(context, worst, x - 8, y - 8, 16);
-  else if (members[0]?.isConnected) paintBox(context, x, y, 12, 12, ['accent', 'panel'], 2);
+    context.fillText(count(members.length), x, y + 0.5);
+  } else if (members[0]?.isConnected) paintBox(context, x, y, 12, 12, ['accent', 'panel'], 2);
   else paintBox(context, x, y, 9, 9, ['panel', 'ink'], 1.5);
+}
+
+/** The most urgent alarm of a cluster is at its corner. That of a single device covers its square. */
+function paintAlarm(context: Context, { x, y, members }: Cluster, alarms: Scene['alarms']): void {
+  const [worst] = members.filter(({ id }) => alarms.has(id)).flatMap(({ id }) => alarms.get(id) ?? []).sort(byUrgency);
+  if (worst && members.length > 1) drawAlarm(context, worst, x + widthOf(members) / 2 - 6, y - 17, 14);
+  else if (worst) drawAlarm(context, worst, x - 8, y - 8, 16);
 }
 
 /** Names that would cover a marker or another name are left out. */
@@ -133,12 +147,18 @@ function paintNames(context: Context, shown: Cluster[], width: number): void {
 }
 
 export function paint(context: Context, { tracks, alarms, selected }: Scene, shown: Cluster[], view: View): void {
+  const clustered = shown.filter(({ members }) => members.length > 1), { world, left, top } = view;
+  if (clustered.reduce((sum, { members }) => sum + members.length, 0) <= DOTS_MAX) {
+    context.fillStyle = colour('heard');
+    for (const { members } of clustered) for (const { x, y } of members) context.fillRect(Math.round(x * world - left) - 1, Math.round(y * world - top) - 1, 2, 2);
+  }
   const own = tracks.get(selected);
   for (const fixes of tracks.values()) if (fixes !== own) paintTrack(context, fixes, view, Boolean(own));
   if (own) paintTrack(context, own, view, false);
   Object.assign(context, { font: `500 11px ${colour('sans')}`, textAlign: 'center', textBaseline: 'middle' });
   const chosen = selected ? shown.find(({ members }) => members.some(({ id }) => id === selected)) : undefined;
-  if (chosen) paintBox(context, chosen.x, chosen.y, chosen.members.length > 1 ? 20 + 7 * count(chosen.members.length).length : 22, chosen.members.length > 1 ? 26 : 22, ['wash', 'accent'], 2);
-  for (const cluster of shown) paintCluster(context, cluster, alarms);
+  if (chosen) paintBox(context, chosen.x, chosen.y, widthOf(chosen.members) + 10, chosen.members.length > 1 ? 26 : 22, ['wash', 'accent'], 2);
+  for (const cluster of shown) paintCluster(context, cluster);
+  if (alarms.size) for (const cluster of shown) paintAlarm(context, cluster, alarms);
   if (shown.length <= FEW) paintNames(context, shown, view.width);
 }

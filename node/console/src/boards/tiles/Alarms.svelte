@@ -37,7 +37,8 @@
 
   const isKnown = $derived(open.isRead && (!isFiltered || members.value !== undefined));
   const isMember = (id: string) => (only ? id === only : !isFiltered || !members.value?.isWhole || members.value.ids.has(id));
-  const matching = $derived(isKnown ? open.all.filter(({ deviceId, severity }) => severity <= severityOf(tile.severity) && isMember(deviceId)) : []);
+  // The alarm of a common cause names some of its devices.
+  const matching = $derived(isKnown ? open.all.filter(({ deviceId, devices, severity }) => severity <= severityOf(tile.severity) && [deviceId, ...devices].some(isMember)) : []);
   const waits = $derived(new Set(open.waiting));
   const waiting = $derived(matching.filter((alarm) => waits.has(alarm)));
   const shown = $derived([...waiting, ...matching.filter((alarm) => !waits.has(alarm))].slice(0, SHOWN));

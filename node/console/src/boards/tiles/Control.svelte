@@ -51,7 +51,7 @@
     if (tile.show === 'switch' && (same(value, on) || same(value, off))) return same(value, on) ? 'On' : 'Off';
     return typeof value === 'number' ? number(value, digits([value])) : short(display(value), 24);
   }
-  const reports = $derived(now?.reported === undefined ? 'has reported no value' : `reports ${said(now.reported)} ${unit}`.trim());
+  const desired = $derived(`${said(now?.desired)} ${unit}`.trim());
 
   /** What was typed. An update of the twin never changes it. */
   let typed = $state<number | null>();
@@ -91,11 +91,11 @@
       {/if}
     </div>
     <p class="state" {id}>
-      {#if now.state === 'refused'}<span class="pill strong">Refused</span> {said(now.desired)} {unit}: {short(now.why ?? '', 80)}
-      {:else if isOffline}<span class="pill strong">Device offline</span> {now.state === 'pending' ? `It gets ${`${said(now.desired)} ${unit}`.trim()} when it connects.` : 'This is its last report.'}
-      {:else if now.state === 'pending'}<span class="pill pending">Pending</span> Set to {said(now.desired)} {unit}{#if now.since && range.isLive}{' '}<Age at={now.since} ago />{/if}. The device {reports}.
+      {#if now.state === 'refused'}<span class="pill strong">Refused</span> {desired}: {short(now.why ?? '', 80)}
+      {:else if isOffline}<span class="pill strong">Device offline</span> {now.state === 'pending' ? `It gets ${desired} when it connects.` : 'This is its last report.'}
+      {:else if now.state === 'pending'}<span class="pill pending">Pending</span> Set to {desired}{#if now.since && range.isLive}, <Age at={now.since} ago />{/if}
       {:else if now.state === 'confirmed'}<span class="pill">Confirmed</span> by the device
-      {:else}<span class="pill">Not set</span> The device {reports}.{/if}
+      {:else}<span class="pill">Not set</span> {now.reported === undefined ? 'No value is reported.' : 'The device uses its own value.'}{/if}
       {#if locked}<span class="dim" title={locked}>Read-only<span class="hide">. {locked}</span></span>{/if}
     </p>
   {/if}

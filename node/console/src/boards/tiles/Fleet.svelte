@@ -15,27 +15,27 @@
   const POINTS = 240;
   const span = $derived(range.span);
   const summary = polled((signal) => {
-    const devices = where, name = tile.reading, length = span, { at } = range;
+    const condition = where, name = tile.reading, length = span, { at } = range;
     const ask = async (every: number) => {
       const until = at || clock.read();
-      return { every, ...(await hub.readings.summarizeFleetReadings({ devices, name, from: stamp(until - length), until: stamp(until), every: { seconds: BigInt(every / SECOND) } }, { signal })) };
+      return { every, ...(await hub.readings.summarizeFleetReadings({ devices: condition, name, from: stamp(until - length), until: stamp(until), every: { seconds: BigInt(every / SECOND) } }, { signal })) };
     };
     // Hourly rollups outlive the messages.
     return () => ask(step(length, POINTS)).then((found) => (!found.buckets.length && found.messagesKeptFrom && found.every < HOUR && length > HOUR ? ask(HOUR) : found));
   }, () => Math.min(MINUTE, step(span, POINTS)));
   const sample = sampleOf(() => where), newest = new Newest(() => (sample.value ? { device: sample.value } : undefined));
 
-  const buckets = $derived(summary.value?.buckets.map(({ start, devices, mean, least, greatest }) => ({ start: ms(start) ?? 0, count: devices, mean, least, greatest, last: mean })) ?? []);
+  const buckets = $derived(summary.value?.buckets.map(({ start, devices: count, mean, least, greatest }) => ({ start: ms(start) ?? 0, count, mean, least, greatest, last: mean })) ?? []);
   const { label, unit, decimals: usual } = $derived(newest.meaning(tile.reading));
   const decimals = $derived(usual ?? digits(buckets.map(({ least }) => least)));
-  const last = $derived(buckets.at(-1));
+  const last = $derived(buckets.at(-1)), devices = $derived(summary.value?.devices ?? 0);
 </script>
 
 <section>
   <Heading text={tile.label || `${label}, mean and range`} href="/devices?q={encodeURIComponent(where)}"><span class="dim">{unit}</span></Heading>
   <p class="mid cut">
     {#if summary.value?.truncated}<b>Incomplete:</b> only 500 of the matching devices. Narrow the condition.
-    {:else if last}Mean and range of {counted(summary.value?.devices ?? 0, 'device')}, last from <b>{number(last.least, decimals)}</b> to <b>{number(last.greatest, decimals)}</b>
+    {:else if last}<b>{number(last.least, decimals)}</b> to <b>{number(last.greatest, decimals)}</b> across {last.count < devices ? `${last.count} of ` : ''}{counted(devices, 'device')}. The line is their mean.
     {:else if summary.value}{sample.value === '' ? 'No device matches.' : 'No device has sent this reading in this range.'}{/if}
   </p>
   <Problem error={summary.error} />

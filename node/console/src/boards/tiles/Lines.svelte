@@ -12,6 +12,8 @@
   import Heading from '../Heading.svelte';
 
   let { sources, heading, height }: { sources: Source[]; heading?: string; height: number } = $props();
+  /** In px. A tile with too many units for its height grows. */
+  const PLOT_LEAST = 108;
   let width = $state(0);
   const all = untrack(() => sources).map((source) => ({
     source,
@@ -46,7 +48,7 @@
   {#each plots as [first, ...others], i (i)}
     {#if first}
       {@const limits = first.limits.filter(({ label }) => others.every((other) => other.limits.some((limit) => limit.label === label)))}
-      <Chart {...first} {others} {limits} exported={i === plots.length - 1 ? lines : []} height={Math.floor(height / plots.length)} />
+      <Chart {...first} {others} {limits} exported={i === plots.length - 1 ? lines : []} height={Math.max(Math.min(height, PLOT_LEAST), Math.floor(height / plots.length))} />
     {/if}
   {/each}
 </section>

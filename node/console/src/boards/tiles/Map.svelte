@@ -93,7 +93,7 @@
       {:else if typed.trim() && !suggested.length}<span class="dim">No such device on this map.</span>
       {:else if tile.tracks && moving.length > TRACKS_MAX}<span class="dim">Select a device to see its track.</span>{/if}
     </p>
-    <input class="input" type="search" bind:value={typed} onchange={find} list={id} aria-label="Find a device on {heading}" placeholder="Find a device" spellcheck="false" autocomplete="off">
+    <input class="input" type="search" bind:value={typed} onchange={find} onkeydown={({ key }) => key === 'Enter' && find()} list={id} aria-label="Find a device on {heading}" placeholder="Find a device" spellcheck="false" autocomplete="off">
     <datalist {id}>{#each suggested as marker (marker.id)}<option value={marker.id}>{marker.name}</option>{/each}</datalist>
   </div>
 </section>

@@ -9,7 +9,7 @@
   import { listed } from '../../lib/condition';
   import { meaningOf, numeral, written } from '../../lib/readings';
   import { device } from '../../lib/route.svelte';
-  import { counted, display, short } from '../../lib/text';
+  import { counted, digits, display, short } from '../../lib/text';
   import { clock, HOUR, length, ms, range, SECOND, time } from '../../lib/time.svelte';
   import Csv from '../../parts/Csv.svelte';
   import Mark from '../../parts/Mark.svelte';
@@ -42,6 +42,11 @@
   const columns = $derived(tile.readings.map((name, i) => latest.value?.rows.find(({ cells }) => cells[i])?.cells[i] ?? meaningOf(name, new Map())));
   const heading = $derived(tile.label || 'Latest values');
   const plain = (json: string) => (numeral(json) ? Number(numeral(json)) : display(JSON.parse(json)));
+  /** A number with many digits is rounded, because a cut would hide its exponent. */
+  function shown(json: string, decimals: number | undefined): string {
+    const value = plain(json);
+    return typeof value === 'string' ? short(value, 20) : written(json, { decimals: decimals ?? (json.length > 12 ? digits([value]) : undefined) });
+  }
   const exported = () => [
     ['Device', 'Name', 'Time', ...columns.flatMap(({ label }) => [label, 'Unit'])],
     ...rows.map(({ id, name, at, cells }) => [id, name, at ? new Date(at) : undefined, ...cells.flatMap((cell) => [cell && plain(cell.json), cell?.unit])]),
@@ -70,7 +75,7 @@
               </span></td>
               {#each cells as cell, i (i)}
                 <td class="num" class:old={!cell || cell.at < at - HOUR} title={cell && `Measured at ${time(cell.at, 'exact')}`}>
-                  {#if cell}<b>{short(numeral(cell.json) ? written(cell.json, cell) : String(plain(cell.json)), 20)}</b>{#if cell.unit !== columns[i]?.unit}{' '}<span class="dim">{short(cell.unit, 10)}</span>{/if}{:else}<span aria-hidden="true">–</span><span class="hide">no value</span>{/if}
+                  {#if cell}<b>{shown(cell.json, cell.decimals)}</b>{#if cell.unit !== columns[i]?.unit}{' '}<span class="dim">{short(cell.unit, 10)}</span>{/if}{:else}<span aria-hidden="true">–</span><span class="hide">no value</span>{/if}
                 </td>
               {/each}
               <td class="num dim">{[isOffline && 'offline', at && length(clock.now - at)].filter(Boolean).join(', ')}</td>
@@ -96,4 +101,11 @@
   .old, .old b { font-weight: 400; color: var(--ink3); }
   .num { padding: 0 0 0 16px; }
   .num:last-child { min-width: 56px; font-size: 12px; }
+  @media (max-width: 620px) {
+    th, a, .num:last-child { white-space: normal; line-height: 16px; }
+    a { padding: 4px 0; overflow-wrap: anywhere; }
+    .device { min-width: 120px; padding: 0; }
+    .num { padding-left: 10px; }
+    .num:last-child { min-width: 52px; }
+  }
 </style>
