@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep};
 
 use super::figures::System;
 use super::hub::{SHARDS, start};
-use crate::nodes::status::groups;
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::paced::{Paced, fingerprint};
+use crate::nodes::status::groups;
 use crate::nodes::{NodeSetup, Nodes, Spare};
 use crate::peers::until_ok;
 

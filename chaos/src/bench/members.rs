@@ -11,11 +11,11 @@ use tokio::time::{Instant, sleep};
 
 use super::figures::System;
 use super::hub::{DEVICES as DEVICE_IDS, SETTLE, SHARDS, fill};
-use crate::nodes::status::groups;
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::http;
 use crate::load::steady::Steady;
+use crate::nodes::status::groups;
 use crate::nodes::{NodeSetup, Nodes, Shape, Spare};
 use crate::peers::until_ok;
 

@@ -12,13 +12,13 @@ use tokio::time::{Instant, interval_at, sleep, timeout};
 
 use super::figures::System;
 use super::hub::{self, SHARDS, start, until_spread};
-use crate::nodes::status::groups;
 use super::{Row, Sitting, input};
 use crate::fleet::Fleet;
 use crate::http::{self, metric};
 use crate::load::{Kind, closed, idle, open, report};
 use crate::mqtt::codec::{self, Packet};
 use crate::mqtt::link::Link;
+use crate::nodes::status::groups;
 use crate::nodes::{NodeSetup, Nodes};
 
 const NONE: &str = "messages a second, no rules";

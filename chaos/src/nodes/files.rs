@@ -55,7 +55,10 @@ impl Layout {
         let names: Vec<&str> = names.chain(addresses.iter().map(String::as_str)).collect();
         hub.sign(folder, "server", &names)?;
         fs::write(folder.join("peer-ca.pem"), &members.pem)?;
-        fs::write(folder.join(KEY_FILE), super::ENCRYPTION_KEY.map(|byte| format!("{byte:02x}")).concat())?;
+        fs::write(
+            folder.join(KEY_FILE),
+            super::ENCRYPTION_KEY.map(|byte| format!("{byte:02x}")).concat(),
+        )?;
         let layout =
             Self { folder: folder.to_owned(), ca_pem: hub.pem.clone(), nodes: nodes.collect() };
         for node in 0..count {

@@ -98,7 +98,10 @@ pub(crate) fn division_by_zero() -> Error {
 
 pub(crate) fn unknown_table(name: &str) -> Error {
     if matches!(name, "audit" | "public.audit") {
-        return Error::new("42501", "only administrators read the table audit: it needs cluster-admin");
+        return Error::new(
+            "42501",
+            "only administrators read the table audit: it needs cluster-admin",
+        );
     }
     let known = "use devices, modules, messages, readings, readings_hourly, latest, alarms, events or commands";
     Error::new(UNKNOWN_TABLE, format!("there is no table {name}: {known}"))

@@ -56,7 +56,9 @@ impl GroupState {
     /// Whether the entry reads the chunks of earlier entries. Then those must be committed before it is applied.
     pub(crate) fn reads_chunks(entry: &GroupEntry) -> bool {
         entry.changes.iter().any(|change| match change {
-            Change::Stream(change) | Change::AuditedStream(change, _) => change.facts().reads_chunks,
+            Change::Stream(change) | Change::AuditedStream(change, _) => {
+                change.facts().reads_chunks
+            }
             Change::Device(..) | Change::AuditedDevice(..) => false,
         })
     }

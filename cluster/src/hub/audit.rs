@@ -6,12 +6,16 @@
 use std::sync::Arc;
 
 use drover_core::access;
-use drover_core::audit::{Actor, Audited, Category, Page, Record, Repeats, Version};
+use drover_core::audit::{
+    Actor, ActorKind, Audited, Category, Page, Pending, Record, Repeats, Version,
+};
 use drover_core::change::Change;
 use drover_core::definitions::Kind;
 use drover_core::document::Object;
-use drover_core::ids::{GroupId, ShardId};
+use drover_core::documents::{members, text};
+use drover_core::ids::{DeviceId, GroupId, ShardId};
 use drover_core::meta::MetaChange;
+use drover_core::method::MethodName;
 use drover_core::shard_operations::AppendAudit;
 use futures::future::BoxFuture;
 use tokio::task::futures::TaskLocalFuture;
@@ -124,16 +128,53 @@ impl Cluster {
         self.shared.check_level(access::LEVEL).is_ok()
     }
 
-    pub(super) fn audited(&self, change: Change) -> Change {
-        match current_actor().filter(|_| self.is_auditing()) {
-            Some(actor) => change.audited(&actor),
-            None => change,
+    pub(super) fn audited(&self, change: Change) -> Result<Change, Error> {
+        let Some(actor) = current_actor().filter(|_| self.is_auditing()) else { return Ok(change) };
+        let change = change.audited(&actor);
+        if let Change::AuditedDevice(_, _, record) | Change::AuditedStream(_, record) = &change {
+            self.check_allowance(record)?;
         }
+        Ok(change)
     }
 
-    pub(super) fn audit_of(&self, change: &MetaChange) -> Option<Box<Audited>> {
-        let actor = current_actor().filter(|_| self.is_auditing())?;
-        Audited::of(&actor, change).map(Box::new)
+    pub(super) fn audit_of(&self, change: &MetaChange) -> Result<Option<Box<Audited>>, Error> {
+        let actor = current_actor().filter(|_| self.is_auditing());
+        let Some(audited) = actor.and_then(|it| Audited::of(&it, change)) else { return Ok(None) };
+        self.check_allowance(&audited.record)?;
+        Ok(Some(Box::new(audited)))
+    }
+
+    fn check_allowance(&self, record: &Record) -> Result<(), Error> {
+        let is_user = record.actor.kind == ActorKind::User;
+        if !is_user || self.shared.audit.allowance.lock().admits(record, self.now()) {
+            return Ok(());
+        }
+        let what = "this user's daily share of the audit log (a policy has no such limit)";
+        Err(Error::Busy { what: what.to_owned() })
+    }
+
+    /// A user's call is committed before the device is asked. Those of a back end are events: they must not wait for the log.
+    pub(super) async fn record_call(
+        &self,
+        shard: ShardId,
+        device: &DeviceId,
+        method: &MethodName,
+    ) -> Result<(), Error> {
+        let Some(actor) = current_actor() else { return Ok(()) };
+        let record = Record::new(
+            Actor::clone(&actor),
+            Category::Operation,
+            "method.invoke",
+            device.as_str(),
+        )
+        .with(&members([("name", text(method.to_string()))]));
+        if actor.kind != ActorKind::User || !self.is_auditing() {
+            self.record(record);
+            return Ok(());
+        }
+        self.check_allowance(&record)?;
+        let records = vec![Pending { time: self.now(), record, index: None, former: None }];
+        self.unscoped().ask_shard(shard, AppendAudit { records }).await
     }
 
     /// Brings this node's events and the outbox of group 0 to the first shard.

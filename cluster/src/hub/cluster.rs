@@ -136,7 +136,7 @@ impl Cluster {
         let group = GroupId::Meta;
         self.shared.check_level(change.level()).map_err(|failure| error_of(group, failure))?;
         let is_definition = matches!(change, MetaChange::Define(..));
-        let audit = self.audit_of(&change);
+        let audit = self.audit_of(&change)?;
         let entry = record::encode(&MetaEntry { at: self.shared.clock.now(), change, audit });
         if is_definition {
             self.check_entry_size(entry.len())?;
@@ -293,7 +293,7 @@ impl Cluster {
         if let Some(scope) = &self.scope {
             return Box::pin(self.change_within(scope, shard, change));
         }
-        let entry = self.encode(shard, &self.audited(change));
+        let entry = self.audited(change).and_then(|change| self.encode(shard, &change));
         Box::pin(async move {
             let entry = entry?;
             let _permit = self.enter(entry.encoded.len())?;

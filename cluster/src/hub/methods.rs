@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_core::audit::Category;
-use drover_core::documents::{members, text};
 use drover_core::ids::{CallId, DeviceId, SessionEpoch, ShardId};
 use drover_core::method::{CallReport, METHOD_PAYLOAD_BYTES_MAX, MethodName, MethodResponse};
 
@@ -43,8 +41,7 @@ impl Cluster {
         }
         let shard = self.shard_of(device)?;
         let _permit = self.enter(call.payload.len())?;
-        let detail = members([("name", text(call.name.to_string()))]);
-        self.record_event(Category::Operation, "method.invoke", device.as_str(), &detail);
+        self.record_call(shard, device, &call.name).await?;
         let deadline = self.deadline() + call.connect_timeout + call.response_timeout;
         let invoke = Invoke {
             device: device.clone(),

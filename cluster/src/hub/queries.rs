@@ -189,8 +189,12 @@ impl Cluster {
         after: Option<DeviceId>,
         limit: u32,
     ) -> Result<Page, Error> {
-        let read =
-            |after| QueryDevices { query: text.to_owned(), after, limit, scope: self.scope.clone() };
+        let read = |after| QueryDevices {
+            query: text.to_owned(),
+            after,
+            limit,
+            scope: self.scope.clone(),
+        };
         let mut page = self.read_unscoped(shard, read(after)).await?;
         // A page token must not name a device outside the scope. Groups have no tokens.
         while self.scope.is_some() && page.next.is_some() && page.groups.is_empty() {

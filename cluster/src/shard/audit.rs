@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use drover_core::audit::{Category, Pending, Tally};
+use drover_core::audit::{Allowance, Category, Pending, Tally};
 use drover_core::ids::GroupId;
 
 use crate::error::{failure_of, unreadable};
@@ -16,6 +16,7 @@ const BACKLOG_MAX: u64 = 50_000;
 #[derive(Debug, Default)]
 pub(crate) struct AuditQueue {
     pub(crate) tally: parking_lot::Mutex<Tally>,
+    pub(crate) allowance: parking_lot::Mutex<Allowance>,
     /// Taken from the tally, and not committed yet. The tally continues to count meanwhile, so this does not grow.
     pub(crate) unsent: tokio::sync::Mutex<Vec<Pending>>,
     /// The records that this node has proposed since it last emptied the outbox.

@@ -6,7 +6,7 @@
 //! | key | value |
 //! |---|---|
 //! | `0x00` | `Head` |
-//! | `0x01`, category, time, number, shard | `Entry` |
+//! | `0x01`, lane, time, number, shard | `Entry` |
 //! | `0x02`, number | the key of the entry: routes read in this order |
 //! | `0x03`, kind, `0x00`, name, `0x00`, number | `Version` |
 //! | `0x04`, index | `Pending` (the meta group) |
@@ -15,7 +15,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use drover_core::audit::{
-    self, Category, Entry, Filter, Head, Limits, Page, Pending, Place, VERSIONS_MAX, Version,
+    self, Entry, Filter, Head, Lane, Limits, Page, Pending, Place, VERSIONS_MAX, Version,
     VersionKey,
 };
 use drover_core::definitions::Kind;
@@ -28,7 +28,7 @@ use crate::wire::record::{self, Record};
 
 const TABLE: Table = Table::Job;
 const AFTER_JOBS: [u8; 8] = [0xff; 8];
-/// Records of one category that a search, or a step of retention, reads at once.
+/// Records of one lane that a search, or a step of retention, reads at once.
 const AT_ONCE: ScanLimit = ScanLimit { records: 2_048, bytes: 1024 * 1024 };
 /// Limits of one step of the relay. Its last record may be as large as a definition.
 const RELAYED: ScanLimit = ScanLimit { records: 512, bytes: 256 * 1024 };
@@ -37,14 +37,18 @@ fn key(shard: ShardId, parts: &[&[u8]]) -> Vec<u8> {
     keys::with(shard, &[&AFTER_JOBS, &parts.concat()])
 }
 
-fn entry_key(shard: ShardId, category: Category, place: Place) -> Vec<u8> {
-    let [time, number] = [place.time.get(), place.number].map(u64::to_be_bytes);
-    key(shard, &[&[1, category as u8], &time, &number, &place.shard.number().to_be_bytes()])
+fn lane_byte(lane: Lane) -> u8 {
+    lane.category as u8 + if lane.is_of_users { 0x80 } else { 0 }
 }
 
-/// The keys of a category from a time on.
-fn entries_since(shard: ShardId, category: Category, since: LogTime) -> Range<Vec<u8>> {
-    entry_key(shard, category, Place::before(since))..key(shard, &[&[1, category as u8 + 1]])
+fn entry_key(shard: ShardId, lane: Lane, place: Place) -> Vec<u8> {
+    let [time, number] = [place.time.get(), place.number].map(u64::to_be_bytes);
+    key(shard, &[&[1, lane_byte(lane)], &time, &number, &place.shard.number().to_be_bytes()])
+}
+
+/// The keys of a lane from a time on.
+fn entries_since(shard: ShardId, lane: Lane, since: LogTime) -> Range<Vec<u8>> {
+    entry_key(shard, lane, Place::before(since))..key(shard, &[&[1, lane_byte(lane) + 1]])
 }
 
 fn number_key(shard: ShardId, number: u64) -> Vec<u8> {
@@ -90,7 +94,7 @@ pub(crate) fn write_head(shard: ShardId, head: &Head) -> Write {
 /// The writes of a record, and of the version that came with it.
 pub(crate) fn append(entry: Entry, former: Option<&audit::Former>, writes: &mut Vec<Write>) {
     let Place { shard, number, .. } = entry.place;
-    let stored = entry_key(shard, entry.record.category, entry.place);
+    let stored = entry_key(shard, Lane::of(&entry.record), entry.place);
     let mut put = |key, value| writes.push(Write::Put { table: TABLE, key, value });
     put(number_key(shard, number), Bytes::copy_from_slice(&stored));
     put(stored, record::encode(&entry));
@@ -101,8 +105,11 @@ pub(crate) fn append(entry: Entry, former: Option<&audit::Former>, writes: &mut 
 }
 
 pub(crate) fn trim(shard: ShardId, trim: &TrimAudit, writes: &mut Vec<Write>) {
-    for (category, first, last) in &trim.ranges {
-        let [start, mut end] = [first, last].map(|place| entry_key(shard, *category, *place));
+    let of_users = trim.of_users.iter().flatten().map(|range| (range, true));
+    let ranges = trim.ranges.iter().map(|range| (range, false)).chain(of_users);
+    for (&(category, first, last), is_of_users) in ranges {
+        let lane = Lane { category, is_of_users };
+        let [start, mut end] = [first, last].map(|place| entry_key(shard, lane, place));
         end.push(0);
         writes.push(Write::DeleteRange { table: TABLE, range: start..end });
     }
@@ -119,9 +126,9 @@ pub(crate) fn plan_trim(
     now: LogTime,
 ) -> Result<TrimAudit, Error> {
     let (head, mut trim) = (head(storage, shard)?, TrimAudit::default());
-    for &category in head.received.keys() {
+    for lane in Lane::all().filter(|lane| head.bytes(*lane) > 0) {
         let oldest = |limit| {
-            let range = entries_since(shard, category, LogTime::default());
+            let range = entries_since(shard, lane, LogTime::default());
             let (found, _) = scanned::<Entry>(storage, range, Order::Ascending, limit)?;
             let dropped = found.iter().take_while(|entry| limits.drops(entry, &head, shards, now));
             Ok::<Vec<_>, Error>(dropped.map(|entry| entry.place).collect())
@@ -131,7 +138,9 @@ pub(crate) fn plan_trim(
             continue;
         }
         let places = oldest(AT_ONCE)?;
-        trim.ranges.extend(places.first().zip(places.last()).map(|(a, b)| (category, *a, *b)));
+        let ranges =
+            if lane.is_of_users { trim.of_users.get_or_insert_default() } else { &mut trim.ranges };
+        ranges.extend(places.first().zip(places.last()).map(|(a, b)| (lane.category, *a, *b)));
         trim.numbers.extend(places.iter().map(|place| place.number));
     }
     Ok(trim)
@@ -158,17 +167,17 @@ pub(crate) fn page(
     limit: usize,
 ) -> Result<Page, Error> {
     let at_once = if filter.searches() { AT_ONCE } else { ScanLimit { records: limit, ..AT_ONCE } };
-    let of_category = |category| {
-        let all = entries_since(shard, category, filter.since);
-        let end = before.map_or(all.end, |before| entry_key(shard, category, before));
+    let of_lane = |lane| {
+        let all = entries_since(shard, lane, filter.since);
+        let end = before.map_or(all.end, |before| entry_key(shard, lane, before));
         let (mut entries, has_more) =
             scanned::<Entry>(storage, all.start..end, Order::Descending, at_once)?;
         let next = entries.last().filter(|_| has_more).map(|last| last.place);
         entries.retain(|entry| filter.finds(&entry.record));
         Ok(Page { entries, next })
     };
-    let categories = Category::ALL.into_iter().filter(|category| filter.has(*category));
-    Ok(Page::merge(categories.map(of_category).collect::<Result<_, Error>>()?, limit))
+    let lanes = Lane::all().filter(|lane| filter.has(lane.category));
+    Ok(Page::merge(lanes.map(of_lane).collect::<Result<_, Error>>()?, limit))
 }
 
 /// Up to `limit` records from a number on, in the order of their numbers, and the number to continue at.
@@ -197,8 +206,8 @@ pub(crate) fn in_order(
 /// The number of the first record from a time on, or that of the next record.
 pub(crate) fn number_at(storage: &dyn Storage, shard: ShardId, at: LogTime) -> Result<u64, Error> {
     let mut first = head(storage, shard)?.last + 1;
-    for category in Category::ALL {
-        let range = entries_since(shard, category, at);
+    for lane in Lane::all() {
+        let range = entries_since(shard, lane, at);
         // Records of about the same time may have arrived in another order.
         let (found, _) = scanned::<Entry>(storage, range, Order::Ascending, AT_ONCE)?;
         first = found.iter().map(|entry| entry.place.number).fold(first, u64::min);

@@ -3,12 +3,14 @@
 use drover_core::audit::{Actor, ActorKind, Entry, Filter, Protocol, VERSIONS_MAX};
 use drover_core::definitions::Kind;
 use drover_core::documents::{members, text};
+use drover_core::ids::LogTime;
 use drover_core::level::FeatureLevel;
 use drover_core::meta::Meta;
 use futures::future::join_all;
 
 use super::*;
 use crate::hub::audit::ReadAudit;
+use crate::hub::methods::MethodCall;
 use crate::storage::{Batch, Table, Write, audit, keys};
 use crate::wire::record;
 
@@ -43,13 +45,15 @@ async fn floods_remove_their_own_oldest_records_and_no_others() {
         config.retention.age_ms_max = Some(0);
         config.limits.retention_interval = Duration::from_millis(500);
         // About ten records of a twin fit into the share of a shard.
-        config.audit.bytes_max = 1_400 * 8 * u64::from(SHARDS);
+        config.audit.bytes_max = 1_400 * 16 * u64::from(SHARDS);
     })
     .await;
     let (cluster, pump) = (&nodes[0].cluster, id("pump"));
     cluster.acting(ada(), create(cluster, &pump)).await;
+    cluster.acting(ada(), desire(cluster, &pump, 1_000)).await.expect("accepted");
+    let back_end = Actor { kind: ActorKind::Policy, ..ada() };
     for value in 0..200 {
-        cluster.acting(ada(), desire(cluster, &pump, value)).await.expect("accepted");
+        cluster.acting(back_end.clone(), desire(cluster, &pump, value)).await.expect("accepted");
     }
     cluster.acting(ada(), desire(cluster, &id("none"), 1)).await.expect_err("no such device");
     desire(cluster, &pump, 7).await.expect("the hub's own change has no actor");
@@ -65,7 +69,8 @@ async fn floods_remove_their_own_oldest_records_and_no_others() {
     })
     .await;
 
-    let twins = records(cluster, "twin.").await;
+    let mut twins = records(cluster, "twin.").await;
+    assert_eq!(twins.pop().map(|oldest| oldest.record.actor), Some(ada()));
     assert_eq!(twins.len(), 9);
     assert!(twins.is_sorted_by(|newer, older| newer.place.number == older.place.number + 1));
     assert_eq!(records(cluster, "device.create").await.len(), 1);
@@ -74,7 +79,33 @@ async fn floods_remove_their_own_oldest_records_and_no_others() {
     assert_eq!(kept.len(), VERSIONS_MAX);
     assert_eq!(kept[0].former.document["reason"], text((VERSIONS_MAX + 3).to_string()));
     let (in_order, _) = audit::in_order(store, place.0, 0, 1_000).expect("readable");
-    assert_eq!(in_order.iter().filter(|it| it.record.action == "twin.update").count(), 9);
+    assert_eq!(in_order.iter().filter(|it| it.record.action == "twin.update").count(), 10);
+
+    // Age removes the records of users, too.
+    let later = LogTime::new(cluster.now().get() + limits.age_ms_max + 1);
+    let trim = audit::plan_trim(store, place, limits, later).expect("readable");
+    cluster.ask_shard(place.0, trim).await.expect("committed");
+    assert_eq!(records(cluster, "twin.").await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_number_of_calls_hides_the_method_that_a_user_has_called() {
+    let nodes = start_in_memory(1).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    create(cluster, &pump).await;
+    for number in 0..510 {
+        let call = MethodCall {
+            name: format!("m{number}").parse().expect("a legal name"),
+            payload: "null".into(),
+            connect_timeout: Duration::ZERO,
+            response_timeout: Duration::from_secs(5),
+        };
+        cluster.acting(ada(), cluster.invoke_method(&pump, call)).await.expect_err("not connected");
+    }
+    let (store, all) = (&*cluster.shared.storage, Filter::default());
+    let page = audit::page(store, shard(cluster, &pump), &all, None, 1).expect("readable");
+    let newest = &page.entries[0].record;
+    assert_eq!([&newest.target, &newest.detail], ["pump", r#"{"name":"m509"}"#]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -129,8 +129,7 @@ impl Credentials {
         (caller, scope): (Caller, Option<Scope>),
         now_s: u64,
     ) -> Result<(), Error> {
-        let is_former =
-            |it: &OfPolicy| it.caller.name() == caller.name() && it.scope == scope;
+        let is_former = |it: &OfPolicy| it.caller.name() == caller.name() && it.scope == scope;
         self.policies.retain(|known| known.expires_s() > now_s && !is_former(known));
         if self.policies.len() >= POLICY_TOKENS_MAX {
             let problem = format!(

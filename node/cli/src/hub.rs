@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use super::client::{Client, HubArguments};
 use super::output::Output;
 use super::{
-    Failure, alarms, audit, authorities, campaigns, codecs, commands, configurations, console, contacts, cursors,
-    definitions, devices, drawings, enrollments, firmware, import, issuers, jobs, linked_hubs, login, manifests, messages,
-    methods, modules, mqtt, notifications, policies, query, readings, registrations, routes, rules, sql, twins,
-    types, users,
+    Failure, alarms, audit, authorities, campaigns, codecs, commands, configurations, console,
+    contacts, cursors, definitions, devices, drawings, enrollments, firmware, import, issuers,
+    jobs, linked_hubs, login, manifests, messages, methods, modules, mqtt, notifications, policies,
+    query, readings, registrations, routes, rules, sql, twins, types, users,
 };
 
 #[derive(Debug, Subcommand)]

@@ -262,7 +262,8 @@ where
             }
         };
         // A sign-in has no actor yet, and records its own outcome.
-        let actor = (!matches!(caller, Caller::Anyone)).then(|| acting::actor_of(&request, &caller));
+        let actor =
+            (!matches!(caller, Caller::Anyone)).then(|| acting::actor_of(&request, &caller));
         request.extensions_mut().insert(caller);
         let (cluster, method) = (self.authority.cluster.clone(), request.uri().clone());
         let call = self.inner.call(request);

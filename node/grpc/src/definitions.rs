@@ -136,11 +136,12 @@ impl Definitions for Service {
     ) -> Reply<GetProgressResponse> {
         let caller = caller(&request).clone();
         let GetProgressRequest { kind, name } = request.into_inner();
-        if [Kind::User, Kind::IdentityProvider, Kind::Session].contains(&self::kind(&kind)?) {
+        let kind = self::kind(&kind)?;
+        if matches!(kind, Kind::User | Kind::IdentityProvider | Kind::Session) {
             // The answer would reveal which names exist.
             caller.require(&[Permission::ClusterAdmin])?;
         }
-        let found = self.cluster.definition(self::kind(&kind)?, &name).map_err(status::of)?;
+        let found = self.cluster.definition(kind, &name).map_err(status::of)?;
         let shards = self.cluster.progress(&found).await.map_err(status::of)?.into_iter();
         let now = self.cluster.now();
         let shards = shards.map(|(shard, progress)| ShardProgress {

@@ -70,7 +70,8 @@ impl Devices for Service {
             let problem = format!("give 1 to {BULK_MAX} devices, not {}", requests.len());
             return Err(status::of(Invalid::new("devices", problem)));
         }
-        let results = stream::iter(requests).map(|request| self.create_one_of_many(&caller, request));
+        let results =
+            stream::iter(requests).map(|request| self.create_one_of_many(&caller, request));
         let results = results.buffered(BULK_CONCURRENCY).collect().await;
         Ok(Response::new(BulkCreateDevicesResponse { results }))
     }
@@ -181,7 +182,11 @@ impl Service {
         device.map(|device| devices::with_secret(device, generated)).map_err(status::of)
     }
 
-    async fn create_one_of_many(&self, caller: &Caller, request: CreateDeviceRequest) -> admin::BulkResult {
+    async fn create_one_of_many(
+        &self,
+        caller: &Caller,
+        request: CreateDeviceRequest,
+    ) -> admin::BulkResult {
         let id = request.id.clone();
         let result = match self.create_one(request).await {
             Ok(device) => admin::bulk_result::Result::Device(shown_to(caller, device)),

@@ -93,7 +93,8 @@ impl Sessions {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let started = timeout(self.login_timeout, start(client, &self.cluster, permit.address())).await;
+        let started =
+            timeout(self.login_timeout, start(client, &self.cluster, permit.address())).await;
         let (caller, mut settings) = match started.map_err(|_| ended_by_hub())?? {
             Started::LoggedIn(caller, settings) => (caller, settings),
             Started::Cancel { process, secret } => {
@@ -108,8 +109,7 @@ impl Sessions {
         let key = [number.to_be_bytes(), rand::random()].concat();
         let cancel = Arc::clone(self.cancels.lock().entry(key.clone()).or_default());
         let ((reader, writer), (ahead, sent)) = (split(client), simplex(AHEAD_BYTES));
-        let relay =
-            Relay::new(writer, self.sql_engine.clone(), &caller, settings, cancel);
+        let relay = Relay::new(writer, self.sql_engine.clone(), &caller, settings, cancel);
         let end = tokio::select! {
             _ = forward(reader, sent) => Err(End::Closed),
             end = self.serve(ahead, relay, &key, &caller, stop) => end,

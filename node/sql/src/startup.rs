@@ -32,7 +32,11 @@ pub(super) enum Started {
     Cancel { process: i32, secret: Vec<u8> },
 }
 
-pub(super) async fn start<S>(client: &mut S, cluster: &Cluster, from: IpAddr) -> Result<Started, End>
+pub(super) async fn start<S>(
+    client: &mut S,
+    cluster: &Cluster,
+    from: IpAddr,
+) -> Result<Started, End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -88,7 +92,12 @@ fn negotiation(version: u32, parameters: &[[&str; 2]]) -> Vec<u8> {
     frame(b'v', &[numbers, extensions.concat().into_bytes()].concat())
 }
 
-async fn authenticate<S>(client: &mut S, user: &str, cluster: &Cluster, from: IpAddr) -> Result<Caller, End>
+async fn authenticate<S>(
+    client: &mut S,
+    user: &str,
+    cluster: &Cluster,
+    from: IpAddr,
+) -> Result<Caller, End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {

@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::figures::System;
 use super::hub::{DEVICES, SHARDS};
-use crate::nodes::status::groups;
 use super::sealing::counter;
 use super::{Options, Row, Sitting, input};
 use crate::fleet::Fleet;
 use crate::load::paced::Paced;
+use crate::nodes::status::groups;
 use crate::nodes::{NodeSetup, Nodes};
 use crate::peers::until_ok;
 use crate::process::{disk_bytes, file_limit};

@@ -28,7 +28,10 @@ const FIRST_FUNCTION: u32 = 8_000;
 
 const COMMENTS: [(&str, &str); 10] = [
     ("alarms", "A row for each time that a rule has raised an alarm"),
-    ("audit", "A row for each change by a person or a back end, sign-in, refusal and read of a secret"),
+    (
+        "audit",
+        "A row for each change by a person or a back end, sign-in, refusal and read of a secret",
+    ),
     ("commands", "A row for each command to a device"),
     ("devices", "A row for each device, with its twin"),
     ("events", "A row for each change of a twin, connection, creation, deletion and command"),

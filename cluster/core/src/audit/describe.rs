@@ -21,6 +21,8 @@ use crate::meta::MetaChange;
 
 /// A detail names this many members of a document.
 const MEMBERS_MAX: usize = 16;
+/// A longer name of a twin's property is cut.
+const NAME_BYTES_MAX: usize = 40;
 /// A longer value is left out of a detail. The versions of the definition have it.
 const VALUE_BYTES_MAX: usize = 200;
 
@@ -281,7 +283,8 @@ fn names<const N: usize>(sections: [(&str, Option<&Object>); N]) -> Object {
     let listed = |(name, section): (&str, Option<&Object>)| {
         let keys = section?.keys();
         let more = (keys.len() > MEMBERS_MAX).then(|| text("…"));
-        let first = keys.take(MEMBERS_MAX).map(|key| text(plain(key)));
+        let cut = |key: &String| text(plain(&key[..key.floor_char_boundary(NAME_BYTES_MAX)]));
+        let first = keys.take(MEMBERS_MAX).map(cut);
         Some((name.to_owned(), Value::Array(first.chain(more).collect())))
     };
     sections.into_iter().filter_map(listed).collect()

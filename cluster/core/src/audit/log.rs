@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
-use super::{Category, Record};
+use super::{ActorKind, Category, Record};
 use crate::definitions::Kind;
 use crate::document::Object;
 use crate::ids::{Etag, LogTime, ShardCount, ShardId};
@@ -13,6 +13,26 @@ use crate::ids::{Etag, LogTime, ShardCount, ShardId};
 pub const VERSIONS_MAX: usize = 20;
 /// The size of the earlier versions of all definitions of one kind.
 const VERSION_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The size limit removes no younger record of a user. An [`Allowance`](super::Allowance) limits those.
+const USERS_AGE_MS_MIN: u64 = 7 * 24 * 3_600_000;
+
+/// The records that share a size limit. Users have their own, so that no back end pushes their records out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Lane {
+    pub category: Category,
+    pub is_of_users: bool,
+}
+
+impl Lane {
+    pub fn of(record: &Record) -> Self {
+        Self { category: record.category, is_of_users: record.actor.kind == ActorKind::User }
+    }
+
+    pub fn all() -> impl Iterator<Item = Self> {
+        let both = |category| [false, true].map(|is_of_users| Self { category, is_of_users });
+        Category::ALL.into_iter().flat_map(both)
+    }
+}
 
 /// A record on its way into the log of a shard.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -72,7 +92,7 @@ impl Place {
 pub struct Entry {
     #[n(0)]
     pub place: Place,
-    /// The bytes that its category had received before it.
+    /// The bytes that its lane had received before it.
     #[n(1)]
     pub position: u64,
     #[n(2)]
@@ -112,7 +132,7 @@ pub struct Head {
     /// The number of the last record.
     #[n(0)]
     pub last: u64,
-    /// The bytes that each category has ever received.
+    /// The bytes that each category has ever received from other actors than users.
     #[n(1)]
     pub received: BTreeMap<Category, u64>,
     /// The index of the last relayed record, and the newest time of all of them.
@@ -121,9 +141,18 @@ pub struct Head {
     /// How many versions were ever stored.
     #[n(3)]
     pub versions: u64,
+    /// The same as `received`, from users.
+    #[n(4)]
+    pub of_users: Option<BTreeMap<Category, u64>>,
 }
 
 impl Head {
+    /// The bytes that a lane has ever received.
+    pub fn bytes(&self, lane: Lane) -> u64 {
+        let all = if lane.is_of_users { self.of_users.as_ref() } else { Some(&self.received) };
+        all.and_then(|all| all.get(&lane.category)).copied().unwrap_or_default()
+    }
+
     /// Numbers a record. `None`: it was relayed before.
     ///
     /// Indexes begin again after a restore, and can fall in a recovery. The time shows that such a record is new.
@@ -138,7 +167,12 @@ impl Head {
         }
         self.last += 1;
         self.versions += u64::from(former.is_some());
-        let received = self.received.entry(record.category).or_default();
+        let all = if Lane::of(record).is_of_users {
+            self.of_users.get_or_insert_default()
+        } else {
+            &mut self.received
+        };
+        let received = all.entry(record.category).or_default();
         let position = std::mem::replace(received, *received + weight(record));
         let place = Place { time: *time, number: self.last, shard };
         Some(Entry { place, position, record: record.clone() })
@@ -146,7 +180,7 @@ impl Head {
 }
 
 /// About the bytes that a record and its keys take before compression.
-fn weight(record: &Record) -> u64 {
+pub(super) fn weight(record: &Record) -> u64 {
     let Record { actor, action, target, detail, .. } = record;
     let texts = [&actor.name, &actor.address, action, target, detail];
     96 + texts.iter().map(|text| text.len() as u64).sum::<u64>()
@@ -156,7 +190,7 @@ fn weight(record: &Record) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     pub age_ms_max: u64,
-    /// For the whole hub. Each category has an equal share.
+    /// For the whole hub. Each lane has an equal share.
     pub bytes_max: u64,
 }
 
@@ -167,14 +201,14 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Whether a record is too old, or is followed by more than the share of its category.
+    /// Whether a record is too old, or is followed by more than the share of its lane.
     pub fn drops(self, entry: &Entry, head: &Head, shards: ShardCount, now: LogTime) -> bool {
-        let category = entry.record.category;
-        let parts = if category.is_in_all_shards() { shards.get().into() } else { 1 };
-        let share = self.bytes_max / Category::ALL.len() as u64 / parts;
-        let received = head.received.get(&category).copied().unwrap_or_default();
-        now.since_ms(entry.place.time) > self.age_ms_max
-            || received.saturating_sub(entry.position) > share
+        let (lane, age_ms) = (Lane::of(&entry.record), now.since_ms(entry.place.time));
+        let parts = if lane.category.is_in_all_shards() { shards.get().into() } else { 1 };
+        let share = self.bytes_max / Lane::all().count() as u64 / parts;
+        let is_protected = lane.is_of_users && age_ms < USERS_AGE_MS_MIN;
+        age_ms > self.age_ms_max
+            || !is_protected && head.bytes(lane).saturating_sub(entry.position) > share
     }
 }
 

@@ -3,15 +3,17 @@
 //! A [`Record`] is part of the log entry of its change. Each shard stores its records beside the stream, with limits of their own.
 //! Group 0 has an outbox, which is relayed to the first shard.
 
+mod allowance;
 mod describe;
 mod log;
 mod page;
 mod record;
 mod tally;
 
+pub use allowance::Allowance;
 pub use describe::{Audited, has_versions};
 pub use log::{
-    Entry, Former, Head, Limits, Pending, Place, VERSIONS_MAX, Version, VersionKey, surplus,
+    Entry, Former, Head, Lane, Limits, Pending, Place, VERSIONS_MAX, Version, VersionKey, surplus,
 };
 pub use page::{Filter, Page};
 pub use record::{Actor, ActorKind, Category, Protocol, Record};

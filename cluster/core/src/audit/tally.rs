@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Actor, Category, Pending, Protocol, Record};
+use super::{ActorKind, Category, Pending, Record};
 use crate::ids::LogTime;
 
 const WINDOW_MS: u64 = 60_000;
@@ -14,7 +14,8 @@ const SEVERAL: &str = "*";
 #[derive(Debug, Default)]
 pub struct Tally {
     began: LogTime,
-    seen: BTreeMap<Category, BTreeMap<Record, Seen>>,
+    /// Each actor with a name has room of its own, so that nobody hides the events of another. Anonymous callers share one.
+    seen: BTreeMap<(Category, ActorKind, String), BTreeMap<Record, Seen>>,
 }
 
 #[derive(Debug, Default)]
@@ -32,24 +33,25 @@ pub enum Repeats {
     Now,
 }
 
-/// How many different events of a category are recorded in full in one minute. Refusals need no credential.
+/// How many different events of one actor and category are recorded in full in one minute. Refusals need no credential.
 fn room(category: Category) -> usize {
     if category == Category::Refusal { 30 } else { 500 }
 }
 
 impl Tally {
-    /// Without room for the event, it is counted without its target, and then also without its actor.
+    /// Without room for the event, it is counted without its target, and then also without its address.
     pub fn add(&mut self, mut record: Record, now: LogTime) {
         if self.seen.is_empty() {
             self.began = now;
         }
         let room = room(record.category);
-        let seen = self.seen.entry(record.category).or_default();
+        let whose = (record.category, record.actor.kind, record.actor.name.clone());
+        let seen = self.seen.entry(whose).or_default();
         if seen.len() >= room && !seen.contains_key(&record) {
             record = Record::new(record.actor, record.category, &record.action, SEVERAL);
         }
         if seen.len() >= 2 * room && !seen.contains_key(&record) {
-            record.actor = Actor::anonymous(SEVERAL, Protocol::Internal);
+            SEVERAL.clone_into(&mut record.actor.address);
         }
         let seen = seen.entry(record).or_default();
         (seen.count, seen.time) = (seen.count + 1, now);

@@ -12,7 +12,7 @@ fn ada() -> Actor {
 }
 
 fn pending(category: Category, time: u64, index: Option<u64>) -> Pending {
-    let record = Record::new(ada(), category, "a.b", "pump");
+    let record = Record::new(Actor { kind: ActorKind::Policy, ..ada() }, category, "a.b", "pump");
     Pending { time: LogTime::new(time), record, index: index.map(Etag::new), former: None }
 }
 
@@ -46,7 +46,8 @@ fn a_changed_secret_is_named_and_is_neither_in_the_record_nor_in_a_version() {
         let Audited { record, former, .. } = audited;
         (record.action, record.detail, former.map(|former| former.was_deleted))
     };
-    let expected = |action: &str, detail: &str, former| (action.to_owned(), detail.to_owned(), former);
+    let expected =
+        |action: &str, detail: &str, former| (action.to_owned(), detail.to_owned(), former);
     let keys = r#"{"primaryKey":"<secret>","secondaryKey":"<secret>"}"#;
     assert_eq!(described(Some(policy("B", "service-read"))), expected("policy.update", keys, None));
     assert_eq!(
@@ -69,13 +70,47 @@ fn a_repeated_relay_adds_nothing_and_that_of_a_restored_cluster_does() {
 #[test]
 fn a_flood_of_commands_removes_only_commands() {
     let (mut head, shards) = (Head::default(), ShardCount::new(2).expect("a legal count"));
-    let limits = Limits { age_ms_max: 1_000, bytes_max: 8 * 2 * 1_200 };
+    let limits = Limits { age_ms_max: 1_000, bytes_max: 16 * 2 * 1_200 };
     let mut add = |category| head.append(ShardId::FIRST, &pending(category, 5, None)).expect("new");
     let administrator = add(Category::Administration);
     let commands: Vec<_> = (0..1_000).map(|_| add(Category::Operation)).collect();
     let drops = |entry: &Entry, now| limits.drops(entry, &head, shards, LogTime::new(now));
     assert_eq!(commands.iter().position(|entry| !drops(entry, 6)), Some(990));
     assert!(!drops(&administrator, 1_005) && drops(&administrator, 1_006));
+}
+
+#[test]
+fn the_record_of_a_user_outlives_all_back_ends_and_a_week_of_other_users() {
+    const WEEK: u64 = 7 * 24 * 3_600_000;
+    let (mut head, shards) = (Head::default(), ShardCount::new(1).expect("a legal count"));
+    let limits = Limits { bytes_max: 16 * 1_200, ..Limits::default() };
+    let of_back_end = pending(Category::Operation, 0, None);
+    let mut of_user = of_back_end.clone();
+    of_user.record.actor = ada();
+    let first = head.append(ShardId::FIRST, &of_user).expect("new");
+    let mut drops_after = |flood: &Pending| {
+        for _ in 0..100 {
+            head.append(ShardId::FIRST, flood);
+        }
+        [WEEK - 1, WEEK].map(|now| limits.drops(&first, &head, shards, LogTime::new(now)))
+    };
+    assert_eq!(drops_after(&of_back_end), [false, false]);
+    assert_eq!(drops_after(&of_user), [false, true]);
+}
+
+#[test]
+fn a_user_who_floods_a_category_waits_for_the_next_day_and_nobody_else_does() {
+    let (mut allowance, now) = (Allowance::default(), LogTime::new(5));
+    let of = |actor, category| Record::new(actor, category, "a.b", "pump");
+    let flood = of(ada(), Category::Definition);
+    assert_eq!((0..20_000).filter(|_| allowance.admits(&flood, now)).count(), 16_384);
+    let others = [
+        of(ada(), Category::Alarm),
+        of(Actor { name: "bob".to_owned(), ..ada() }, Category::Definition),
+        of(Actor { kind: ActorKind::Policy, ..ada() }, Category::Definition),
+    ];
+    assert!(others.iter().all(|record| allowance.admits(record, now)));
+    assert!(allowance.admits(&flood, LogTime::new(5 + 24 * 3_600_000)));
 }
 
 #[test]
@@ -95,14 +130,14 @@ fn a_flood_of_refusals_becomes_a_few_records_that_count_all_of_them() {
         let (now, target) = (LogTime::new(ms), format!("{ms}\u{1b}[2J{}", "x".repeat(400)));
         tally.add(Record::refusal(stranger, &target, "no token"), now);
         if ms == 30_000 {
-            tally.add(Record::sign_in(ada(), "password"), now);
+            tally.add(Record::refusal(ada(), "keys", "no right"), now);
         }
         if ms.is_multiple_of(1_000) {
             records
                 .extend(tally.take(now, Repeats::AfterTheMinute).into_iter().map(|it| it.record));
         }
     }
-    assert!(records.contains(&Record::sign_in(ada(), "password")), "it has room of its own");
+    assert!(records.contains(&Record::refusal(ada(), "keys", "no right")), "she has her own room");
     assert_eq!(records.iter().map(|record| record.count).sum::<u64>(), 60_001 + 1);
     assert!(records.len() < 100, "{}", records.len());
     assert!(records.iter().all(|it| it.target.len() <= 300 && !it.target.contains('\u{1b}')));

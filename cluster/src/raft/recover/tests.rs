@@ -70,7 +70,8 @@ async fn store(changes: &[MembershipChange]) -> Arc<dyn Storage> {
     let changes = changes.iter().cloned().map(MetaChange::Membership);
     let changes =
         std::iter::once(MetaChange::Initialize(Box::new(meta), Vec::new())).chain(changes);
-    let payloads = changes.map(|change| proposal(&MetaEntry { at: AT, change, audit: None })).collect();
+    let payloads =
+        changes.map(|change| proposal(&MetaEntry { at: AT, change, audit: None })).collect();
     log(&storage, GroupId::Meta.into(), payloads).await;
     apply_rest(&storage, GroupId::Meta.into()).await.expect("a sound log");
     storage

@@ -57,7 +57,10 @@ fn a_follower_proposes_nothing_and_names_the_leader() {
             return Ok(());
         }
         let unknown = Error::NotLeader { leader: None };
-        assert!([&proposed, &read].iter().all(|it| [&named, &unknown].contains(it)), "{proposed:?}, {read:?}");
+        assert!(
+            [&proposed, &read].iter().all(|it| [&named, &unknown].contains(it)),
+            "{proposed:?}, {read:?}"
+        );
         Err(format!("{proposed:?}, {read:?}\n{}", cluster.describe(shard(0))))
     });
 }

@@ -33,7 +33,7 @@ fn pending(place: usize) -> Pending {
 pub(crate) fn changes() -> Vec<Change> {
     let version = VersionKey { kind: Kind::Rule, name: "hot".to_owned(), number: 2 };
     let ranges = vec![(Category::Alarm, Place::before(LogTime::new(1)), Place::before(AT))];
-    let trim = TrimAudit { ranges, numbers: vec![1], versions: vec![version] };
+    let trim = TrimAudit { ranges, numbers: vec![1], versions: vec![version], of_users: None };
     vec![
         Change::AuditedDevice(DeviceId::smallest(), EndConnection.into(), record(0).into()),
         Change::AuditedStream(trim.into(), record(0).into()),

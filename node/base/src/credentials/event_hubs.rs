@@ -75,8 +75,12 @@ mod tests {
     fn a_token_opens_the_part_of_the_endpoint_that_it_names_and_nothing_else() {
         let key = Key::new(vec![7; 32]).expect("32 bytes");
         let text = Key::new(STANDARD.encode(key.as_bytes()).into_bytes()).expect("44 bytes");
-        let policy =
-            Policy { primary: key.clone(), secondary: key.clone(), permissions: BTreeSet::new(), scope: None };
+        let policy = Policy {
+            primary: key.clone(),
+            secondary: key.clone(),
+            permissions: BTreeSet::new(),
+            scope: None,
+        };
         let trust =
             Trust { policies: BTreeMap::from([("p".to_owned(), policy)]), ..Trust::default() };
         let hosts = ["hub.example".to_owned()];

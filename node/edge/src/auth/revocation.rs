@@ -56,7 +56,8 @@ mod tests {
     /// One policy that may connect devices.
     fn trust(primary: u8, secondary: u8) -> Arc<Trust> {
         let permissions = BTreeSet::from([Permission::DeviceConnect]);
-        let policy = Policy { primary: key(primary), secondary: key(secondary), permissions, scope: None };
+        let policy =
+            Policy { primary: key(primary), secondary: key(secondary), permissions, scope: None };
         let policies = BTreeMap::from([("device".to_owned(), policy)]);
         Arc::new(Trust { policies, ..Trust::default() })
     }

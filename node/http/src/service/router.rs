@@ -90,7 +90,8 @@ async fn answer(State(api): State<Arc<Api>>, request: Request) -> Answer {
     let (operation, names) = api.find(&parts)?;
     let (cluster, caller) = (&api.server.cluster, api.authenticate(&parts));
     let address = parts.extensions.get::<Peer>().expect(PEER).address;
-    let actor = Arc::new(actor(caller.as_ref().unwrap_or(&Caller::Anyone), address, Protocol::Https));
+    let actor =
+        Arc::new(actor(caller.as_ref().unwrap_or(&Caller::Anyone), address, Protocol::Https));
     let (method, uri) = (operation.method, parts.uri.clone());
     let answering = async { call(&api, (operation, names), caller?, parts, body).await };
     let answer = cluster.acting(Arc::clone(&actor), answering).await;
@@ -111,7 +112,8 @@ async fn call(
     caller.require(operation.permissions)?;
     let peer = parts.extensions.get::<Peer>().expect(PEER);
     peer.permit.prove().map_err(|refusal| Problem::new(THROTTLED, refusal.to_string()))?;
-    let server = Server { cluster: api.server.cluster.within(caller.scope()), ..api.server.clone() };
+    let server =
+        Server { cluster: api.server.cluster.within(caller.scope()), ..api.server.clone() };
     if !operation.is_filtered {
         server.cluster.check_unscoped()?;
     }

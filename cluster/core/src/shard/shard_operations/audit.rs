@@ -47,6 +47,9 @@ pub struct TrimAudit {
     pub numbers: Vec<u64>,
     #[n(2)]
     pub versions: Vec<VersionKey>,
+    /// The same as `ranges`, for the records of users. Those are not in `ranges`.
+    #[n(3)]
+    pub of_users: Option<Vec<(Category, Place, Place)>>,
 }
 
 impl ShardOperation for TrimAudit {

@@ -1,4 +1,4 @@
-// Paints a map's markers and tracks on one canvas. Markers that would cover each other become one cluster, so the work for 10,000
+// Paints a map's markers and tracks on a canvas. Markers that would cover each other become one cluster, so the work for 10,000
 // devices is one pass over them, and a few hundred shapes.
 import { byUrgency, type Alarm } from '../../lib/alarm';
 import { drawAlarm } from '../../lib/alarm-shape';
@@ -13,8 +13,8 @@ const FEW = 60;
 const CELL_FEW = 16, CELL_MANY = 56;
 /** The keys of cells in two rows differ by this much. */
 const ROW = 4_096;
-/** Up to this many members of clusters are dots, which show where the devices really are. */
-const DOTS_MAX = 12_000;
+/** The side of a dot, in px. */
+const DOT = 2;
 
 export interface Scene {
   markers: Marker[];
@@ -67,6 +67,25 @@ export function clusters(markers: Marker[], { world, left, top, width, height }:
   return [...cells.values()].map(({ x, y, members }) => ({ x: x / members.length - left, y: y / members.length - top, members }));
 }
 
+/** The members of clusters as dots. Each is one pixel of a coarse canvas, which takes a fraction of the time of a rectangle. */
+export function paintDots(canvas: HTMLCanvasElement, shown: Cluster[], { world, left, top, width, height }: View): void {
+  const image = new ImageData(Math.ceil(width / DOT), Math.ceil(height / DOT)), pixels = new Uint32Array(image.data.buffer);
+  const rgb = Number.parseInt(colour('heard').slice(1), 16), [dot = 0] = new Uint32Array(Uint8Array.of(rgb >> 16, rgb >> 8, rgb, 255).buffer);
+  const { width: columns } = image;
+  for (const { members } of shown) {
+    for (const { x, y } of members.length > 1 ? members : []) {
+      const column = Math.floor((x * world - left) / DOT), row = Math.floor((y * world - top) / DOT);
+      if (column >= 0 && column < columns) pixels[row * columns + column] = dot;
+    }
+  }
+  resize(canvas, columns, image.height);
+  canvas.getContext('2d')?.putImageData(image, 0, 0);
+}
+
+export function resize(canvas: HTMLCanvasElement, width: number, height: number): void {
+  if (canvas.width !== width || canvas.height !== height) Object.assign(canvas, { width, height });
+}
+
 /** Meridians and parallels, for a map without tiles. */
 export function paintGrid(context: Context, { world, left, top, width, height }: View): void {
   const least = (110 * 360) / world, power = 10 ** Math.floor(Math.log10(least)), step = Math.min(45, [1, 2, 5, 10].map((it) => it * power).find((it) => it >= least) ?? least);
@@ -103,24 +122,39 @@ function paintTrack(context: Context, fixes: Fix[], { world, left, top }: View, 
   context.setLineDash([]);
 }
 
-function paintBox(context: Context, x: number, y: number, width: number, height: number, [fill, edge]: [string, string], lineWidth: number): void {
+function paintRing(context: Context, { x, y, members }: Cluster): void {
+  const [width, height] = [widthOf(members) + 10, members.length > 1 ? 26 : 22];
   context.beginPath();
-  context.roundRect(Math.round(x - width / 2), Math.round(y - height / 2), width, height, height / 4);
-  Object.assign(context, { fillStyle: colour(fill), strokeStyle: colour(edge), lineWidth });
+  context.roundRect(Math.round(x - width / 2), Math.round(y - height / 2), width, height, 5);
+  Object.assign(context, { fillStyle: colour('wash'), strokeStyle: colour('accent'), lineWidth: 2 });
   context.fill();
   context.stroke();
 }
 
 const widthOf = ({ length }: Marker[]) => (length > 1 ? 12 + 7 * count(length).length : 12);
 
-/** As on the Overview, a device is a square: filled while it is connected. */
-function paintCluster(context: Context, { x, y, members }: Cluster): void {
-  if (members.length > 1) {
-    paintBox(context, x, y, widthOf(members), 18, ['wash', 'heard'], 1);
-    context.fillStyle = colour('ink');
-    context.fillText(count(members.length), x, y + 0.5);
-  } else if (members[0]?.isConnected) paintBox(context, x, y, 12, 12, ['accent', 'panel'], 2);
-  else paintBox(context, x, y, 9, 9, ['panel', 'ink'], 1.5);
+/** There may be hundreds of clusters and devices. So they are plain rectangles, which are quick to paint, and each style is set once. */
+function paintClusters(context: Context, shown: Cluster[]): void {
+  const fill = (some: Cluster[], token: string, height: number, wider = 0) => {
+    context.fillStyle = colour(token);
+    for (const { x, y, members } of some) {
+      const width = members.length > 1 ? widthOf(members) + wider : height, [left, top] = [Math.round(x - width / 2), Math.round(y - height / 2)];
+      // Without its corner pixels it looks rounded.
+      context.fillRect(left + 1, top, width - 2, height);
+      context.fillRect(left, top + 1, width, height - 2);
+    }
+  };
+  const several = shown.filter(({ members }) => members.length > 1), single = shown.filter(({ members }) => members.length === 1);
+  // As on the Overview, a device is a square: filled while it is connected.
+  const connected = single.filter(({ members }) => members[0]?.isConnected), others = single.filter(({ members }) => !members[0]?.isConnected);
+  fill(single, 'panel', 14);
+  fill(connected, 'accent', 10);
+  fill(others, 'ink', 10);
+  fill(others, 'panel', 6);
+  fill(several, 'heard', 18);
+  fill(several, 'wash', 16, -2);
+  context.fillStyle = colour('ink');
+  for (const { x, y, members } of several) context.fillText(count(members.length), Math.round(x), Math.round(y) + 1);
 }
 
 /** The most urgent alarm of a cluster is at its corner. That of a single device covers its square. */
@@ -147,18 +181,13 @@ function paintNames(context: Context, shown: Cluster[], width: number): void {
 }
 
 export function paint(context: Context, { tracks, alarms, selected }: Scene, shown: Cluster[], view: View): void {
-  const clustered = shown.filter(({ members }) => members.length > 1), { world, left, top } = view;
-  if (clustered.reduce((sum, { members }) => sum + members.length, 0) <= DOTS_MAX) {
-    context.fillStyle = colour('heard');
-    for (const { members } of clustered) for (const { x, y } of members) context.fillRect(Math.round(x * world - left) - 1, Math.round(y * world - top) - 1, 2, 2);
-  }
   const own = tracks.get(selected);
   for (const fixes of tracks.values()) if (fixes !== own) paintTrack(context, fixes, view, Boolean(own));
   if (own) paintTrack(context, own, view, false);
   Object.assign(context, { font: `500 11px ${colour('sans')}`, textAlign: 'center', textBaseline: 'middle' });
   const chosen = selected ? shown.find(({ members }) => members.some(({ id }) => id === selected)) : undefined;
-  if (chosen) paintBox(context, chosen.x, chosen.y, widthOf(chosen.members) + 10, chosen.members.length > 1 ? 26 : 22, ['wash', 'accent'], 2);
-  for (const cluster of shown) paintCluster(context, cluster);
+  if (chosen) paintRing(context, chosen);
+  paintClusters(context, shown);
   if (alarms.size) for (const cluster of shown) paintAlarm(context, cluster, alarms);
   if (shown.length <= FEW) paintNames(context, shown, view.width);
 }

@@ -3,7 +3,7 @@ import { control, latLngBounds, map as leafletMap, tileLayer, type LeafletMouseE
 import 'leaflet/dist/leaflet.css';
 
 import { never, soon } from '../../lib/paint';
-import { clusters, paint, paintGrid, type Cluster, type Scene } from './paint';
+import { clusters, paint, paintDots, paintGrid, resize, type Cluster, type Scene } from './paint';
 import type { Fix } from './positions';
 
 const ZOOM_MAX = 19;
@@ -22,6 +22,7 @@ interface Events {
 export class Viewport {
   #map;
   #canvas = document.createElement('canvas');
+  #dots = Object.assign(document.createElement('canvas'), { className: 'dots' });
   #scene: Scene = { markers: [], tracks: new Map(), alarms: new Map(), selected: '' };
   #shown: Cluster[] = [];
   #hasTiles = false;
@@ -34,7 +35,7 @@ export class Viewport {
     // Without animations the canvas is always in step with the tiles.
     const options = { zoomControl: false, attributionControl: false, zoomAnimation: false, fadeAnimation: false, scrollWheelZoom: false, trackResize: false, maxZoom: ZOOM_MAX };
     const map = (this.#map = leafletMap(element, options).setView([20, 0], 1));
-    element.append(this.#canvas);
+    element.append(this.#dots, this.#canvas);
     control.scale({ imperial: false }).addTo(map);
     if (tiles) {
       // Public tile servers refuse requests without a referrer. They get the hub's origin, and no path.
@@ -85,6 +86,7 @@ export class Viewport {
 
   destroy(): void {
     this.#map.remove();
+    this.#dots.remove();
     this.#canvas.remove();
     never(this.#draw);
   }
@@ -118,16 +120,16 @@ export class Viewport {
 
   #draw = (): void => {
     const context = this.#canvas.getContext('2d'), { x: width, y: height } = this.#map.getSize(), corner = this.#map.getPixelBounds().getTopLeft();
-    if (!context || !width) return;
+    if (!context || !width || !height) return;
     // On a wall the page is enlarged.
     const ratio = (devicePixelRatio || 1) * (this.#canvas.getBoundingClientRect().width / width || 1);
-    const [columns, rows] = [Math.round(width * ratio), Math.round(height * ratio)];
-    if (this.#canvas.width !== columns || this.#canvas.height !== rows) Object.assign(this.#canvas, { width: columns, height: rows });
+    resize(this.#canvas, Math.round(width * ratio), Math.round(height * ratio));
     context.setTransform(ratio, 0, 0, ratio, 0, 0);
     context.clearRect(0, 0, width, height);
     const view = { world: 256 * 2 ** this.#map.getZoom(), left: corner.x, top: corner.y, width, height };
     if (!this.#hasTiles && this.#scene.markers.length) paintGrid(context, view);
     this.#shown = clusters(this.#scene.markers, view);
+    paintDots(this.#dots, this.#shown, view);
     paint(context, this.#scene, this.#shown, view);
   };
 }

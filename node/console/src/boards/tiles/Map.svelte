@@ -3,6 +3,7 @@
   import { stateOf, title } from '../../lib/alarm';
   import { Open } from '../../lib/alarms.svelte';
   import type { MapTile, TileProps } from '../../lib/boards';
+  import { loaded } from '../../lib/loaded.svelte';
   import { device } from '../../lib/route.svelte';
   import { session } from '../../lib/session.svelte';
   import { count, counted, short } from '../../lib/text';
@@ -14,7 +15,7 @@
   import Heading from '../Heading.svelte';
   import { markers, MARKERS_MAX, type Marker } from '../map/positions';
   import { Tracks } from '../map/tracks.svelte';
-  import { Viewport } from '../map/viewport';
+  import type { Viewport } from '../map/viewport';
   import { polled } from '../rota.svelte';
 
   let { tile, where, height }: TileProps<MapTile> = $props();
@@ -51,9 +52,11 @@
     if (marker) viewport?.centre(marker);
   }
 
+  // Leaflet starts in a task of its own, while the hub finds the positions.
+  const library = loaded(() => import('../map/viewport'));
   $effect(() => {
-    if (!element) return;
-    const made = (viewport = new Viewport(element, session.map.tiles, { selected: (id) => ([selected, typed] = [id, '']), failing: (is) => (isFailing = is) }));
+    if (!element || !library.value) return;
+    const made = (viewport = new library.value.Viewport(element, session.map.tiles, { selected: (id) => ([selected, typed] = [id, '']), failing: (is) => (isFailing = is) }));
     return () => made.destroy();
   });
   $effect(() => {
@@ -70,7 +73,7 @@
   <Heading text={heading} href="/devices?q={encodeURIComponent(where)}">
     {#if found.value}<span class="dim total">{isCurrent ? 'Current positions, ' : ''}{shown.length >= MARKERS_MAX ? `only ${count(shown.length)} of the matching devices` : counted(shown.length, 'device')}</span>{/if}
   </Heading>
-  <Problem error={found.error ?? tracks.error} />
+  <Problem error={found.error ?? tracks.error ?? library.error} />
   <div class="frame" style:--height="{height - 34}px" bind:clientWidth={width}>
     <div class="map" role="application" aria-label="{heading}: {counted(shown.length, 'device')}. Arrow keys pan, plus and minus zoom." bind:this={element}></div>
     <div class="zoom">
@@ -101,8 +104,9 @@
 <style>
   .total { font-size: 12px; }
   .frame { position: relative; isolation: isolate; height: var(--height); min-height: 120px; }
-  .frame > .map { height: 100%; border-radius: 8px; background: var(--sunk); font: inherit; z-index: 0; }
+  .frame > .map { position: relative; height: 100%; border-radius: 8px; background: var(--sunk); font: inherit; z-index: 0; }
   .map :global(canvas) { position: absolute; inset: 0; z-index: 500; width: 100%; height: 100%; pointer-events: none; }
+  .map :global(.dots) { image-rendering: pixelated; }
   .map:global(.pointing) { cursor: pointer; }
   /* Colour is for devices and alarms, so the tiles are nearly grey. */
   .map :global(.leaflet-tile-pane) { filter: saturate(0.25); opacity: 0.8; }

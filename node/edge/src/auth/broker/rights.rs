@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use drover_cluster::{Cluster, Error};
-use drover_core::broker::topic::has_wildcard;
 use drover_core::audit::{Actor, ActorKind, Protocol, Record};
+use drover_core::broker::topic::has_wildcard;
 use drover_core::definitions::{Access, Definition, Role, TopicGrants, Trust};
 use drover_core::ids::DeviceId;
 use drover_types::{Catalog, Catalogs, Class, Type};

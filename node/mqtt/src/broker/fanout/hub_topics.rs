@@ -50,7 +50,9 @@ pub async fn publish(
     let cluster = &feeds.0.cluster;
     match publication.topic.split('/').collect::<Vec<_>>()[..] {
         [_, "devices", id, "send"] => {
-            cluster.acting(actor, cluster.send_command(&device(id)?, command(publication)?)).await?;
+            cluster
+                .acting(actor, cluster.send_command(&device(id)?, command(publication)?))
+                .await?;
         }
         [_, "devices", id, "desired"] => {
             cluster.acting(actor, cluster.ask(&device(id)?, patch(publication)?)).await?;
