@@ -125,7 +125,7 @@ impl Cluster {
                 let event = record::decode::<Event>(stored.message.0).map_err(|_| {
                     not_kept(device, "a newer build has written some: ask a node that has it")
                 })?;
-                take(stored.at, self.ungrouped(event));
+                take(stored.at, event);
             }
         }
     }

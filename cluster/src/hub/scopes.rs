@@ -30,6 +30,7 @@ use crate::error::{Error, check_limit};
 use crate::hub::cluster::{Cluster, PageStart};
 use crate::reads::scopes::Covered;
 use crate::reads::{Listed, Page};
+use crate::wire::record;
 
 /// Identities that one read looks up, and that a filtered list reads at once.
 const AT_ONCE: u32 = 1_000;
@@ -163,23 +164,40 @@ impl Cluster {
         let identities = items.iter().map(|item| item.device.clone()).collect();
         let covered = self.covered(scope, identities).await?;
         items.retain(|item| is_own(item, &covered));
+        self.ungroup_stored(items);
         Ok(())
     }
 
     /// The alarm of a group counts and names devices of any scope. So a scoped caller gets the held alarms instead, as if they
-    /// stood alone.
+    /// stood alone. The size of a digest counts other scopes, too.
     pub(super) fn ungroup(&self, alarm: &mut Alarm) {
-        if self.scope.is_some() {
-            alarm.grouping = Grouping::Alone;
+        if self.scope.is_none() {
+            return;
+        }
+        alarm.grouping = Grouping::Alone;
+        for told in alarm.notices.iter_mut().flat_map(|notices| &mut notices.told) {
+            told.among = told.among.min(1);
         }
     }
 
     /// The same for the alarm in an event.
-    pub(super) fn ungrouped(&self, mut event: Event) -> Event {
+    fn ungrouped(&self, mut event: Event) -> Event {
         if let (Some(_), Event::AlarmChanged { alarm, .. }) = (self.scope(), &mut event) {
             self.ungroup(Arc::make_mut(alarm));
         }
         event
+    }
+
+    /// The same for stored events.
+    pub(super) fn ungroup_stored(&self, items: &mut [StoredMessage]) {
+        if self.scope.is_none() {
+            return;
+        }
+        for item in items.iter_mut().filter(|item| item.source == Source::Alarms) {
+            if let Ok(event) = record::decode::<Event>(item.message.0.clone()) {
+                item.message.0 = record::encode(&self.ungrouped(event));
+            }
+        }
     }
 }
 

@@ -155,7 +155,9 @@ impl Cluster {
             limit: check_limit(limit)?,
             sources,
         };
-        self.read(self.shard_of(device)?, read).await
+        let mut page = self.read(self.shard_of(device)?, read).await?;
+        self.ungroup_stored(&mut page);
+        Ok(page)
     }
 
     /// Everything of these kinds that is committed from now on, anywhere in the cluster. Best effort: a slow reader misses some

@@ -172,6 +172,8 @@ def common_alarm():
     """The owner has one alarm for both sites. The scoped caller has that of its own device instead."""
     (common,), (own,) = (it.call("Alarms/ListAlarms").alarms for it in (owner, north))
     same((own.device_id, own.held_by, own.device_count), ("n-pump", "", 0))
+    log = {"device_id": "n-pump", "sources": ["alarms"], **HOUR}
+    same([common.device_id in it.outcome("Messages/ReadHistory", log)[1] for it in (owner, north)], [True, False])
     for name, request in [("Alarms/ListAlarms", {}), ("Messages/ReadHistory", HOUR), ("Alarms/HandleAlarm", {"rule": "hot", "clear": True})]:
         same(north.outcome(name, {"device_id": common.device_id, **request})[0], "NOT_FOUND", name)
     same(north.outcome("Devices/CreateDevice", {"id": common.device_id, "tags": json.dumps(NORTH)})[0], "ALREADY_EXISTS")

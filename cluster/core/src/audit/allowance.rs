@@ -26,7 +26,11 @@ impl Allowance {
             _ if record.actor.kind != ActorKind::User => return true,
             Category::Administration | Category::SignIn => return true,
             Category::Definition => DEFINITION_BYTES,
-            _ => weight(record),
+            Category::Registry
+            | Category::Operation
+            | Category::Alarm
+            | Category::Secret
+            | Category::Refusal => weight(record),
         };
         if self.spent.is_empty() || now.since_ms(self.began) >= DAY_MS {
             *self = Self { began: now, spent: BTreeMap::new() };

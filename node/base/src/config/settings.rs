@@ -255,7 +255,8 @@ settings! {
         /// How long records are kept. The default covers a yearly review.
         age: Span = Span::days(400),
         /// The size of the whole log, before compression. Each of its eight categories has an equal share, and loses
-        /// its own oldest records first. A gigabyte holds about 800,000 records of each. Records of users stay at least 7 days.
+        /// its own oldest records first. A gigabyte holds about 800,000 records of each. Records of users stay
+        /// at least 7 days.
         bytes: ByteSize = ByteSize::kib(1024 * 1024),
     }
 

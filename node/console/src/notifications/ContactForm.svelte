@@ -14,7 +14,7 @@
   let url = $state(before?.url ?? ''), password = $state(''), authorization = $state('');
   let from = $state(before?.contact.from ?? ''), to = $state(before?.contact.to?.join('\n') ?? '');
   let template = $state(before?.contact.template ?? '');
-  let links = $state(before ? (before.contact.console ?? '') : location.origin);
+  let links = $state(before?.contact.console ?? '');
   let every = $state(before?.every), ca = $state(before?.ca ?? ''), enabled = $state(before?.enabled !== false);
   const words = $derived(TYPES[type]), isMail = $derived(type === 'mail');
   const hasDefaultUrl = $derived(type === 'ntfy' || type === 'pagerduty');

@@ -92,7 +92,7 @@
 
 <style>
   h2 { margin: 24px 0 6px; }
-  li { display: grid; grid-template-columns: 160px minmax(0, 1fr) 160px 100px; gap: 4px 12px; align-items: baseline; padding: 8px 0; border-top: 1px solid var(--line); overflow-wrap: anywhere; }
+  li { display: grid; grid-template-columns: 160px minmax(0, 1fr) 160px 112px; gap: 4px 12px; align-items: baseline; padding: 8px 0; border-top: 1px solid var(--line); overflow-wrap: anywhere; }
   li > a { min-height: 24px; color: var(--accent); }
   b, .failing { font-weight: 600; }
   .all { grid-column: 1 / -1; }

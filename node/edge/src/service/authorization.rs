@@ -96,7 +96,9 @@ impl Caller {
 
     /// The error text of a route or a rule, as this caller may see it. A receiver's text can repeat a URL with its secret.
     pub fn redact(&self, kind: Kind, problem: String) -> String {
+        // The text of a rule can name any device of the shard.
         let is_open = matches!(kind, Kind::Rule | Kind::Job | Kind::Configuration)
+            && self.scope().is_none()
             && self.may(Permission::ServiceRead);
         if problem.is_empty() || is_open || self.may(Permission::ClusterAdmin) {
             return problem;

@@ -48,7 +48,7 @@ export function clusters(markers: Marker[], { world, left, top, width, height }:
   // The cells are fixed to the world, so that clusters keep still while the map is dragged.
   const [firstColumn, firstRow] = [Math.floor(left / cell), Math.floor(top / cell)];
   for (const marker of seen) {
-    const [x, y] = [marker.x * world, marker.y * world], key = (Math.floor(y / cell) - firstRow) * ROW + Math.floor(x / cell) - firstColumn;
+    const x = marker.x * world, y = marker.y * world, key = (Math.floor(y / cell) - firstRow) * ROW + Math.floor(x / cell) - firstColumn;
     let cluster = cells.get(key);
     if (!cluster) cells.set(key, (cluster = { x: 0, y: 0, members: [] }));
     cluster.x += x;

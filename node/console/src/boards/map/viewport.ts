@@ -1,6 +1,10 @@
 // The part of a map that Leaflet provides: tiles, the scale, and panning and zooming by pointer, touch and keyboard.
-import { control, latLngBounds, map as leafletMap, tileLayer, type LeafletMouseEvent } from 'leaflet';
+import type { LeafletMouseEvent } from 'leaflet';
 import 'leaflet/dist/leaflet.css';
+// Starting all of Leaflet would be a long task, so these are only the modules that the map uses.
+import { scale } from 'leaflet/src/control/Control.Scale.js';
+import { tileLayer } from 'leaflet/src/layer/tile/TileLayer.js';
+import { map as leafletMap } from 'leaflet/src/map/index.js';
 
 import { never, soon } from '../../lib/paint';
 import { clusters, paint, paintDots, paintGrid, resize, type Cluster, type Scene } from './paint';
@@ -36,7 +40,7 @@ export class Viewport {
     const options = { zoomControl: false, attributionControl: false, zoomAnimation: false, fadeAnimation: false, scrollWheelZoom: false, trackResize: false, maxZoom: ZOOM_MAX };
     const map = (this.#map = leafletMap(element, options).setView([20, 0], 1));
     element.append(this.#dots, this.#canvas);
-    control.scale({ imperial: false }).addTo(map);
+    scale({ imperial: false }).addTo(map);
     if (tiles) {
       // Public tile servers refuse requests without a referrer. They get the hub's origin, and no path.
       const layer = tileLayer(tiles, { maxZoom: ZOOM_MAX, noWrap: true, bounds: [[-86, -180], [86, 180]], referrerPolicy: 'origin' }).addTo(map);
@@ -100,7 +104,7 @@ export class Viewport {
       east = Math.max(east, longitude);
     }
     this.#isFitting = true;
-    if (fixes.length) this.#map.fitBounds(latLngBounds([south, west], [north, east]), { padding: [28, 28], maxZoom, animate: false });
+    if (fixes.length) this.#map.fitBounds([[south, west], [north, east]], { padding: [28, 28], maxZoom, animate: false });
     this.#isFitting = false;
   }
 
