@@ -50,7 +50,7 @@ impl Cluster {
         self.record_secret_read("backup", "*");
         // A restore takes the audit log from the shards alone, and sends the records of the meta group in one request.
         if [GroupId::Meta, GroupId::Shard(ShardId::FIRST)].contains(&group) {
-            self.settle_audit().await?;
+            self.settle_audit_for_backup().await?;
         }
         let deadline = self.deadline();
         for attempt in 0.. {
@@ -80,6 +80,19 @@ impl Cluster {
                 Err(Error::Invalid { field: "shard".to_owned(), problem })
             }
             _ => Err(Error::NoLeader { group }),
+        }
+    }
+
+    /// Waits for leaders, as the copy does. A full disk takes no records, and must not prevent a backup.
+    async fn settle_audit_for_backup(&self) -> Result<(), Error> {
+        let deadline = self.deadline();
+        loop {
+            match self.settle_audit().await {
+                Err(Error::NoLeader { .. }) if Instant::now() + PAUSE < deadline => {}
+                Err(Error::DiskFull { .. }) => return Ok(()),
+                settled => return settled,
+            }
+            sleep(PAUSE).await;
         }
     }
 

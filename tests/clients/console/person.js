@@ -25,7 +25,7 @@ function noteCalls() {
   const { fetch } = window;
   window.calls = [];
   window.fetch = (url, options) => {
-    const call = { name: String(url).split('.v1.').at(-1), isAnswered: false, isEnded: false };
+    const call = { name: String(url).split('.v1.').at(-1), isAnswered: false, isEnded: Boolean(options?.signal?.aborted) };
     window.calls.push(call);
     options?.signal?.addEventListener('abort', () => (call.isEnded = true));
     return fetch(url, options).finally(() => (call.isAnswered = true));
