@@ -172,8 +172,8 @@ mod tests {
     #[test]
     fn a_syntax_error_names_its_place() {
         let wrong =
-            parse("SELECT 1\nWHERE NOT EXISTS (SELECT) AND 2>-1 x").expect_err("a stray name");
-        assert!(wrong.text.ends_with("found: x at Line: 2, Column: 36"), "{wrong}");
+            parse("SELECT 1\nWHERE NOT EXISTS (SELECT 1) AND 2>-1 x").expect_err("a stray name");
+        assert!(wrong.text.ends_with("found: x at Line: 2, Column: 38"), "{wrong}");
     }
 
     #[test]
