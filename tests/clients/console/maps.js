@@ -91,7 +91,11 @@ module.exports = {
     await strict.getByRole('link', { name: /^Load\s+21\.5/ }).waitFor();
     await strict.getByRole('application', { name: /^All: 602 devices/ }).waitFor();
     await strict.getByText('© Example <b>maps</b>').first().waitFor();
-    const find = async (id) => (await strict.getByLabel('Find a device on Moving').fill(id), strict.keyboard.press('Enter'));
+    const find = async (id) => {
+      await strict.getByRole('application', { name: /^Moving: 2 devices/ }).waitFor();
+      await strict.getByLabel('Find a device on Moving').fill(id);
+      await strict.keyboard.press('Enter');
+    };
     await find('buoy');
     await strict.getByText('47.31000, 8.57000, not connected').waitFor();
     await find('truck');
