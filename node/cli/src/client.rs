@@ -79,7 +79,7 @@ pub struct HubArguments {
     /// Print one JSON object per line instead of a table.
     #[arg(long, global = true)]
     json: bool,
-    /// The command is about one node, whoever has signed in.
+    /// The command is about one node, so it does not use the stored login.
     #[arg(skip)]
     ignores_login: bool,
 }
@@ -432,8 +432,12 @@ fn endpoint_of(host: &str) -> String {
 pub(crate) fn host_of(endpoint: &str) -> &str {
     let authority =
         endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest).trim_end_matches('/');
-    let split = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
-    split.map_or(authority, |(host, _)| host)
+    without_port(authority)
+}
+
+pub(crate) fn without_port(host: &str) -> &str {
+    let split = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    split.map_or(host, |(name, _)| name)
 }
 
 /// The folder where `drover dev` keeps its hub.

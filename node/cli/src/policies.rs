@@ -7,7 +7,7 @@ use drover_proto::admin::{
     DeletePolicyRequest, GetHubRequest, ListPoliciesRequest, Permission, Policy, PutPolicyRequest,
 };
 
-use super::client::HubArguments;
+use super::client::{HubArguments, without_port};
 use super::output::Output;
 use super::tokens::show_connection_string;
 use super::{Failure, json};
@@ -149,11 +149,6 @@ fn with_port(host: String, listener: &str, port: u32, usual: u32) -> Result<Stri
     }
     let is_complete = port == usual || without_port(&host) != host;
     Ok(if is_complete { host } else { format!("{host}:{port}") })
-}
-
-fn without_port(host: &str) -> &str {
-    let split = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
-    split.map_or(host, |(name, _)| name)
 }
 
 /// The string for the built-in endpoint. The hub accepts any entity name. As at Azure, this one is the name of the hub.

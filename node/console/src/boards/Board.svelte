@@ -2,8 +2,8 @@
 <script lang="ts">
   import { Code } from '@connectrpc/connect';
 
-  import { ABSENT, boards, documentOf, type Board, type Tile } from '../lib/boards';
-  import { codeOf, hub, reason } from '../lib/hub.svelte';
+  import { boards, documentOf, type Board, type Tile } from '../lib/boards';
+  import { ABSENT, codeOf, hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { shell } from '../lib/query';
   import { route } from '../lib/route.svelte';

@@ -2,15 +2,13 @@
 <script lang="ts">
   import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
   import { AGAIN, GROUP, SINGLE } from '../lib/enrollment';
-  import { hub, reason } from '../lib/hub.svelte';
+  import { ABSENT, hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import Act from '../parts/Act.svelte';
   import Problem from '../parts/Problem.svelte';
 
   let { done }: { done: (made?: Definition) => void } = $props();
 
-  /** The etag of a definition that does not exist. */
-  const ABSENT = '0';
   const keys = () => ({ type: 'symmetricKey' });
   const x509 = (member: string) => (certificate: string) => ({ type: 'x509', x509: { [member]: { primary: { certificate } } } });
   const WAYS = {

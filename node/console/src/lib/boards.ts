@@ -1,6 +1,6 @@
 // Boards: tiles on a grid of twelve columns. They are definitions of the hub, so everybody sees the same ones.
 import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
-import { hub } from './hub.svelte';
+import { ABSENT, hub } from './hub.svelte';
 import { quoted } from './query';
 import { definitions } from './rules.svelte';
 import { ms } from './time.svelte';
@@ -74,8 +74,6 @@ export interface Board {
 }
 
 const KIND = 'board';
-/** As an ETag: there must be no board of that name. */
-export const ABSENT = '0';
 
 export const address = (name: string, device = ''): string => `/boards/${encodeURIComponent(name)}${device && `?device=${encodeURIComponent(device)}`}`;
 export const documentOf = ({ title, deviceType, tiles }: Board): string => JSON.stringify({ title, deviceType: deviceType || undefined, tiles });

@@ -61,3 +61,6 @@ export async function* sendMany(commands: MessageInitShape<typeof SendCommandsRe
   const { message } = await transport.stream(method as unknown as typeof Commands.method.sendCommands, undefined, undefined, undefined, request);
   for await (const { results } of message) yield* results;
 }
+
+/** The etag of a definition that does not exist yet. */
+export const ABSENT = '0';

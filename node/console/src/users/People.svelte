@@ -1,11 +1,11 @@
 <!-- The users, and the form that adds or changes one. -->
 <script lang="ts">
-  import { hub, reason } from '../lib/hub.svelte';
+  import { ABSENT, hub, reason } from '../lib/hub.svelte';
   import type { Loaded } from '../lib/loaded.svelte';
   import { session } from '../lib/session.svelte';
   import Act from '../parts/Act.svelte';
   import RightsFields from './RightsFields.svelte';
-  import { ABSENT, cleaned, PASSWORD_MIN, put, ROLES, seesKeys, type Stored, type User } from './users';
+  import { cleaned, PASSWORD_MIN, put, ROLES, seesKeys, type Stored, type User } from './users';
 
   let { users }: { users: Loaded<Stored<User>[]> } = $props();
   let draft = $state<Stored<User>>();

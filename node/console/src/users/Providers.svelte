@@ -1,12 +1,12 @@
 <!-- Identity providers for single sign-on, and the rights that their groups grant. -->
 <script lang="ts">
-  import { hub, reason } from '../lib/hub.svelte';
+  import { ABSENT, hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import Act from '../parts/Act.svelte';
   import Paste from '../parts/Paste.svelte';
   import Problem from '../parts/Problem.svelte';
   import RightsFields from './RightsFields.svelte';
-  import { ABSENT, all, cleaned, put, type Provider, type Stored } from './users';
+  import { all, cleaned, put, type Provider, type Stored } from './users';
 
   const KIND = 'identity-provider';
   const providers = loaded((signal) => all<Provider>(KIND, signal));

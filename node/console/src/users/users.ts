@@ -6,8 +6,6 @@ import { hub, transport } from '../lib/hub.svelte';
 
 export const sessions = createClient(Sessions, transport);
 
-/** The etag of a definition that does not exist yet. */
-export const ABSENT = '0';
 export const PASSWORD_MIN = 12;
 
 export const ROLES = [

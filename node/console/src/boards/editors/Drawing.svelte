@@ -2,8 +2,8 @@
 <script lang="ts">
   import { Code } from '@connectrpc/connect';
 
-  import { ABSENT, boards, named, type DrawingTile, type EditorProps, type Point } from '../../lib/boards';
-  import { codeOf } from '../../lib/hub.svelte';
+  import { boards, named, type DrawingTile, type EditorProps, type Point } from '../../lib/boards';
+  import { ABSENT, codeOf } from '../../lib/hub.svelte';
   import { loaded } from '../../lib/loaded.svelte';
   import { short } from '../../lib/text';
   import Problem from '../../parts/Problem.svelte';
