@@ -5,7 +5,7 @@ import { runnerImport } from 'vite';
 
 const load = async (name) => (await runnerImport(`./src/lib/${name}.ts`)).module;
 const [{ drawable, fit, grid }, { digits, display, indented, number }, { difference, notTaken }, { matching }, { increase, latest }, { limits, namesIn }] = await Promise.all(['scale', 'text', 'twin', 'query', 'readings', 'condition'].map(load));
-const [{ csv }, { setting, standing }] = await Promise.all(['csv', '../boards/control'].map(load));
+const [{ csv }, { setting, standing }, { soon }] = await Promise.all(['csv', '../boards/control', 'paint'].map(load));
 
 const CASES = 5_000;
 const EDGES = [0, -0, 0.3, 1, 2 ** 53, 1e21, Number.MIN_VALUE, Number.MAX_VALUE, Infinity];
@@ -70,6 +70,16 @@ test('no text of a CSV file becomes a formula, a row or a column', () => {
   const texts = ['=1+1', '+a', '-a', '@a', '\t=a', '\r\n=a', 'a;=b', 'a,"=b', '＝a', 'a-b'];
   const cells = [`"'=1+1"`, `"'+a"`, `"'-a"`, `"'@a"`, `"' =a"`, `"'  =a"`, `"a;'=b"`, `"a,'""=b"`, `"'＝a"`, '"a-b"'];
   assert.equal(csv([texts, [-1.5, Infinity, undefined, new Date(0)]]), `\ufeff${cells}\r\n-1.5,,,1970-01-01T00:00:00.000Z\r\n`);
+});
+
+test('a chart that throws does not stop the others', () => {
+  const frames = [], drawn = [];
+  globalThis.requestAnimationFrame = (frame) => frames.push(frame);
+  soon(() => assert.fail('broken'));
+  soon(() => drawn.push('other'));
+  assert.throws(frames.shift(), /broken/);
+  frames.shift()();
+  assert.deepEqual([drawn, frames], [['other'], []]);
 });
 
 test('a control is confirmed only by an answer to the present desired value', () => {

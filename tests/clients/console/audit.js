@@ -1,10 +1,31 @@
 // A scenario in which an administrator finds the deletion of a route in the audit log, compares its versions, and restores it.
+// Looking at pages adds no record.
 'use strict';
 
 const assert = require('node:assert/strict');
-const { drover, inspect, say, signedIn } = require('./person');
+const { execFileSync } = require('node:child_process');
+const { drover, eachPage, inspect, PATIENCE, say, signedIn } = require('./person');
 
 const MARKUP = "<img src=x onerror='window.hacked=1'>";
+
+/** Opens every page, and then shows the keys of one device. Only that is a read of a secret. */
+async function looks(page, given) {
+  drover(given, 'devices', 'create', 'pump-2');
+  drover(given, 'modules', 'create', 'pump-1', 'filter');
+  drover(given, 'enrollments', 'put', 'line-1', '--group');
+  drover(given, 'definitions', 'put', 'board', 'shift', { tiles: [{ show: 'switch', device: 'pump-1', property: 'run' }] });
+  await eachPage(page, () => {}, { board: '/boards/shift', device: '/devices/pump-1', keys: '/devices/pump-1/keys', module: '/devices/pump-1?module=filter' });
+  for (const words of [['devices', 'list'], ['modules', 'list', 'pump-1'], ['policies', 'list']]) execFileSync(given.program, [...words, ...given.hub]);
+  await page.at('/devices/pump-2/keys');
+  await page.button('Show keys').click();
+  await page.button('Copy key').first().waitFor();
+  // A node records its events together, about once a second.
+  const reads = () => drover(given, 'audit', '--category', 'secret').map(({ action, target, protocol }) => `${action} ${target} ${protocol}`);
+  const shown = 'device.read-secret pump-2 console', deadline = Date.now() + PATIENCE;
+  while (!reads().includes(shown)) assert.ok(Date.now() < deadline, `${shown} is not in ${reads()}`);
+  // The scenario has read the restored route with the command line.
+  assert.deepEqual(new Set(reads()), new Set([shown, 'route.read-secret erp grpc']));
+}
 
 module.exports = {
   async audits(browser, given) {
@@ -43,6 +64,8 @@ module.exports = {
     const [{ document }] = drover(given, 'definitions', 'get', 'route', 'erp');
     assert.deepEqual([document.condition, document.password], ["site = 'north'", 'typed']);
     assert.equal(drover(given, 'audit', '--action', 'route.create')[0].protocol, 'console');
+    say('restored');
+    await looks(page, given);
     assert.deepEqual([...found, ...page.errors], []);
     say('done');
   },

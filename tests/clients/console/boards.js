@@ -3,7 +3,7 @@
 
 const assert = require('node:assert/strict');
 const fs = require('node:fs');
-const { DESK, drover, inspect, overflow, say, signedIn, STREAM } = require('./person');
+const { drover, inspect, inspectAt, say, signedIn, STREAM, WALL } = require('./person');
 
 const TILES = [
   { show: 'switch', label: 'Motor', property: 'run' },
@@ -112,6 +112,29 @@ async function edits(page, given) {
   ]);
 }
 
+/** Tiles say when they lack the alarms or have only old values. In the past, they share one list of alarms. */
+async function doubts(page, given) {
+  const tiles = [{ show: 'alarms', label: 'List' }, { show: 'map', label: 'Places' }, { show: 'fleet', label: 'Band', reading: 'flow' }];
+  const LIST = '**/*.Alarms/ListAlarms', headers = { 'content-type': 'application/grpc-web+proto', 'grpc-status': '14', 'grpc-message': 'shard 1 has no leader' };
+  const moveTo = (at) => page.evaluate((to) => (history.pushState(null, '', `?span=1h&to=${to}`), dispatchEvent(new PopStateEvent('popstate'))), new Date(at).toISOString());
+  drover(given, 'definitions', 'put', 'board', 'doubts', { tiles });
+  await page.route(LIST, (route) => route.fulfill({ headers }));
+  await page.at('/boards/doubts?span=1h');
+  await has(tileOf(page, 'Places'), 'Shard 1 has no leader');
+  // The page reads the list when it opens, and again when its stream begins.
+  await page.waitForFunction(() => window.calls.filter(({ name, isAnswered }) => name === 'Alarms/ListAlarms' && isAnswered).length >= 2);
+  await page.unroute(LIST);
+  await has(tileOf(page, 'List'), '3 open');
+
+  const asked = [];
+  page.on('request', (request) => request.url().endsWith('/ListAlarms') && asked.push(request.postDataBuffer()?.toString('hex')));
+  await moveTo(Date.now());
+  await page.settled();
+  assert.ok(asked.length && new Set(asked).size === asked.length, `each page is asked for once: ${asked}`);
+  await moveTo(Date.now() + 30 * 60_000);
+  await has(tileOf(page, 'Band'), /devices? at \d/);
+}
+
 /** However many tiles a board has, it has one stream, and repeats at most two calls a second. */
 async function rests(page, given) {
   const tiles = Array.from({ length: 48 }, (_, i) => (i % 12 ? { show: 'table', readings: ['flow'], width: 2, height: 1 } : { show: 'switch', device: `pump-${1 + (i % 36) / 12}`, property: 'run' }));
@@ -143,10 +166,8 @@ module.exports = {
     assert.deepEqual(await inspect(page, 'board-tiles', { width: 390, height: 2_200 }), []);
     say('accessible');
     await page.link('Show on a wall').click();
-    await page.setViewportSize({ width: 1920, height: 1080 });
-    await page.picture('board-wall');
-    assert.deepEqual([await page.evaluate(() => window.hacked), await page.locator('main img').count(), await overflow(page)], [undefined, 0, []]);
-    await page.setViewportSize(DESK);
+    assert.deepEqual(await inspectAt(page, 'board-wall', WALL), []);
+    assert.deepEqual([await page.evaluate(() => window.hacked), await page.locator('main img').count()], [undefined, 0]);
     await page.at('/boards/pumps?device=fan');
     await page.getByText('There is no device fan of the type pump').waitFor();
     assert.equal(await page.getByRole('switch').count(), 0);
@@ -161,6 +182,7 @@ module.exports = {
     await viewer.getByRole('switch').click({ force: true });
     await exported(viewer, tileOf(viewer, 'Table'));
     assert.ok(await viewer.evaluate(() => window.calls.every(({ name }) => !name.endsWith('PatchTwin'))));
+    await doubts(viewer, given);
     say('viewed');
     await page.close();
     await rests(viewer, given);

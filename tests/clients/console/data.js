@@ -57,6 +57,10 @@ async function routes(page, given) {
   await page.getByText('Saved.').waitFor();
   const { condition, headers } = drover(given, 'definitions', 'get', 'route', 'erp')[0].document;
   assert.deepEqual([condition, headers], [undefined, { authorization: 'Bearer seven' }]);
+  // The stored header does not follow the route to another server.
+  await page.getByLabel('URL').fill('https://elsewhere.example/events');
+  await page.button('Save').click();
+  await page.getByRole('alert').filter({ hasText: 'the address has changed' }).waitFor();
   await page.button('Delete').click();
   await page.button('Confirm deletion').click();
   await page.answer('^No routes yet');

@@ -73,6 +73,7 @@ module.exports = {
 
     await page.at('/devices/pump-1/keys');
     await page.button('Show keys').click();
+    await page.button('Copy key').first().waitFor();
     const key = page.locator('.key code').first(), old = await key.innerText();
     await page.button('Regenerate').first().click();
     await page.button('Confirm: this disconnects the device').click();

@@ -7,7 +7,7 @@ const { once } = require('node:events');
 const fs = require('node:fs');
 const net = require('node:net');
 const path = require('node:path');
-const { drover, inspect, say, signedIn } = require('./person');
+const { drover, inspect, inspectAt, say, signedIn, WALL } = require('./person');
 
 const TILES = 'https://tiles.example/';
 const TILE = '<svg xmlns="http://www.w3.org/2000/svg" width="256" height="256"><path d="M0 0h256v256H0z" fill="#eee"/><path d="M0 90h256M70 0v256" stroke="#fff" stroke-width="5"/></svg>';
@@ -113,6 +113,13 @@ module.exports = {
     say('moved');
     assert.deepEqual(await inspect(page, 'drawing-and-map'), []);
     say('inspected');
+    const [, all, drawing] = drover(given, 'definitions', 'get', 'board', 'site')[0].document.tiles;
+    drover(given, 'definitions', 'put', 'board', 'hall', { tiles: [drawing, all, { show: 'figure', device: 'truck', reading: 'load', label: 'Cargo' }] });
+    await page.at('/boards/hall?span=1h&wall');
+    await page.getByRole('img', { name: 'The drawing hall-1' }).waitFor();
+    await page.getByRole('application', { name: /^All: 602 devices/ }).waitFor();
+    await page.locator('main li').filter({ hasText: /Cargo.*22\.5/s }).waitFor();
+    assert.deepEqual(await inspectAt(page, 'drawing-and-map-wall', WALL), []);
 
     // The image had its only URL while it loaded.
     const source = await strict.locator('.paper img').getAttribute('src'), direct = await strict.context().newPage();

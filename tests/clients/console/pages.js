@@ -2,7 +2,7 @@
 'use strict';
 
 const assert = require('node:assert/strict');
-const { drover, eachPage, inspect, loadedKb, overflow, say, signedIn, STREAM } = require('./person');
+const { drover, eachPage, inspect, loadedKb, overflow, say, signedIn, STREAM, WALL } = require('./person');
 
 /** The parts of a device, one of its messages, and a board with one of its readings. */
 function pagesOf(given, device, reading, label) {
@@ -21,9 +21,13 @@ module.exports = {
       alarm: '/alarms/pump-1/too-warm', rule: '/rules/too-warm', 'new-rule': '/rules?new=1&when=temperature%20%3E', missing: '/devices/nothing', nowhere: '/nowhere',
     };
     const page = await signedIn(browser, given, { bypassCSP: true }), found = [];
-    const look = async (name) => found.push(...(await inspect(page, name, name === 'wall' ? { width: 1920, height: 1080 } : undefined)));
+    const look = async (name) => found.push(...(await inspect(page, name, name === 'wall' ? WALL : undefined)));
     await eachPage(page, look, { ...more, wall: '/?wall' });
     await page.goBack();
+    await page.route('**/console/session', (route) => route.abort(), { times: 1 });
+    await page.button('Sign out').click();
+    await page.getByText('this browser is still signed in').waitFor();
+    await page.reload();
     await page.button('Sign out').click();
     await page.answer('^Sign in');
     await look('sign-in');
@@ -38,6 +42,11 @@ module.exports = {
       assert.deepEqual(await page.getByRole('alert').allInnerTexts(), [], name);
       await page.picture(`${name}-empty`);
     });
+    // The id of a device cannot add a command to the line that a person pastes.
+    drover(given, 'devices', 'create', "a'$(b)");
+    await page.at('/');
+    await page.button('Show a command that sends a reading').click();
+    await page.getByText("-i 'a'\\''$(b)' -q").waitFor();
     const headers = { 'content-type': 'application/grpc-web+proto', 'grpc-status': '14', 'grpc-message': 'shard 1 has no leader' };
     await page.route('**/drover.admin.v1.*/*', (route) => route.fulfill({ headers }));
     await page.reload();

@@ -11,6 +11,7 @@ const CHROMIUM = ['/usr/bin/chromium', '/usr/bin/chromium-browser', '/usr/bin/go
 const PATIENCE = 30_000;
 const DESK = { width: 1440, height: 900 };
 const PHONE = { width: 320, height: 900 };
+const WALL = { width: 1920, height: 1080 };
 const STREAM = 'Views/Follow';
 
 const say = (what) => console.log(what);
@@ -108,6 +109,7 @@ async function eachPage(page, look, more = {}) {
 }
 
 async function violations(page) {
+  if (await page.evaluate(() => !window.axe)) await page.evaluate(fs.readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8'));
   const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ['violations'] }));
   return violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html }) => html.slice(0, 200)).join('\n')}`);
 }
@@ -121,17 +123,21 @@ const overflow = (page) => page.locator('main').evaluate(({ scrollWidth, clientW
  */
 async function inspect(page, name, size = PHONE) {
   const found = [];
-  if (await page.evaluate(() => !window.axe)) await page.evaluate(fs.readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8'));
   for (const colorScheme of ['dark', 'light']) {
     await page.emulateMedia({ colorScheme });
     await page.picture(`${name}-${colorScheme}`);
     found.push(...(await violations(page)).map((violation) => `${name}, ${colorScheme}: ${violation}`));
   }
+  return [...found, ...(await inspectAt(page, name, size))];
+}
+
+/** The same at one size only. Axe is slow, so it checks only boards and walls here, whose layout changes most. */
+async function inspectAt(page, name, size) {
   await page.setViewportSize(size);
   await page.picture(`${name}-${size.width}`);
-  found.push(...(await overflow(page)).map((width) => `${name}: ${width}`));
+  const found = [...(await overflow(page)), ...(/\/boards\/|[?&]wall/.test(page.url()) ? await violations(page) : [])];
   await page.setViewportSize(DESK);
-  return found;
+  return found.map((problem) => `${name}, ${size.width} px: ${problem}`);
 }
 
 /** Runs the command line, and returns its lines of JSON. */
@@ -143,4 +149,4 @@ function drover({ program, hub }, ...words) {
 /** The KB of all files that the page has loaded, as they were sent. */
 const loadedKb = (page) => page.evaluate(() => performance.getEntries().reduce((sum, { initiatorType, encodedBodySize = 0 }) => sum + (initiatorType === 'fetch' ? 0 : encodedBodySize), 0) / 1_000);
 
-module.exports = { DESK, drover, eachPage, inspect, launch, loadedKb, overflow, person, say, signedIn, signIn, signInWithPassword, STREAM };
+module.exports = { DESK, drover, eachPage, inspect, inspectAt, launch, loadedKb, overflow, PATIENCE, person, say, signedIn, signIn, signInWithPassword, STREAM, WALL };

@@ -136,6 +136,11 @@ module.exports = {
     await grace.link('Grace Hopper').waitFor();
     assert.equal(grace.url(), `${given.url}/`);
 
+    const misled = await person(browser, given);
+    await misled.at('/console/sso/start?provider=Call+555+0100');
+    await alert(misled, /^This hub has no such identity provider\.$/);
+    await misled.context().close();
+
     accounts.grace.groups = ['canteen'];
     await grace.goto('about:blank');
     await grace.at('/console/sso/start?provider=company');
@@ -151,6 +156,12 @@ module.exports = {
     await owner.at('/users/providers');
     await owner.button('Edit').click();
     found.push(...(await look(owner, 'users-providers')));
+    // The stored secret does not go to another issuer.
+    const issuer = await owner.getByLabel('Issuer').inputValue();
+    await owner.getByLabel('Issuer').fill('https://elsewhere.example');
+    await owner.button("Save and end its users' sessions").click();
+    await owner.getByText('the address has changed').waitFor();
+    await owner.getByLabel('Issuer').fill(issuer);
     await owner.getByRole('group', { name: 'Entry 2' }).getByLabel('Group').fill('canteen');
     await owner.getByRole('group', { name: 'Entry 2' }).getByLabel('Role').selectOption('viewer');
     await owner.button("Save and end its users' sessions").click();

@@ -2,6 +2,7 @@
 import type { Component } from 'svelte';
 
 import type { EditorProps, Tile, TileProps } from '../lib/boards';
+import { inNextTask } from '../lib/paint';
 
 export type Show = NonNullable<Tile['show']>;
 type Lazy = () => Promise<{ default: unknown }>;
@@ -29,7 +30,7 @@ export const KINDS: Record<Show, Kind> = {
   switch: { name: 'Switch', size: [3, 1], blank: { property: '' }, tile: control, editor: controlEditor },
   setpoint: { name: 'Setpoint', size: [3, 1], blank: { property: '' }, tile: control, editor: controlEditor },
   drawing: { name: 'Drawing', size: [8, 4], blank: { drawing: '', points: [] }, tile: () => import('./tiles/Drawing.svelte'), editor: () => import('./editors/Drawing.svelte') },
-  map: { name: 'Map', size: [6, 3], blank: {}, tile: () => import('./tiles/Map.svelte'), editor: () => import('./editors/Map.svelte') },
+  map: { name: 'Map', size: [6, 3], blank: {}, tile: () => import('./tiles/Map.svelte').then(inNextTask), editor: () => import('./editors/Map.svelte') },
 };
 
 export const kindOf = (tile: Tile): Kind => KINDS[tile.show ?? 'chart'];

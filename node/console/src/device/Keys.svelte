@@ -1,13 +1,14 @@
-<!-- How the device proves who it is. Keys are shown only when somebody asks. -->
+<!-- How the device proves who it is. Keys are fetched only on request, because the audit log records that. -->
 <script lang="ts">
   import type { Subject } from '../lib/device.svelte';
   import { gatewayOf } from '../lib/fleet';
-  import { hub, reason } from '../lib/hub.svelte';
+  import { hub, NO_SECRETS, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { session } from '../lib/session.svelte';
   import { SECOND } from '../lib/time.svelte';
   import Act from '../parts/Act.svelte';
   import Paste from '../parts/Paste.svelte';
+  import Problem from '../parts/Problem.svelte';
 
   let { subject }: { subject: Subject } = $props();
   let isShown = $state(false);
@@ -17,7 +18,9 @@
   const names = loaded((signal) => hub.cluster.getHub({}, { signal }));
   const host = $derived(names.value?.hostNames[0] ?? location.hostname);
   const connection = (key: string) => `HostName=${host};DeviceId=${subject.id};${subject.module && `ModuleId=${subject.module};`}SharedAccessKey=${key}`;
-  const shown = (key: string) => (isShown ? key : '•'.repeat(24));
+  const etag = $derived(subject.identity?.etag);
+  const withKeys = loaded(async (signal) => (void etag, isShown ? (await subject.askIdentity({ signal })).authentication?.kind : undefined));
+  const keys = $derived(withKeys.value?.case === 'sas' ? withKeys.value.value : undefined);
 
   /** New keys end the live connection, so it is asked about once. */
   async function rotate(primary: boolean) {
@@ -26,8 +29,8 @@
     asked = '';
     const request = { ifMatch: subject.identity?.etag ?? '', primary, secondary: !primary };
     try {
-      if (subject.module) await hub.modules.rotateModuleKeys({ ...request, deviceId: subject.id, moduleId: subject.module });
-      else await hub.devices.rotateKeys({ ...request, id: subject.id });
+      if (subject.module) await hub.modules.rotateModuleKeys({ ...request, deviceId: subject.id, moduleId: subject.module }, { headers: NO_SECRETS });
+      else await hub.devices.rotateKeys({ ...request, id: subject.id }, { headers: NO_SECRETS });
       said = `The ${which} key was regenerated.`;
     } catch (error) {
       said = reason(error);
@@ -53,16 +56,19 @@
   {#if !session.deviceKeys}<p class="note">{session.role ? 'Requires the right to see device keys, which an administrator can give.' : session.lacks('registry-read')} Keys are hidden.</p>
   {:else if kind?.case === 'sas'}
     <p>The device can authenticate with either key. To rotate keys, switch the device to the secondary key, then regenerate the primary key.</p>
-    {#each [['primary', kind.value.primaryKey], ['secondary', kind.value.secondaryKey]] as const as [which, key] (which)}
+    {#each [['primary', keys?.primaryKey], ['secondary', keys?.secondaryKey]] as const as [which, key] (which)}
       <div class="key">
         <b>{which === 'primary' ? 'Primary key' : 'Secondary key'}</b>
-        <code class="cut">{shown(key)}</code>
-        <Paste line label="Copy key" text={key} />
-        <Paste line label="Copy connection string" text={connection(key)} />
+        <code class="cut">{key || '•'.repeat(24)}</code>
+        {#if key}
+          <Paste line label="Copy key" text={key} />
+          <Paste line label="Copy connection string" text={connection(key)} />
+        {/if}
         <Act needs="registry-write" press={() => rotate(which === 'primary')}>{asked === which ? `Confirm: ${subject.identity?.connected ? 'this disconnects the device' : 'the old key stops working'}` : 'Regenerate'}</Act>
       </div>
     {/each}
     <button type="button" class="btn" onclick={() => (isShown = !isShown)}>{isShown ? 'Hide keys' : 'Show keys'}</button>
+    <Problem error={withKeys.error} />
   {:else if kind?.case === 'selfSigned'}
     <p>The device authenticates with a certificate that has one of these thumbprints.</p>
     <pre>{kind.value.primary}{'\n'}{kind.value.secondary}</pre>

@@ -8,7 +8,7 @@
   import { title as alarmTitle } from '../lib/alarm';
   import { Subject } from '../lib/device.svelte';
   import { gatewayOf, nameOf } from '../lib/fleet';
-  import { hub, reason } from '../lib/hub.svelte';
+  import { hub, NO_SECRETS, reason } from '../lib/hub.svelte';
   import { keys } from '../lib/keys.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { numberOf, numeral, written } from '../lib/readings';
@@ -41,10 +41,10 @@
   const name = $derived(nameOf(tags) || (module ? `${module} of ${id}` : id));
   const numbers = $derived(subject.newest.readings.filter(({ value }) => numberOf(value) !== undefined));
   const main = $derived(numbers.find(({ name }) => name === route.get('reading')) ?? numbers.find(({ value }) => numeral(value)) ?? numbers[0]);
-  const modules = loaded((signal) => (module ? undefined : hub.modules.listModules({ deviceId: id }, { signal })));
+  const modules = loaded((signal) => (module ? undefined : hub.modules.listModules({ deviceId: id }, { signal, headers: NO_SECRETS })));
   const typeName = $derived(!module && typeof tags.deviceType === 'string' ? tags.deviceType : '');
   // The tag may name no type. The page is useful without one.
-  const isGateway = loaded(async (signal) => Boolean(typeName) && (await hub.types.getType({ name: typeName }, { signal }).then(({ document }) => 'children' in parse(document), () => false)));
+  const isGateway = loaded(async (signal) => Boolean(typeName) && (await hub.types.getType({ name: typeName }, { signal, headers: NO_SECRETS }).then(({ document }) => 'children' in parse(document), () => false)));
   const gateway = $derived(gatewayOf(id));
   const waiting = $derived(subject.commands?.filter(({ state }) => state === CommandState.QUEUED || state === CommandState.LOCKED).length ?? 0);
 
@@ -91,7 +91,7 @@
   async function toggle() {
     const status = subject.identity?.status === DeviceStatus.DISABLED ? DeviceStatus.ENABLED : DeviceStatus.DISABLED;
     try {
-      await hub.devices.updateDevice({ id, status, ifMatch: subject.identity?.etag ?? '' });
+      await hub.devices.updateDevice({ id, status, ifMatch: subject.identity?.etag ?? '' }, { headers: NO_SECRETS });
       failure = '';
     } catch (error) {
       failure = reason(error);

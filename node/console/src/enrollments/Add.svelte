@@ -2,7 +2,7 @@
 <script lang="ts">
   import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
   import { AGAIN, GROUP, SINGLE } from '../lib/enrollment';
-  import { ABSENT, hub, reason } from '../lib/hub.svelte';
+  import { ABSENT, hub, NO_SECRETS, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import Act from '../parts/Act.svelte';
   import Problem from '../parts/Problem.svelte';
@@ -20,7 +20,7 @@
     'One device, by its TPM': { kind: SINGLE, asks: 'Endorsement key, as base64', attest: (endorsementKey: string) => ({ type: 'tpm', tpm: { endorsementKey } }) },
   };
   const choices = loaded(async (signal) => {
-    const names = async (kind: string) => (await hub.definitions.listDefinitions({ kind }, { signal })).definitions.map(({ name }) => name);
+    const names = async (kind: string) => (await hub.definitions.listDefinitions({ kind }, { signal, headers: NO_SECRETS })).definitions.map(({ name }) => name);
     const [{ hostNames }, linked, issuers] = await Promise.all([hub.cluster.getHub({}, { signal }), names('linked-hub'), names('issuer')]);
     return { hubs: [...new Set([...hostNames.slice(0, 1), ...linked])], issuers };
   });

@@ -5,7 +5,7 @@ import type { HandleAlarmRequestSchema, ListAlarmsRequestSchema } from '../gen/d
 import { alarm, byUrgency, isWaiting, type Alarm } from './alarm';
 import { hub } from './hub.svelte';
 import { live } from './live.svelte';
-import { loaded } from './loaded.svelte';
+import { loaded, retry, type Loaded } from './loaded.svelte';
 import { session } from './session.svelte';
 import { clock, range } from './time.svelte';
 
@@ -79,7 +79,9 @@ class Alarms {
       this.#known = new Map([...found.map((each) => [each.key, each] as const), ...this.#news]);
       [this.isRead, this.isWhole, this.error] = [true, isWhole, undefined];
     } catch (error) {
-      if (!signal.aborted) this.error = error;
+      if (signal.aborted) return;
+      this.error = error;
+      retry(error, signal, () => this.read());
     }
   }
 
@@ -92,18 +94,31 @@ class Alarms {
 
 export const alarms = new Alarms();
 
+/** The open alarms of a time in the past. They are loaded once for all parts of the page, and only while one shows them. */
+let earlier: Loaded<{ at: number; found: Alarm[] }>;
+let readers = 0;
+let hasReaders = $state(false);
+$effect.root(() => {
+  earlier = loaded(async (signal) => {
+    const at = hasReaders ? range.at : 0;
+    return { at, found: at ? (await list({ time: range.moment }, signal)).found.sort(byUrgency) : [] };
+  });
+});
+
 /** The alarms that are open at the time that the ribbon shows. */
 export class Open {
-  #earlier = loaded(async (signal) => {
-    const { at, moment: time } = range;
-    return { at, found: at ? (await list({ time }, signal)).found.sort(byUrgency) : [] };
-  });
-
-  isRead = $derived(range.at ? this.#earlier.value?.at === range.at : alarms.isRead);
-  error = $derived(range.at ? this.#earlier.error : alarms.error);
+  isRead = $derived(range.at ? earlier.value?.at === range.at : alarms.isRead);
+  error = $derived(range.at ? earlier.error : alarms.error);
   /** The most urgent first. */
-  all = $derived(range.at ? (this.isRead && this.#earlier.value?.found) || [] : alarms.open);
+  all = $derived(range.at ? (this.isRead && earlier.value?.found) || [] : alarms.open);
   waiting = $derived(range.at ? this.all.filter((each) => isWaiting(each, range.at)) : alarms.waiting);
   /** The most urgent one of each device. */
   worst = $derived(new Map([...this.all].reverse().map((each) => [each.deviceId, each])));
+
+  constructor() {
+    $effect(() => {
+      hasReaders = ++readers > 0;
+      return () => void (hasReaders = --readers > 0);
+    });
+  }
 }

@@ -1,4 +1,5 @@
 // One device, or one of its modules, live or at the time of the ribbon: identity, twin, newest readings, commands, and what happened to it.
+import type { CallOptions } from '@connectrpc/connect';
 import { untrack } from 'svelte';
 
 import { CommandState, type Command } from '../gen/drover/admin/v1/commands_pb';
@@ -8,7 +9,7 @@ import type { DeviceThen } from '../gen/drover/admin/v1/past_pb';
 import { alarm, byUrgency, type Alarm } from './alarm';
 import { alarms } from './alarms.svelte';
 import { commandName, entry, type Entry } from './events';
-import { hub } from './hub.svelte';
+import { hub, NO_SECRETS } from './hub.svelte';
 import { live } from './live.svelte';
 import { loaded } from './loaded.svelte';
 import { Newest } from './newest.svelte';
@@ -41,7 +42,7 @@ export class Subject {
   #commandChanges = $state(0);
   #earlier = loaded((signal) => range.moment && hub.past.getDeviceThen({ deviceId: this.id, moduleId: this.module, time: range.moment }, { signal }));
   #alarmChanges = $derived(this.alarms.map(({ key, raised, acknowledged }) => `${key} ${raised} ${acknowledged?.time}`).join());
-  #identity = loaded((signal) => (void this.#events, void live.began, this.#askIdentity(signal)));
+  #identity = loaded((signal) => (void this.#events, void live.began, this.askIdentity({ signal, headers: NO_SECRETS })));
   #twin = loaded((signal) => (void this.#twinChanges, void live.began, hub.twins.getTwin({ deviceId: this.id, moduleId: this.module }, { signal })));
   #commands = loaded((signal) => (void this.#commandChanges, void live.began, this.#askCommands(signal)));
   #log = loaded((signal) => {
@@ -79,7 +80,7 @@ export class Subject {
   }
   /** How it was, while the ribbon shows the past. */
   get earlier(): DeviceThen | undefined { return range.at && !this.#earlier.error ? this.#earlier.value : undefined; }
-  /** Keys are always those of now. */
+  /** Its `authentication` is always the present one, without keys. */
   get identity(): Identity | undefined {
     const now = this.#identity.value, { earlier } = this;
     return range.at ? earlier && { ...earlier, connected: earlier.connected ?? false, etag: '', authentication: now?.authentication } : now;
@@ -105,9 +106,10 @@ export class Subject {
     for (const take of this.onMessage) take(message);
   }
 
-  async #askIdentity(signal: AbortSignal): Promise<Identity> {
-    if (this.module) return await hub.modules.getModule({ deviceId: this.id, moduleId: this.module }, { signal });
-    return await hub.devices.getDevice({ id: this.id }, { signal });
+  /** The present identity. It has keys unless the options say otherwise. */
+  async askIdentity(options: CallOptions): Promise<Identity> {
+    if (this.module) return await hub.modules.getModule({ deviceId: this.id, moduleId: this.module }, options);
+    return await hub.devices.getDevice({ id: this.id }, options);
   }
 
   async #askCommands(signal: AbortSignal): Promise<Command[]> {

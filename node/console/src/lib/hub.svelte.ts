@@ -64,3 +64,8 @@ export async function* sendMany(commands: MessageInitShape<typeof SendCommandsRe
 
 /** The etag of a definition that does not exist yet. */
 export const ABSENT = '0';
+/** In a put, this stands for the stored secret. The hub refuses it if the secret would go to another address. */
+export const STORED_SECRET = '<secret>';
+
+/** The headers of a call that needs no keys or other secrets. The audit log records each answer that has one. */
+export const NO_SECRETS = { 'drover-omit-secrets': '1' };

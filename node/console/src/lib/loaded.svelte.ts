@@ -9,6 +9,11 @@ import { clock, SECOND } from './time.svelte';
 const PASSING = [Code.Unavailable, Code.DeadlineExceeded];
 const PAUSE = 3 * SECOND, SOON = 2 * SECOND;
 
+/** Calls `again` after a pause, if the error is one that passes. */
+export function retry(error: unknown, signal: AbortSignal, again: () => unknown): void {
+  if (PASSING.includes(codeOf(error))) setTimeout(() => signal.aborted || document.hidden || again(), PAUSE);
+}
+
 export class Loaded<T> {
   value = $state.raw<T>();
   error = $state.raw<unknown>();
@@ -34,7 +39,7 @@ export class Loaded<T> {
       asked?.finally(() => stop.signal.aborted || (this.#pending = undefined)).then(take, (error: unknown) => {
         if (stop.signal.aborted) return;
         this.error = error;
-        if (PASSING.includes(codeOf(error))) setTimeout(() => stop.signal.aborted || document.hidden || this.again(), PAUSE);
+        retry(error, stop.signal, () => this.again());
       });
       return () => stop.abort();
     });

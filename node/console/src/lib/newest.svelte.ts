@@ -2,7 +2,7 @@
 import type { Reading } from '../gen/drover/admin/v1/readings_pb';
 import { listed } from './condition';
 import { nameOf } from './fleet';
-import { hub } from './hub.svelte';
+import { hub, NO_SECRETS } from './hub.svelte';
 import { live, type Sender } from './live.svelte';
 import { loaded, type Loaded } from './loaded.svelte';
 import { latest, meaningOf, valuesOf, type Latest, type Meaning, type Meanings, type Value } from './readings';
@@ -19,7 +19,7 @@ export async function meaningsOf(tags: string | undefined): Promise<Meanings | u
   // Many devices of a page have the same type.
   if ((types.get(name)?.asked ?? 0) < clock.read() - MINUTE) {
     const read = ({ document }: { document: string }): Meanings => new Map(Object.entries((JSON.parse(document) as { readings?: Record<string, Partial<Meaning>> }).readings ?? {}).map(([name, meaning]) => [listed(name), meaning]));
-    types.set(name, { asked: clock.read(), meanings: hub.definitions.getDefinition({ kind: 'device-type', name }).then(read, () => undefined) });
+    types.set(name, { asked: clock.read(), meanings: hub.definitions.getDefinition({ kind: 'device-type', name }, { headers: NO_SECRETS }).then(read, () => undefined) });
   }
   return await types.get(name)?.meanings;
 }

@@ -4,21 +4,36 @@
 /** How long the charts of one frame may take, in ms. The last one may end later. */
 const BUDGET = 8;
 const waiting = new Set<() => void>();
+let isPlanned = false;
+
+function plan(): void {
+  if (isPlanned || !waiting.size) return;
+  isPlanned = true;
+  requestAnimationFrame(paint);
+}
 
 function paint(): void {
   const begun = performance.now();
-  for (const draw of waiting) {
-    waiting.delete(draw);
-    draw();
-    if (performance.now() - begun > BUDGET) break;
+  try {
+    for (const draw of waiting) {
+      waiting.delete(draw);
+      draw();
+      if (performance.now() - begun > BUDGET) break;
+    }
+  } finally {
+    // A chart that throws must not freeze the others.
+    isPlanned = false;
+    plan();
   }
-  if (waiting.size) requestAnimationFrame(paint);
 }
 
 /** Calls `draw` soon. If it waits already, it is called once. */
 export function soon(draw: () => void): void {
-  if (!waiting.size) requestAnimationFrame(paint);
   waiting.add(draw);
+  plan();
 }
 
 export const never = (draw: () => void): void => void waiting.delete(draw);
+
+/** Resolves in a task of its own. The code after an ordinary `await` would lengthen the task that has produced the value. */
+export const inNextTask = <T>(value: T): Promise<T> => new Promise((done) => setTimeout(() => done(value)));

@@ -1,7 +1,7 @@
 // Rules as the hub has them, and as somebody edits them.
 import { severityOf, type Severity } from './alarm';
 import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
-import { hub } from './hub.svelte';
+import { hub, NO_SECRETS } from './hub.svelte';
 import { clock, ms } from './time.svelte';
 
 /** The members of a rule. All are texts, as somebody types them: `command` and `desired` are JSON. */
@@ -180,7 +180,7 @@ export const rules = new Rules();
 export async function definitions(kind: string): Promise<Definition[]> {
   const found: Definition[] = [];
   for (let pageToken = ''; ; ) {
-    const page = await hub.definitions.listDefinitions({ kind, pageSize: PAGE, pageToken });
+    const page = await hub.definitions.listDefinitions({ kind, pageSize: PAGE, pageToken }, { headers: NO_SECRETS });
     found.push(...page.definitions);
     pageToken = page.nextPageToken;
     if (!pageToken) return found;

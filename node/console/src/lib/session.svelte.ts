@@ -106,7 +106,8 @@ class Session {
   }
 
   async leave(): Promise<void> {
-    const response = await fetch('/console/session', { method: 'DELETE' });
+    const response = await fetch('/console/session', { method: 'DELETE' }).catch(() => undefined);
+    if (!response) return this.end('The hub is unreachable, so this browser is still signed in. Reload the page, and sign out again.');
     await this.end(response.ok ? '' : await response.text());
   }
 

@@ -2,7 +2,7 @@
 <script lang="ts">
   import { untrack } from 'svelte';
 
-  import { hub } from '../lib/hub.svelte';
+  import { ABSENT, hub, NO_SECRETS } from '../lib/hub.svelte';
   import { KIND } from '../routes/routes.svelte';
   import Frame from './Frame.svelte';
   import { listOf, split, TYPES, type Contact, type Type } from './notifications';
@@ -29,7 +29,7 @@
       ...(isMail ? { from: from.trim(), to: listOf(to, /\n/) } : { template: template.trim() ? template : type === 'webhook' ? TEMPLATE : undefined }),
     };
     const members = { ...before, source: 'alarms', url: given.url, password: given.password || kept?.password, headers, every: every || undefined, ca: ca.trim() ? ca : undefined, enabled: enabled && undefined, contact };
-    return hub.definitions.putDefinition({ kind: KIND, name, document: JSON.stringify(members), ifMatch: base?.etag ?? '0' });
+    return hub.definitions.putDefinition({ kind: KIND, name, document: JSON.stringify(members), ifMatch: base?.etag ?? ABSENT }, { headers: NO_SECRETS });
   }
 </script>
 
@@ -37,7 +37,7 @@
   {#if !base}<label class="field">Type <select bind:value={type} onchange={() => (template = '')}>{#each Object.entries(TYPES) as [value, { name }] (value)}<option {value}>{name}</option>{/each}</select></label>{/if}
   <label class="field">{words.url} <input class="mono" bind:value={url} placeholder={words.example} required={!hasDefaultUrl} spellcheck="false" autocomplete="off"></label>
   <p class="dim">{words.hint}</p>
-  {#if words.secret}<label class="field">{words.secret} <input type="password" bind:value={password} autocomplete="new-password" placeholder={before?.password ? 'unchanged, if the server stays the same' : ''}></label>{/if}
+  {#if words.secret}<label class="field">{words.secret} <input type="password" bind:value={password} autocomplete="new-password" placeholder={before?.password ? 'unchanged, if the URL stays the same' : ''}></label>{/if}
   {#if isMail}
     <label class="field">Sender <input bind:value={from} placeholder="Drover <hub@example.com>" required spellcheck="false"></label>
     <label class="field">Recipients, one on each line <textarea rows="2" bind:value={to} placeholder="shift@example.com" required spellcheck="false"></textarea></label>
@@ -49,7 +49,7 @@
     <div class="more">
       <label class="field">Address of the console, for links <input class="mono" bind:value={links} placeholder="that of the node that sends the message" spellcheck="false"></label>
       <label class="field">Longest pause between digests, in seconds <input type="number" min="1" max="3600" bind:value={every} placeholder="60"></label>
-      {#if !isMail}<label class="field">Authorization header <input type="password" bind:value={authorization} autocomplete="new-password" placeholder={before?.headers?.authorization ? 'unchanged, if the server stays the same' : 'Bearer …'}></label>{/if}
+      {#if !isMail}<label class="field">Authorization header <input type="password" bind:value={authorization} autocomplete="new-password" placeholder={before?.headers?.authorization ? 'unchanged, if the URL stays the same' : 'Bearer …'}></label>{/if}
       <label class="field">Trusted certificates, as PEM <textarea rows="3" class="mono" bind:value={ca} spellcheck="false"></textarea></label>
       <label class="row"><input type="checkbox" bind:checked={enabled}> Send messages. Otherwise they wait.</label>
     </div>

@@ -2,7 +2,7 @@
 <script lang="ts">
   import { untrack } from 'svelte';
 
-  import { hub } from '../lib/hub.svelte';
+  import { ABSENT, hub } from '../lib/hub.svelte';
   import Frame from './Frame.svelte';
   import { KIND, listOf, type Notification, type Terms } from './notifications';
 
@@ -18,7 +18,7 @@
       severity, rules: rules.trim() ? listOf(rules) : undefined, devices: devices.trim() || undefined, enabled: enabled && undefined,
       steps: steps.map(({ after, contacts }) => ({ after: after.trim() || undefined, contacts })),
     };
-    return hub.definitions.putDefinition({ kind: KIND, name, document: JSON.stringify(terms), ifMatch: base?.etag ?? '0' });
+    return hub.definitions.putDefinition({ kind: KIND, name, document: JSON.stringify(terms), ifMatch: base?.etag ?? ABSENT });
   }
 </script>
 

@@ -1,7 +1,7 @@
 <!-- Who may do what: access policies, and the authorities that vouch for devices. -->
 <script lang="ts">
   import { Permission, type Policy } from '../gen/drover/admin/v1/cluster_pb';
-  import { hub, reason } from '../lib/hub.svelte';
+  import { hub, NO_SECRETS, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { session } from '../lib/session.svelte';
   import { count, counted, verb } from '../lib/text';
@@ -21,7 +21,8 @@
     [Permission.CLUSTER_ADMIN, 'cluster-admin', 'manages nodes, routes and policies'],
   ];
   const SOON = 30 * DAY;
-  const policies = loaded((signal) => hub.cluster.listPolicies({}, { signal }));
+  let wantsKeys = $state(false);
+  const policies = loaded((signal) => hub.cluster.listPolicies({}, { signal, headers: wantsKeys ? {} : NO_SECRETS }));
   const authorities = loaded((signal) => (session.may('registry-read') ? hub.authorities.listAuthorities({}, { signal }) : undefined));
   const names = loaded((signal) => hub.cluster.getHub({}, { signal }));
   let name = $state('');
@@ -67,7 +68,10 @@
 
 <Head {answer}>
   {#snippet detail()}You are signed in as {session.name}.{/snippet}
-  {#snippet actions()}<Act needs="cluster-admin" go press={() => (isAdding = !isAdding)}>Add a policy</Act>{/snippet}
+  {#snippet actions()}
+    <Act needs="cluster-admin" past press={() => (wantsKeys = !wantsKeys)}>{wantsKeys ? 'Hide' : 'Show'} connection strings</Act>
+    <Act needs="cluster-admin" go press={() => (isAdding = !isAdding)}>Add a policy</Act>
+  {/snippet}
 </Head>
 <Problem error={policies.error} again={() => policies.again()} />
 {#if said}<p class="note" role="status">{said}</p>{/if}
@@ -94,7 +98,7 @@
       <tr>
         <td><b>{policy.name}</b></td><td class="mid">{say(policy)}</td>
         <td class="mid">{#if policy.scope}<code>{policy.scope}</code>{:else}All devices{/if}</td>
-        <td class="num"><Paste line label="Copy connection string" text={connection(policy)} />
+        <td class="num">{#if policy.primaryKey}<Paste line label="Copy connection string" text={connection(policy)} />{/if}
           {#if policy.name !== session.name}<Act needs="cluster-admin" bare press={() => remove(policy.name)}>{asked === policy.name ? `Delete ${policy.name}: its clients lose access` : 'Delete'}</Act>{/if}</td>
       </tr>
     {/each}</tbody>

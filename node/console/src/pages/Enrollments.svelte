@@ -4,7 +4,7 @@
   import One from '../enrollments/One.svelte';
   import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
   import { destination, GROUP, isDisabled, proof, SINGLE } from '../lib/enrollment';
-  import { hub } from '../lib/hub.svelte';
+  import { hub, NO_SECRETS } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
   import { counted } from '../lib/text';
@@ -17,8 +17,8 @@
   const after = $derived(route.get('after'));
   const chosen = $derived(route.get('group') ? { kind: GROUP, name: route.get('group') } : { kind: SINGLE, name: route.get('id') });
   const lists = loaded((signal) => Promise.all([
-    hub.definitions.listDefinitions({ kind: GROUP }, { signal }),
-    hub.definitions.listDefinitions({ kind: SINGLE, pageToken: after }, { signal }),
+    hub.definitions.listDefinitions({ kind: GROUP }, { signal, headers: NO_SECRETS }),
+    hub.definitions.listDefinitions({ kind: SINGLE, pageToken: after }, { signal, headers: NO_SECRETS }),
   ]));
   const all = $derived(lists.value?.flatMap(({ definitions }) => definitions) ?? []);
   const next = $derived(lists.value?.[1].nextPageToken ?? '');

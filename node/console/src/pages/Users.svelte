@@ -2,6 +2,7 @@
 <script lang="ts">
   import { loaded } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
+  import { definitions } from '../lib/rules.svelte';
   import { count, counted, verb } from '../lib/text';
   import Act from '../parts/Act.svelte';
   import Head from '../parts/Head.svelte';
@@ -9,10 +10,10 @@
   import People from '../users/People.svelte';
   import Providers from '../users/Providers.svelte';
   import Sessions from '../users/Sessions.svelte';
-  import { all, type User } from '../users/users';
+  import { parsed, type User } from '../users/users';
 
   const TABS = [['', 'People'], ['sessions', 'Sessions'], ['providers', 'Single sign-on']] as const;
-  const users = loaded((signal) => all<User>('user', signal));
+  const users = loaded(async () => (await definitions('user')).map((each) => parsed<User>(each)));
   let people = $state<People>();
   let providers = $state<Providers>();
   const tab = $derived(TABS.find(([part]) => part === route.parts[1])?.[0] ?? '');

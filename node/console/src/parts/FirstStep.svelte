@@ -3,6 +3,7 @@
   import { hub, reason } from '../lib/hub.svelte';
   import { live } from '../lib/live.svelte';
   import { loaded } from '../lib/loaded.svelte';
+  import { shell } from '../lib/query';
   import { session } from '../lib/session.svelte';
   import { DAY, SECOND } from '../lib/time.svelte';
   import Act from './Act.svelte';
@@ -12,20 +13,22 @@
   const FIRST = 'device-1';
   let made = $state('');
   let failure = $state('');
+  /** The command for an existing device needs its key, and the audit log records that read. */
+  let isAsked = $state(false);
   const id = $derived(device ?? made);
 
   const line = loaded(async (signal) => {
-    if (!session.deviceKeys) return '';
+    if (!session.deviceKeys || (id && !made && !isAsked)) return '';
     const name = id || FIRST;
     const [names, registered] = await Promise.all([hub.cluster.getHub({}, { signal }), id ? hub.devices.getDevice({ id }, { signal }) : undefined]);
     const kind = registered?.authentication?.kind, host = names.hostNames[0] ?? location.hostname;
     const publish = (password: string) => [
-      `mosquitto_pub -h ${location.hostname} -p ${names.mqttsPort || 8883} --cafile ca.pem -i '${name}' -q 1 \\`,
-      `  -u '${host}/${name}/?api-version=2021-04-12' -P ${password} \\`,
-      `  -t 'devices/${name}/messages/events/' -m '{"temperature": 21.5}'`,
+      `mosquitto_pub -h ${location.hostname} -p ${names.mqttsPort || 8883} --cafile ca.pem -i ${shell(name)} -q 1 \\`,
+      `  -u ${shell(`${host}/${name}/?api-version=2021-04-12`)} -P ${password} \\`,
+      `  -t ${shell(`devices/${name}/messages/events/`)} -m '{"temperature": 21.5}'`,
     ].join('\n');
     if (!registered) return `drover devices create ${name} &&\n${publish(`"$(drover devices sas-token ${name})"`)}`;
-    return kind?.case === 'sas' ? publish(`'${await sign(`${host}/devices/${name}`, kind.value.primaryKey)}'`) : '';
+    return kind?.case === 'sas' ? publish(shell(await sign(`${host}/devices/${name}`, kind.value.primaryKey))) : '';
   });
 
   // The first message changes the whole page, so it must not be missed.
@@ -56,7 +59,8 @@
       <Paste text={line.value} />
       <p class="mid"><code>ca.pem</code> is the authority that signed this hub's certificate. <code>drover dev</code> creates one and prints its path. The token in this command is valid for a day.</p>
     {:else}
-      <p class="mid">Connect {id} with its connection string: <code>drover devices connection-string {id}</code></p>
+      <p class="mid">Connect {id} with its connection string: <code>drover devices connection-string {shell(id)}</code></p>
+      {#if session.deviceKeys && !made && !isAsked}<p><button type="button" class="btn" onclick={() => (isAsked = true)}>Show a command that sends a reading</button></p>{/if}
     {/if}
     <p class="row wait" role="status"><span class="on"></span> Waiting for the first message</p>
   {:else}

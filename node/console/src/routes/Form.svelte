@@ -2,7 +2,7 @@
 <script lang="ts">
   import { untrack } from 'svelte';
 
-  import { reason } from '../lib/hub.svelte';
+  import { reason, STORED_SECRET } from '../lib/hub.svelte';
   import Act from '../parts/Act.svelte';
   import Editor from '../parts/Editor.svelte';
   import Problem from '../parts/Problem.svelte';
@@ -14,7 +14,7 @@
   const NAMES = ['$body', '$twin.tags', '$connectionDeviceId', '$contentType', '$topic'];
 
   const fieldsOf = ({ source = 'telemetry', condition = '', url = '', format = 'json', start = 'now', every, timeout, headers = {}, enrich = {}, ca = '', raw = false }: Partial<Members> = {}) =>
-    ({ source, condition, url, format, start, every, timeout, ca, raw, password: '', headers: Object.entries(headers), enrich: Object.entries(enrich) });
+    ({ source, condition, url, format, start, every, timeout, ca, raw, password: '', headers: Object.keys(headers).map((key): [string, string] => [key, STORED_SECRET]), enrich: Object.entries(enrich) });
   let name = $state(''), isSaved = $state(false), error = $state.raw<unknown>();
   /** The version that the fields were filled from. */
   let base = $state.raw(untrack(() => stored)), fields = $state(fieldsOf(untrack(() => stored?.members)));

@@ -2,7 +2,7 @@
 <script lang="ts">
   import { Code } from '@connectrpc/connect';
 
-  import { codeOf, hub } from '../lib/hub.svelte';
+  import { ABSENT, codeOf, hub } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
   import { count, counted, short, verb } from '../lib/text';
@@ -36,8 +36,7 @@
   });
   const attempt = (act: () => Promise<void>) => async () => (error = await act().catch((failure: unknown) => failure));
 
-  /** The etag 0 saves only if the name is free. */
-  async function save(as: string, members: Members, ifMatch = '0') {
+  async function save(as: string, members: Members, ifMatch = ABSENT) {
     const saved = await hub.definitions.putDefinition({ kind: KIND, name: as, document: JSON.stringify(members), ifMatch });
     if (name) found.value = routeOf(saved);
     else route.go(address(as));

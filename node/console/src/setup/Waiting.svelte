@@ -4,7 +4,7 @@
   import type { Message } from '../gen/drover/admin/v1/messages_pb';
   import type { DeviceType } from '../gen/drover/admin/v1/types_pb';
   import { entry } from '../lib/events';
-  import { hub } from '../lib/hub.svelte';
+  import { hub, NO_SECRETS } from '../lib/hub.svelte';
   import { live } from '../lib/live.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { fact } from '../lib/publication';
@@ -26,7 +26,7 @@
   let checks = $state(0);
   let isHeard = $state(false);
   const login = $derived(loginAt(names, id, secret));
-  const identity = loaded((signal) => (void events, void live.began, hub.devices.getDevice({ id }, { signal })));
+  const identity = loaded((signal) => (void events, void live.began, hub.devices.getDevice({ id }, { signal, headers: NO_SECRETS })));
   // Messages from before the stream began do not come by it.
   const stored = loaded((signal) => (void live.began, hub.messages.readHistory({ deviceId: id, pageSize: SHOWN }, { signal })));
   const items = $derived.by(() => {

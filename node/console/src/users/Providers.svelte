@@ -2,14 +2,15 @@
 <script lang="ts">
   import { ABSENT, hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
+  import { definitions } from '../lib/rules.svelte';
   import Act from '../parts/Act.svelte';
   import Paste from '../parts/Paste.svelte';
   import Problem from '../parts/Problem.svelte';
   import RightsFields from './RightsFields.svelte';
-  import { all, cleaned, put, type Provider, type Stored } from './users';
+  import { cleaned, parsed, put, type Provider, type Stored } from './users';
 
   const KIND = 'identity-provider';
-  const providers = loaded((signal) => all<Provider>(KIND, signal));
+  const providers = loaded(async () => (await definitions(KIND)).map((each) => parsed<Provider>(each)));
   let draft = $state<Stored<Provider>>();
   let asked = $state('');
   let said = $state('');

@@ -1,8 +1,9 @@
 // Users and identity providers as their definitions have them, and the client for sessions.
 import { createClient } from '@connectrpc/connect';
 
+import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
 import { Sessions } from '../gen/drover/admin/v1/users_pb';
-import { hub, transport } from '../lib/hub.svelte';
+import { hub, NO_SECRETS, transport } from '../lib/hub.svelte';
 
 export const sessions = createClient(Sessions, transport);
 
@@ -41,14 +42,10 @@ export interface Stored<T> {
   document: T;
 }
 
-/** All definitions of a kind. A hub has at most 1,000 users, which is one page. */
-export async function all<T>(kind: string, signal: AbortSignal): Promise<Stored<T>[]> {
-  const { definitions } = await hub.definitions.listDefinitions({ kind, pageSize: 1_000 }, { signal });
-  return definitions.map(({ name, etag, document }) => ({ name, etag, document: JSON.parse(document) as T }));
-}
+export const parsed = <T>({ name, etag, document }: Definition): Stored<T> => ({ name, etag, document: JSON.parse(document) as T });
 
 export const put = (kind: string, { name, etag, document }: Stored<object>) =>
-  hub.definitions.putDefinition({ kind, name: name.trim(), ifMatch: etag, document: JSON.stringify(document) });
+  hub.definitions.putDefinition({ kind, name: name.trim(), ifMatch: etag, document: JSON.stringify(document) }, { headers: NO_SECRETS });
 
 export const seesKeys = ({ role, deviceKeys }: Rights): boolean => role === 'administrator' || Boolean(deviceKeys);
 

@@ -4,10 +4,11 @@ import { createClient } from '@connectrpc/connect';
 import { Positions, type Coordinates, type Position } from '../../gen/drover/admin/v1/positions_pb';
 import type { MapTile } from '../../lib/boards';
 import { transport } from '../../lib/hub.svelte';
+import { inNextTask } from '../../lib/paint';
 import { ms, stamp } from '../../lib/time.svelte';
 
-/** Decoding a larger page would be a long task. */
-const PAGE = 500;
+/** Decoding a larger page would be a long task. The first is smaller, because the browser has not optimised the decoder yet. */
+const PAGE = 500, FIRST_PAGE = 100;
 export const MARKERS_MAX = 50_000;
 /** Web Mercator ends here. */
 const LATITUDE_MAX = 85.0511;
@@ -46,11 +47,11 @@ export async function markers(devices: string, { latitude, longitude }: Pick<Map
   const found: Marker[] = [], coordinates = latitude || longitude ? { latitude: latitude || longitude, longitude: longitude || latitude } : undefined;
   let pageToken = '';
   do {
-    const page = await positions.listPositions({ devices, coordinates, pageSize: PAGE, pageToken }, { signal });
+    const page = await positions.listPositions({ devices, coordinates, pageSize: pageToken ? PAGE : FIRST_PAGE, pageToken }, { signal });
     found.push(...page.positions.map(markerOf));
     pageToken = page.nextPageToken;
   } while (pageToken && found.length < MARKERS_MAX);
-  return found;
+  return inNextTask(found);
 }
 
 export async function track({ id: deviceId, coordinates }: Marker, from: number, until: number, signal: AbortSignal): Promise<Fix[]> {

@@ -7,7 +7,7 @@ import { tileLayer } from 'leaflet/src/layer/tile/TileLayer.js';
 import { map as leafletMap } from 'leaflet/src/map/index.js';
 
 import { never, soon } from '../../lib/paint';
-import { clusters, paint, paintDots, paintGrid, resize, type Cluster, type Scene } from './paint';
+import { clusters, paint, paintDots, paintGrid, resize, type Cluster, type Scene, type View } from './paint';
 import type { Fix } from './positions';
 
 const ZOOM_MAX = 19;
@@ -29,6 +29,8 @@ export class Viewport {
   #dots = Object.assign(document.createElement('canvas'), { className: 'dots' });
   #scene: Scene = { markers: [], tracks: new Map(), alarms: new Map(), selected: '' };
   #shown: Cluster[] = [];
+  /** The view for which `#shown` was computed. */
+  #view: View = { world: 0, left: 0, top: 0, width: 0, height: 0 };
   #hasTiles = false;
   /** Until the viewer moves the map, it keeps all markers in view. */
   #isFollowing = true;
@@ -92,7 +94,7 @@ export class Viewport {
     this.#map.remove();
     this.#dots.remove();
     this.#canvas.remove();
-    never(this.#draw);
+    for (const step of [this.#draw, this.#drawDots, this.#drawMarks]) never(step);
   }
 
   #fit(fixes: Fix[], maxZoom: number): void {
@@ -122,18 +124,27 @@ export class Viewport {
     } else select(members[(members.findIndex(({ id }) => id === this.#scene.selected) + 1) % members.length]?.id ?? '');
   }
 
+  /** The first of three steps. They share a frame, unless they take too long. */
   #draw = (): void => {
-    const context = this.#canvas.getContext('2d'), { x: width, y: height } = this.#map.getSize(), corner = this.#map.getPixelBounds().getTopLeft();
-    if (!context || !width || !height) return;
+    const { x: width, y: height } = this.#map.getSize(), corner = this.#map.getPixelBounds().getTopLeft();
+    if (!width || !height) return;
+    this.#view = { world: 256 * 2 ** this.#map.getZoom(), left: corner.x, top: corner.y, width, height };
+    this.#shown = clusters(this.#scene.markers, this.#view);
+    soon(this.#drawDots);
+    soon(this.#drawMarks);
+  };
+
+  #drawDots = (): void => paintDots(this.#dots, this.#shown, this.#view);
+
+  #drawMarks = (): void => {
+    const context = this.#canvas.getContext('2d'), view = this.#view, { width, height } = view;
+    if (!context) return;
     // On a wall the page is enlarged.
     const ratio = (devicePixelRatio || 1) * (this.#canvas.getBoundingClientRect().width / width || 1);
     resize(this.#canvas, Math.round(width * ratio), Math.round(height * ratio));
     context.setTransform(ratio, 0, 0, ratio, 0, 0);
     context.clearRect(0, 0, width, height);
-    const view = { world: 256 * 2 ** this.#map.getZoom(), left: corner.x, top: corner.y, width, height };
     if (!this.#hasTiles && this.#scene.markers.length) paintGrid(context, view);
-    this.#shown = clusters(this.#scene.markers, view);
-    paintDots(this.#dots, this.#shown, view);
     paint(context, this.#scene, this.#shown, view);
   };
 }

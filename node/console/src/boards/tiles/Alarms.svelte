@@ -3,9 +3,8 @@
   import Acknowledge from '../../alarms/Acknowledge.svelte';
   import { address, isShelved, isWaiting, severityOf, stateOf, title } from '../../lib/alarm';
   import { Open } from '../../lib/alarms.svelte';
+  import { ask } from '../../lib/ask';
   import type { AlarmsTile, TileProps } from '../../lib/boards';
-  import type { Row } from '../../lib/fleet';
-  import { hub } from '../../lib/hub.svelte';
   import { statement } from '../../lib/query';
   import { count, short } from '../../lib/text';
   import { length, range, SECOND } from '../../lib/time.svelte';
@@ -22,13 +21,14 @@
   const only = $derived(tile.devices ? '' : chosen);
   const isFiltered = $derived(Boolean(where) && !only);
   const members = polled((signal) => {
-    const request = { query: statement('deviceId', where), pageSize: 1_000, time: range.moment };
+    void range.at;
+    const query = statement('deviceId', where);
     return isFiltered ? async () => {
       const ids = new Set<string>();
       let pageToken = '';
       do {
-        const page = await hub.queries.queryDevices({ ...request, pageToken }, { signal });
-        for (const row of page.rows) ids.add((JSON.parse(row) as Row).deviceId);
+        const page = await ask(query, signal, 1_000, pageToken);
+        for (const { deviceId } of page.rows) ids.add(deviceId);
         pageToken = page.nextPageToken;
       } while (pageToken && ids.size < DEVICES_MAX);
       return { ids, isWhole: !pageToken };

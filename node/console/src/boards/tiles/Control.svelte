@@ -4,7 +4,7 @@
 
   import type { SetpointTile, SwitchTile, TileProps } from '../../lib/boards';
   import { nameOf } from '../../lib/fleet';
-  import { hub } from '../../lib/hub.svelte';
+  import { hub, NO_SECRETS } from '../../lib/hub.svelte';
   import { live } from '../../lib/live.svelte';
   import { loaded } from '../../lib/loaded.svelte';
   import { meaningOf } from '../../lib/readings';
@@ -23,7 +23,8 @@
   const known = loaded(async (signal) => {
     void live.began;
     if (range.moment) return await hub.past.getDeviceThen({ ...ids, time: range.moment }, { signal });
-    const identity = ids.moduleId ? hub.modules.getModule(ids, { signal }) : hub.devices.getDevice({ id: ids.deviceId }, { signal });
+    const options = { signal, headers: NO_SECRETS };
+    const identity = ids.moduleId ? hub.modules.getModule(ids, options) : hub.devices.getDevice({ id: ids.deviceId }, options);
     const [{ connected }, twin] = await Promise.all([identity, hub.twins.getTwin(ids, { signal })]);
     return { connected, twin };
   });

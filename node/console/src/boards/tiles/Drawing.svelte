@@ -3,6 +3,7 @@
   import { Open } from '../../lib/alarms.svelte';
   import type { DrawingTile, Point, TileProps } from '../../lib/boards';
   import { rules } from '../../lib/rules.svelte';
+  import Problem from '../../parts/Problem.svelte';
   import Sheet from '../drawing/Sheet.svelte';
   import Values from '../drawing/Values.svelte';
   import Heading from '../Heading.svelte';
@@ -24,6 +25,7 @@
 
 <section bind:clientWidth={room}>
   <Heading text={tile.label || tile.drawing} />
+  <Problem error={alarms.error} />
   <Sheet name={tile.drawing} {height}>
     {#if room >= NARROW}<ul class="over">{@render values()}</ul>
     {:else}{#each points as { number, x, y } (number)}<span class="pin" style:left="clamp(9px, {x}%, 100% - 9px)" style:top="clamp(9px, {y}%, 100% - 9px)" aria-hidden="true">{number}</span>{/each}{/if}

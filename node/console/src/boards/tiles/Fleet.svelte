@@ -4,7 +4,7 @@
   import { hub } from '../../lib/hub.svelte';
   import { Newest } from '../../lib/newest.svelte';
   import { counted, digits, number } from '../../lib/text';
-  import { clock, HOUR, MINUTE, ms, range, SECOND, stamp, step } from '../../lib/time.svelte';
+  import { clock, HOUR, MINUTE, ms, range, SECOND, stamp, step, time } from '../../lib/time.svelte';
   import Chart from '../../parts/Chart.svelte';
   import Problem from '../../parts/Problem.svelte';
   import Heading from '../Heading.svelte';
@@ -29,13 +29,15 @@
   const { label, unit, decimals: usual } = $derived(newest.meaning(tile.reading));
   const decimals = $derived(usual ?? digits(buckets.map(({ least }) => least)));
   const last = $derived(buckets.at(-1)), devices = $derived(summary.value?.devices ?? 0);
+  /** The next poll may be a minute away, so a bucket is old only after two. */
+  const isOld = $derived(last !== undefined && last.start + (summary.value?.every ?? 0) + 2 * MINUTE < range.end);
 </script>
 
 <section>
   <Heading text={tile.label || `${label}, mean and range`} href="/devices?q={encodeURIComponent(where)}"><span class="dim">{unit}</span></Heading>
   <p class="mid cut">
     {#if summary.value?.truncated}<b>Incomplete:</b> only 500 of the matching devices. Narrow the condition.
-    {:else if last}<b>{number(last.least, decimals)}</b> to <b>{number(last.greatest, decimals)}</b> across {last.count < devices ? `${last.count} of ` : ''}{counted(devices, 'device')}. The line is their mean.
+    {:else if last}<b>{number(last.least, decimals)}</b> to <b>{number(last.greatest, decimals)}</b> across {last.count < devices ? `${last.count} of ` : ''}{counted(devices, 'device')}{isOld ? ` at ${time(last.start)}` : ''}. The line is their mean.
     {:else if summary.value}{sample.value === '' ? 'No device matches.' : 'No device has sent this reading in this range.'}{/if}
   </p>
   <Problem error={summary.error} />

@@ -4,6 +4,7 @@
   import { Open } from '../../lib/alarms.svelte';
   import type { MapTile, TileProps } from '../../lib/boards';
   import { loaded } from '../../lib/loaded.svelte';
+  import { inNextTask } from '../../lib/paint';
   import { device } from '../../lib/route.svelte';
   import { session } from '../../lib/session.svelte';
   import { count, counted, short } from '../../lib/text';
@@ -52,8 +53,8 @@
     if (marker) viewport?.centre(marker);
   }
 
-  // Leaflet starts in a task of its own, while the hub finds the positions.
-  const library = loaded(() => import('../map/viewport'));
+  // Leaflet is evaluated in one task and started in the next, while the hub finds the positions.
+  const library = loaded(() => import('../map/viewport').then(inNextTask));
   $effect(() => {
     if (!element || !library.value) return;
     const made = (viewport = new library.value.Viewport(element, session.map.tiles, { selected: (id) => ([selected, typed] = [id, '']), failing: (is) => (isFailing = is) }));
@@ -73,7 +74,7 @@
   <Heading text={heading} href="/devices?q={encodeURIComponent(where)}">
     {#if found.value}<span class="dim total">{isCurrent ? 'Current positions, ' : ''}{shown.length >= MARKERS_MAX ? `only ${count(shown.length)} of the matching devices` : counted(shown.length, 'device')}</span>{/if}
   </Heading>
-  <Problem error={found.error ?? tracks.error ?? library.error} />
+  <Problem error={found.error ?? tracks.error ?? library.error ?? alarms.error} />
   <div class="frame" style:--height="{height - 34}px" bind:clientWidth={width}>
     <div class="map" role="application" aria-label="{heading}: {counted(shown.length, 'device')}. Arrow keys pan, plus and minus zoom." bind:this={element}></div>
     <div class="zoom">
