@@ -26,6 +26,7 @@ mod presence;
 mod queries;
 mod requests;
 mod retention;
+mod routes;
 mod splits;
 mod subscriptions;
 mod versions;

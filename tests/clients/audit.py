@@ -2,12 +2,9 @@
 environment."""
 
 import base64
-import hmac
 import json
 import os
 import subprocess
-import time
-import urllib.parse
 
 import certifi
 import paho.mqtt.publish
@@ -15,6 +12,8 @@ import psycopg
 import requests
 import uamqp
 from azure.iot.hub import IoTHubRegistryManager
+
+from sas_token import sign
 
 HOST, CA = "localhost", os.environ["CA"]
 KEYS = {"iothubowner": os.environ["HUB"].split("SharedAccessKey=")[1], "service": base64.b64encode(b"s" * 32).decode()}
@@ -47,9 +46,7 @@ def refused(reason, *words, **options):
 
 
 def rest(method, path, policy, body=None):
-    expiry = int(time.time()) + 600
-    signature = base64.b64encode(hmac.digest(base64.b64decode(KEYS[policy or "service"]), f"{HOST}\n{expiry}".encode(), "sha256"))
-    token = f"SharedAccessSignature sr={HOST}&sig={urllib.parse.quote(signature, safe='')}&se={expiry}&skn={policy}"
+    token = sign(HOST, KEYS[policy or "service"], policy)
     url = f"https://{HOST}:{os.environ['HTTPS_PORT']}{path}?api-version=2021-04-12"
     return session.request(method, url, json=body, headers={"Authorization": token}, timeout=60).status_code
 
@@ -146,10 +143,34 @@ def versions():
     refused("keeps no earlier versions", "versions", "list", "job", "any")
 
 
+def secrets():
+    def reads():
+        return {(it["action"], it["target"], it["protocol"]) for it in drover("audit", "--category", "secret")}
+
+    # `policies put` and `definitions get` have returned these.
+    before = reads()
+    assert {("policy.read-secret", "service", "grpc"), ("route.read-secret", "erp", "grpc")} <= before, before
+    drover("devices", "create", "fan")
+    same(reads(), before)
+    drover("devices", "get", "fan")
+    drover("devices", "list")
+    drover("policies", "list")
+    same(rest("POST", "/devices/keys/regenerate", "iothubowner", {"policyKey": "both", "devices": [{"id": "fan"}]}), 200)
+    same(reads() - before, {
+        ("device.read-secret", "fan", "grpc"),
+        ("device.read-secret", "*", "grpc"),
+        ("policy.read-secret", "*", "grpc"),
+        ("device.read-secret", "fan", "https"),
+    })
+    same(run("cluster", "join-token").returncode, 0)
+    same(seen("--action", "join-token."), [("join-token.create", "policy", "iothubowner", "grpc")])
+
+
 session = requests.Session()
 drover("policies", "put", "service", "--permissions", "service-connect", "--primary-key", KEYS["service"])
 doors()
 refusals()
 versions()
+secrets()
 everything = json.dumps(drover("audit", "--limit", "0"))
 assert not any(secret in everything for secret in ["planted", *KEYS.values()]), everything

@@ -228,6 +228,9 @@ refusals! {
         OutsideScope { scope: String }
             => Forbidden, "OUTSIDE_SCOPE",
             "your access is limited to the scope {scope}: give the new device an id and tags that match it";
+        ReachesBeyondScope { scope: String, cause: String }
+            => Forbidden, "REACHES_BEYOND_SCOPE",
+            "your access is limited to the scope {scope}, and {cause}: ask a user or a policy without a scope to set this device's type and credential";
         OutboxFull { home: ShardId }
             => Unavailable, "OUTBOX_FULL", "too many messages wait for shard {home}: try again later";
     }

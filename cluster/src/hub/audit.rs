@@ -1,6 +1,6 @@
-//! The audit log: methods of the [`Cluster`] handle that name the actor of a request, record events, and read the log.
+//! The audit log: the actor of a request, and methods of the [`Cluster`] handle that record events and read the log.
 //!
-//! A protocol runs each request in [`Cluster::acting`]. The handle reads the actor where it proposes a change, so no handler passes
+//! A protocol runs each request in [`acting`]. The handle reads the actor where it proposes a change, so no handler passes
 //! it on. A spawned task has no actor: that keeps the hub's own work out of the log.
 
 use std::sync::Arc;
@@ -39,21 +39,20 @@ fn current_actor() -> Option<Arc<Actor>> {
     ACTOR.try_with(Arc::clone).ok()
 }
 
-/// [`Cluster::acting`] for one poll, such as that of a response stream.
+/// Runs a request. Each change that it makes through any handle is committed with a record that names the actor.
+pub fn acting<F: Future>(
+    actor: impl Into<Arc<Actor>>,
+    request: F,
+) -> TaskLocalFuture<Arc<Actor>, F> {
+    ACTOR.scope(actor.into(), request)
+}
+
+/// [`acting`] for one poll, such as that of a response stream.
 pub fn as_actor<T>(actor: &Arc<Actor>, poll: impl FnOnce() -> T) -> T {
     ACTOR.sync_scope(Arc::clone(actor), poll)
 }
 
 impl Cluster {
-    /// Runs a request. Each change that it makes through any handle is committed with a record that names the actor.
-    pub fn acting<F: Future>(
-        &self,
-        actor: impl Into<Arc<Actor>>,
-        request: F,
-    ) -> TaskLocalFuture<Arc<Actor>, F> {
-        ACTOR.scope(actor.into(), request)
-    }
-
     /// Records an event that changes nothing, such as a sign-in or a refusal. It never waits.
     ///
     /// The record is committed within about a second, and its repeats as one record at the end of the minute. A crash of this node
@@ -145,8 +144,7 @@ impl Cluster {
     }
 
     fn check_allowance(&self, record: &Record) -> Result<(), Error> {
-        let is_user = record.actor.kind == ActorKind::User;
-        if !is_user || self.shared.audit.allowance.lock().admits(record, self.now()) {
+        if self.shared.audit.allowance.lock().admits(record, self.now()) {
             return Ok(());
         }
         let what = "this user's daily share of the audit log (a policy has no such limit)";

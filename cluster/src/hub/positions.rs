@@ -34,7 +34,19 @@ impl Cluster {
             limit,
             scope: self.scope().cloned(),
         };
-        self.scan_covered(from, limit, read, |it: &Position| &it.device).await
+        // The read applies the scope. But it may stop at a device outside it, which a page token must not name.
+        let (unscoped, mut start) = (self.unscoped(), from);
+        loop {
+            let (found, next) = unscoped.scan(start, limit, &read).await?;
+            if self.scope().is_none() || !matches!(next, Some((_, Some(_)))) {
+                return Ok((found, next));
+            }
+            if let Some(last) = found.last() {
+                let after_last = (self.shard_of(&last.device)?, Some(last.device.clone()));
+                return Ok((found, Some(after_last)));
+            }
+            start = next;
+        }
     }
 
     /// The valid positions of a device in a period, oldest first: the last one of each of about 2,000 buckets.

@@ -25,9 +25,10 @@ use drover_core::event::Event;
 use drover_core::ids::{DeviceId, GenerationId, ShardId};
 use drover_core::message::{Source, StoredMessage};
 use futures::future::BoxFuture;
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 
 use crate::error::{Error, check_limit};
-use crate::hub::cluster::{Cluster, PageStart};
+use crate::hub::cluster::{Cluster, PageStart, SHARDS_AT_ONCE};
 use crate::reads::scopes::Covered;
 use crate::reads::{Listed, Page};
 use crate::wire::record;
@@ -70,16 +71,18 @@ impl Cluster {
         for id in identities {
             by_shard.entry(self.shard_of(&id)?).or_default().push(id);
         }
-        let mut covered = BTreeMap::new();
+        let mut parts = Vec::new();
         for (shard, identities) in by_shard {
-            for part in identities.chunks(AT_ONCE as usize) {
-                let read = Covered { scope: scope.clone(), identities: part.to_vec() };
-                let found = self.read_unscoped(shard, read).await?;
-                let found = part.iter().zip(found);
-                covered.extend(found.filter_map(|(id, found)| Some((id.clone(), found?))));
-            }
+            parts.extend(identities.chunks(AT_ONCE as usize).map(|part| (shard, part.to_vec())));
         }
-        Ok(covered)
+        let in_shard = |(shard, part): (ShardId, Vec<DeviceId>)| {
+            let read = Covered { scope: scope.clone(), identities: part.clone() };
+            self.read_unscoped(shard, read).map_ok(move |found| (part, found))
+        };
+        let answers: Vec<_> =
+            stream::iter(parts).map(in_shard).buffered(SHARDS_AT_ONCE).try_collect().await?;
+        let found = answers.into_iter().flat_map(|(part, found)| part.into_iter().zip(found));
+        Ok(found.filter_map(|(id, generation)| Some((id, generation?))).collect())
     }
 
     /// Fails with the same error for an identity outside the scope as for one that does not exist.

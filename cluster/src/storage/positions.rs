@@ -4,6 +4,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
@@ -56,7 +57,8 @@ pub fn of(
     let name = twin.tags.get("name").and_then(Value::as_text).unwrap_or_default();
     let name = name.chars().take(NAME_CHARACTERS_MAX).collect();
     let found = fix.map(|(at, (point, names))| (point, Some((at, names)))).or_else(|| {
-        let documents = [twin.reported.properties, (*twin.tags).clone()].map(Value::Object);
+        let documents =
+            [twin.reported.properties, Arc::unwrap_or_clone(twin.tags)].map(Value::Object);
         let (point, _) = documents.iter().find_map(|document| search.in_document(document))?;
         Some((point, None))
     });

@@ -9,7 +9,7 @@ use drover_core::meta::Meta;
 use futures::future::join_all;
 
 use super::*;
-use crate::hub::audit::ReadAudit;
+use crate::hub::audit::{ReadAudit, acting};
 use crate::hub::methods::MethodCall;
 use crate::storage::{Batch, Table, Write, audit, keys};
 use crate::wire::record;
@@ -21,7 +21,7 @@ fn ada() -> Actor {
 async fn halt(cluster: &Cluster, reason: &str) {
     let put =
         cluster.define(Kind::Halt, "all", Condition::Any, members([("reason", text(reason))]));
-    cluster.acting(ada(), put).await.expect("it is legal");
+    acting(ada(), put).await.expect("it is legal");
 }
 
 /// The records of an action, read in small pages.
@@ -49,13 +49,13 @@ async fn floods_remove_their_own_oldest_records_and_no_others() {
     })
     .await;
     let (cluster, pump) = (&nodes[0].cluster, id("pump"));
-    cluster.acting(ada(), create(cluster, &pump)).await;
-    cluster.acting(ada(), desire(cluster, &pump, 1_000)).await.expect("accepted");
+    acting(ada(), create(cluster, &pump)).await;
+    acting(ada(), desire(cluster, &pump, 1_000)).await.expect("accepted");
     let back_end = Actor { kind: ActorKind::Policy, ..ada() };
     for value in 0..200 {
-        cluster.acting(back_end.clone(), desire(cluster, &pump, value)).await.expect("accepted");
+        acting(back_end.clone(), desire(cluster, &pump, value)).await.expect("accepted");
     }
-    cluster.acting(ada(), desire(cluster, &id("none"), 1)).await.expect_err("no such device");
+    acting(ada(), desire(cluster, &id("none"), 1)).await.expect_err("no such device");
     desire(cluster, &pump, 7).await.expect("the hub's own change has no actor");
     for reason in 0..VERSIONS_MAX + 5 {
         halt(cluster, &reason.to_string()).await;
@@ -100,7 +100,7 @@ async fn no_number_of_calls_hides_the_method_that_a_user_has_called() {
             connect_timeout: Duration::ZERO,
             response_timeout: Duration::from_secs(5),
         };
-        cluster.acting(ada(), cluster.invoke_method(&pump, call)).await.expect_err("not connected");
+        acting(ada(), cluster.invoke_method(&pump, call)).await.expect_err("not connected");
     }
     let (store, all) = (&*cluster.shared.storage, Filter::default());
     let page = audit::page(store, shard(cluster, &pump), &all, None, 1).expect("readable");
@@ -119,7 +119,7 @@ async fn changes_and_relays_that_race_keep_each_version_once() {
     join_all(race).await;
     let cluster = &nodes[0].cluster;
     let deleted = cluster.delete_definition(Kind::Halt, "all", Condition::Any);
-    cluster.acting(ada(), deleted).await.expect("it exists");
+    acting(ada(), deleted).await.expect("it exists");
 
     assert_eq!(records(cluster, "halt.").await.len(), reasons.len() + 1);
     let stored = &*nodes[0].cluster.shared.storage;
@@ -141,7 +141,7 @@ async fn changes_succeed_without_records_until_the_upgrade_has_ended() {
     let Node { cluster, .. } = &restart(node).await;
     until("the node is ready", async || cluster.ready().is_ok()).await;
 
-    cluster.acting(ada(), create(cluster, &id("pump"))).await;
+    acting(ada(), create(cluster, &id("pump"))).await;
     halt(cluster, "before").await;
     let read = ReadAudit { filter: Filter::default(), before: None, limit: 1, is_first: true };
     let refused = cluster.audit_log(read).await.expect_err("there is no log yet").to_string();

@@ -1,12 +1,15 @@
 """What the AMQP scripts for Python share: the hub's other APIs, and waiting. `script` in tests/tests/e2e/amqp.rs sets the environment."""
 
 import base64
-import hmac
 import json
 import os
+import pathlib
 import subprocess
+import sys
 import time
-import urllib.parse
+
+sys.path.append(str(pathlib.Path(__file__).parents[1]))
+from sas_token import sign
 
 HOST = "localhost"
 KEY = base64.b64encode(b"k" * 32).decode()
@@ -36,9 +39,7 @@ def drover(line):
 
 def token(path, policy=None):
     """A token for `path` below the hub, signed with `KEY`."""
-    resource, expiry = urllib.parse.quote(HOST + path, safe=""), int(time.time()) + 3600
-    signature = base64.b64encode(hmac.digest(base64.b64decode(KEY), f"{resource}\n{expiry}".encode(), "sha256"))
-    return f"SharedAccessSignature sr={resource}&sig={urllib.parse.quote(signature, safe='')}&se={expiry}" + (f"&skn={policy}" if policy else "")
+    return sign(HOST + path, KEY, policy)
 
 
 def send(session, device, body, **headers):

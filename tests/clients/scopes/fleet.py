@@ -4,13 +4,12 @@ The policy `north` has the scope `tags.site = 'north'`. Everything that it must 
 """
 
 import base64
-import hmac
 import json
 import os
 import pathlib
 import subprocess
+import sys
 import time
-import urllib.parse
 
 import grpc
 import requests
@@ -18,6 +17,9 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.json_format import ParseDict
 from google.protobuf.message_factory import GetMessageClass
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
+
+sys.path.append(str(pathlib.Path(__file__).parents[1]))
+from sas_token import sign
 
 HOST = "localhost"
 HTTPS = f"https://{HOST}:{os.environ['HTTPS_PORT']}"
@@ -56,9 +58,7 @@ def drover(*words):
 
 
 def token(path="", policy=None, key=KEY):
-    resource, expiry = urllib.parse.quote(HOST + path, safe=""), int(time.time()) + 3600
-    signature = base64.b64encode(hmac.digest(base64.b64decode(key), f"{resource}\n{expiry}".encode(), "sha256"))
-    return f"SharedAccessSignature sr={resource}&sig={urllib.parse.quote(signature, safe='')}&se={expiry}" + (f"&skn={policy}" if policy else "")
+    return sign(HOST + path, key, policy)
 
 
 def stamp(seconds_from_now=0):

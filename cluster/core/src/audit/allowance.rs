@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::log::weight;
 use super::{ActorKind, Category, Record};
 use crate::ids::LogTime;
+use crate::readings::rollup::DAY_MS;
 
-const DAY_MS: u64 = 24 * 3_600_000;
 /// For one user, category and node: about 400,000 changes of devices.
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// What the change of a definition costs. Its detail is not known before the leader has compared it.

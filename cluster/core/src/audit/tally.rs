@@ -14,7 +14,7 @@ const SEVERAL: &str = "*";
 #[derive(Debug, Default)]
 pub struct Tally {
     began: LogTime,
-    /// Each actor with a name has room of its own, so that nobody hides the events of another. Anonymous callers share one.
+    /// Each named actor has its own limit, so one actor's flood cannot hide another's events. Anonymous callers share one limit.
     seen: BTreeMap<(Category, ActorKind, String), BTreeMap<Record, Seen>>,
 }
 

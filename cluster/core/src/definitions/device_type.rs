@@ -37,6 +37,9 @@ const BROKER_KEYS: [&str; 12] = [
     "up",
     "will",
 ];
+/// The built-in types that have the key `common`. Their documents are in `drover-types`, where a test checks this list.
+const BUILT_IN_WITH_COMMON: [&str; 6] =
+    ["esphome", "shelly", "shelly-gen1", "sparkplug", "tasmota", "zigbee2mqtt"];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceType {
@@ -61,6 +64,19 @@ pub struct ReadingType {
 impl DeviceType {
     /// The tag in which a device names its type.
     pub const TAG: &'static str = "deviceType";
+    /// The type of a device that names none with topics.
+    pub const GENERIC: &'static str = "generic";
+
+    /// The type that the tags of a device name. Empty if they name none.
+    pub fn named_in(tags: &Object) -> &str {
+        tags.get(Self::TAG).and_then(Value::as_text).unwrap_or_default()
+    }
+
+    /// Whether a type lets its devices use topics that they share with others. `defined`: the document of its definition, which
+    /// replaces a built-in type.
+    pub fn has_common_topics(name: &str, defined: Option<&Object>) -> bool {
+        defined.map_or(BUILT_IN_WITH_COMMON.contains(&name), |it| it.contains_key("common"))
+    }
 
     /// Whether it changes how bodies are read.
     pub fn has_layout(&self) -> bool {

@@ -103,6 +103,11 @@ impl Authentication {
         }
     }
 
+    /// Whether it logs in to the broker, where the device's type grants topics. Keys open only Azure's dialect.
+    pub fn opens_broker(&self) -> bool {
+        !matches!(self, Self::Sas { .. } | Self::None)
+    }
+
     /// The digests of its tokens.
     pub fn tokens(&self) -> Vec<[u8; 32]> {
         let Self::Token(tokens) = self else { return Vec::new() };

@@ -1,9 +1,11 @@
 //! The changes of a scoped caller. They concern only its own devices, and never move a device into or out of its scope.
+//! They never give the caller a login that reaches beyond the scope.
 
 use std::sync::Arc;
 
 use drover_core::change::{Change, Condition, DeviceChange, Done, Refusal, TwinUpdate};
-use drover_core::definitions::Scope;
+use drover_core::definitions::{DeviceType, Kind, Scope};
+use drover_core::device::Authentication;
 use drover_core::document::{Object, merged};
 use drover_core::ids::{DeviceId, ShardId};
 use drover_core::operations::UpdateTwin;
@@ -31,6 +33,13 @@ impl Cluster {
         }
         if let DeviceChange::Create(create) = operation {
             self.check_new(scope, id, &create.spec.tags).await?;
+        } else if let DeviceChange::Update(update) = operation
+            && update.authentication.as_ref().is_some_and(Authentication::opens_broker)
+            && !id.is_module()
+        {
+            let twin = self.twin(id).await?;
+            self.check_type(scope, &twin.tags)?;
+            self.check_children(scope, id).await?;
         } else if is_of_back_ends(operation) {
             self.check_covered(id).await?;
         } else {
@@ -55,6 +64,10 @@ impl Cluster {
             let after = merged(base, update.tags.as_ref().unwrap_or(&none));
             if scope.is_affected(&twin.tags, &after) {
                 return Err(Refusal::ScopeTagChanged { scope: scope.text().to_owned() }.into());
+            }
+            if DeviceType::named_in(&twin.tags) != DeviceType::named_in(&after) {
+                self.check_type(scope, &after)?;
+                self.check_children(scope, id).await?;
             }
             let if_match = Condition::Match(twin.etag);
             if ![Condition::Any, if_match].contains(&update.if_match) {
@@ -88,8 +101,42 @@ impl Cluster {
         if is_taken {
             return Err(Refusal::DeviceAlreadyExists { device: id.clone() }.into());
         }
+        self.check_type(scope, tags)
+    }
+
+    /// Refuses the tags of a device whose type has common topics, which devices of all scopes use.
+    ///
+    /// Creating and retagging are refused whatever the credential is. Otherwise a change of the credential could race with them.
+    fn check_type(&self, scope: &Scope, tags: &Object) -> Result<(), Error> {
+        let definitions = self.applied()?;
+        // Only the broker knows whether the named type is in effect. If it is not, the device is generic.
+        for name in [DeviceType::named_in(tags), DeviceType::GENERIC] {
+            let defined = definitions.get(Kind::DeviceType, name);
+            let document = defined.as_ref().map(|it| it.content.document());
+            if DeviceType::has_common_topics(name, document) {
+                let cause = format!("the type {name} has common topics, which all scopes share");
+                return Err(reaches_beyond(scope, cause));
+            }
+        }
         Ok(())
     }
+
+    /// Refuses a gateway with a child outside the scope, because a gateway speaks for all its children.
+    async fn check_children(&self, scope: &Scope, id: &DeviceId) -> Result<(), Error> {
+        if id.is_child() {
+            return Ok(());
+        }
+        let children = self.unscoped().children(id).await?;
+        let count = children.len();
+        if self.covered(scope, children.into_iter().collect()).await?.len() < count {
+            return Err(reaches_beyond(scope, "a child of the gateway is outside it".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+fn reaches_beyond(scope: &Scope, cause: String) -> Error {
+    Refusal::ReachesBeyondScope { scope: scope.text().to_owned(), cause }.into()
 }
 
 fn is_of_back_ends(operation: &DeviceChange) -> bool {

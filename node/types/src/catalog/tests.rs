@@ -1,6 +1,7 @@
 //! Classes, permissions and conflicts, with the built-in types and a few others.
 
 use drover_core::broker::topic::matches;
+use drover_core::definitions::DeviceType;
 use drover_core::json::parse_object;
 
 use super::*;
@@ -135,6 +136,20 @@ fn only_other_owners_and_common_topics_among_owned_ones_move_homes() {
     assert_eq!(moved("new", r#"{"own": ["new/{device}", "acme/{device}/x"]}"#), ["new/#"]);
     assert_eq!(moved("pair", r#"{"own": ["p/x/{device}"]}"#), ["p/#"]);
     assert_eq!(moved("new", r#"{"common": {"publish": ["news/#", "acme/x/#"]}}"#), ["acme/x/#"]);
+}
+
+/// Scopes rely on the core, which cannot read the built-in types.
+#[test]
+fn the_core_knows_which_types_have_common_topics() {
+    let catalog = with(&catalog(), "shelly", r#"{"own": ["{device}/#"]}"#).expect("it is valid");
+    for catalog in [Catalog::built_in(), catalog] {
+        for kind in catalog.types() {
+            let defined = catalog.defined.iter().find(|(name, _)| *name == kind.name);
+            let known = DeviceType::has_common_topics(&kind.name, defined.map(|(_, it)| &**it));
+            let count = kind.common.publish.len() + kind.common.subscribe.len();
+            assert_eq!(known, count > 0, "{}", kind.name);
+        }
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::{
 use crate::broker::{self, BrokerWrite, Login, SessionState, Terms};
 use crate::definitions::DeviceType;
 use crate::device::{Authentication, Device, DeviceSpec, Sender, Status};
-use crate::document::{Object, Value};
+use crate::document::Object;
 use crate::ids::{DeviceId, GenerationId, LogTime, NodeId, SessionEpoch, ShardCount};
 use crate::level::FeatureLevel;
 use crate::mutants::{Mutation, is_planted};
@@ -42,7 +42,8 @@ impl Operation for Box<Join> {
         let Join { connect, terms, shards } = &**self;
         if !subject.id.is_client() {
             subject.device()?.check_credentials(connect.credentials)?;
-            if terms.device_type.as_ref().is_some_and(|it| it != type_name(&subject.twin().tags)) {
+            let is_outdated = |name: &str| name != DeviceType::named_in(&subject.twin().tags);
+            if terms.device_type.as_deref().is_some_and(is_outdated) {
                 return Err(Refusal::CredentialsChanged);
             }
         } else if subject.device().is_err() {
@@ -84,10 +85,6 @@ fn client(id: &DeviceId, retired: u64, at: LogTime) -> Device {
         desired: Object::new(),
     };
     Device::new(id.clone(), GenerationId::default(), &spec, retired, at)
-}
-
-fn type_name(tags: &Object) -> &str {
-    tags.get(DeviceType::TAG).and_then(Value::as_text).unwrap_or_default()
 }
 
 /// Ends what rests on a login whose user was changed or deleted: the connection and the will (S-8).
@@ -271,7 +268,9 @@ impl Subject<'_> {
 
     /// The connection and the will of a device have the rights of its type, so a new type ends both (S-6).
     pub(crate) fn revoke_former_type(&mut self, former_tags: &Object) {
-        if self.session().is_some() && type_name(former_tags) != type_name(&self.twin().tags) {
+        if self.session().is_some()
+            && DeviceType::named_in(former_tags) != DeviceType::named_in(&self.twin().tags)
+        {
             self.device_mut().presence.drop_will();
             self.follow(vec![(self.id.clone(), EndConnection.into())]);
         }

@@ -1,0 +1,66 @@
+//! A route treats its events as the answers of its sink demand.
+
+use drover_core::definitions::{Kind, Route};
+use drover_core::documents::{members, text};
+use futures::future::{BoxFuture, ready};
+use parking_lot::Mutex;
+
+use super::*;
+use crate::consumers::{MakeSink, Routed, Sink, SinkError};
+
+/// Rejects one message, has nothing to send for the next, and accepts all others.
+#[derive(Debug, Clone)]
+struct Picky {
+    rejected: Offset,
+    batches: Arc<Mutex<Vec<Vec<Offset>>>>,
+}
+
+impl Picky {
+    /// How often it was given this message alone.
+    fn tries(&self, offset: Offset) -> usize {
+        self.batches.lock().iter().filter(|batch| **batch == [offset]).count()
+    }
+}
+
+impl Sink for Picky {
+    fn take<'a>(&'a self, events: &'a [Routed]) -> BoxFuture<'a, Result<(), SinkError>> {
+        let batch: Vec<_> = events.iter().map(|event| event.stored.offset).collect();
+        let answer = if batch.contains(&self.rejected) {
+            Err(SinkError::Rejected("no".to_owned()))
+        } else if batch == [self.rejected.next()] {
+            Err(SinkError::Obsolete)
+        } else {
+            Ok(())
+        };
+        self.batches.lock().push(batch);
+        Box::pin(ready(answer))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_obsolete_event_is_done_but_does_not_show_that_the_receiver_works() {
+    let nodes = start_in_memory(1).await;
+    let (cluster, device) = (&nodes[0].cluster, id("pump-7"));
+    create(cluster, &device).await;
+    let (session, _queue) = open(cluster, &device).await;
+    let rejected = session.append(vec![message(""), message("")]).await.expect("stored");
+    let route = members([("url", text("https://receiver.example")), ("start", text("beginning"))]);
+    cluster.define(Kind::Route, "out", Condition::Any, route).await.expect("a route");
+    let sink = Picky { rejected, batches: Arc::default() };
+    let given = sink.clone();
+    let make: MakeSink = Arc::new(move |_: &Route| Ok(Box::new(given.clone()) as Box<dyn Sink>));
+    cluster.follow_routes("hub", make);
+    let dead_letters = async || -> Vec<Offset> {
+        let found = cluster.dead_letters("out", (0, Offset::default()), 10).await.expect("a list");
+        found.into_iter().map(|(_, letter)| letter.offset).collect()
+    };
+
+    until("the rejected event is tried again and again", async || sink.tries(rejected) > 3).await;
+    assert!(sink.tries(rejected.next()) > 0 && dead_letters().await.is_empty());
+
+    session.append(vec![message("")]).await.expect("stored");
+    until("an accepted event makes a dead letter", async || !dead_letters().await.is_empty()).await;
+    let last = session.append(vec![message("")]).await.expect("stored");
+    until("the route continues", async || sink.tries(last) > 0).await;
+    assert_eq!(dead_letters().await, [rejected]);
+}
