@@ -119,6 +119,7 @@ async fn the_configuration_of_the_demo_moves_to_another_cluster_without_its_secr
     assert!(exported["codec/meter.js"].starts_with("function decodeUplink(input) {\n"));
     assert!(exported["configuration/50%25.json"].contains("\"limit\": 1.50"));
     assert!(exported.keys().filter(|name| name.starts_with("rule/")).count() > 3);
+    assert!(exported["route/alarm-archive.json"].contains("/demo/alarms/"));
 
     let nodes = Nodes::start(1).await?;
     let second = Cli { connection: nodes.cli_arguments(0)?, folder: folder.clone() };
