@@ -125,8 +125,7 @@ pub(crate) fn caller(client: &Client, need: Need<'_>) -> Result<Caller, Error> {
         let known = find(Need::Anything).unwrap_or(Caller::Anyone);
         let actor = actor(&known, client.peer.address, Protocol::Amqp);
         client.hub.cluster.record(Record::refusal(actor, need.name(), "no token permits it"));
-        let any = find(Need::Anything).filter(|_| !matches!(need, Need::Commands));
-        if let Some(scope) = any.as_ref().and_then(Caller::scope) {
+        if let Some(scope) = known.scope().filter(|_| !matches!(need, Need::Commands)) {
             return Condition::Unauthorized.because(scope.refusal());
         }
         let permission = if matches!(need, Need::Commands | Need::Service) { "service-connect" } else { "service-read" };

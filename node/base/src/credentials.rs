@@ -43,6 +43,9 @@ use self::token::Resource;
 /// Tokens are accepted this long after their expiry, because clocks of devices can be wrong (Azure IoT Hub: MQTT support).
 pub const SKEW_S: u64 = 5 * 60;
 
+/// A gRPC call with this header gets no stored secrets in its answer, even if its caller may see them.
+pub const OMIT_SECRETS: &str = "drover-omit-secrets";
+
 /// A proven device, and until when the proof is valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceProof {

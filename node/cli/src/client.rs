@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use drover_base::credentials::connection_string::{ConnectionString, Subject};
-use drover_base::credentials::{policy_token, session};
+use drover_base::credentials::{OMIT_SECRETS, policy_token, session};
 use drover_base::encryption::EncryptedText;
 use drover_base::tls::trust::Trusted;
 use drover_base::{clock, tls, user_input};
@@ -135,9 +135,20 @@ pub struct Client {
     channel: Endpoints,
     credential: Credential,
     timeout: Duration,
+    omits_secrets: bool,
 }
 
 impl Client {
+    /// A client whose answers have no keys or other secrets, so that the audit log records no read of them.
+    pub(crate) fn without_secrets(&self) -> Self {
+        Self { omits_secrets: true, ..self.clone() }
+    }
+
+    /// A client for a list whose table shows no secrets, and whose JSON does.
+    pub(crate) fn for_list(&self, form: Form) -> Self {
+        Self { omits_secrets: form == Form::People, ..self.clone() }
+    }
+
     /// Calls the method after which the request is named, with the usual deadline.
     pub(crate) async fn call<R: Call>(&self, message: R) -> Result<R::Response, Status> {
         self.send(self.request(message)).await
@@ -209,6 +220,9 @@ impl Client {
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.timeout.min(TIMEOUT_MAX));
+        if self.omits_secrets {
+            request.metadata_mut().insert(OMIT_SECRETS, MetadataValue::from_static("1"));
+        }
         request
     }
 }
@@ -327,9 +341,17 @@ impl HubArguments {
         })
     }
 
+    /// The key file that the node of the profile folder uses, if that node has written an encrypted `admin.connection`.
+    pub(crate) fn key_file_of_node(&self) -> Option<PathBuf> {
+        EncryptedText::parse(&self.saved_connection()?).map(|saved| saved.key_file)
+    }
+
+    fn saved_connection(&self) -> Option<String> {
+        user_input::read_text(&self.profile()?.join("admin.connection")).ok()
+    }
+
     fn saved_connection_string(&self) -> Result<String, Failure> {
-        let file = self.profile().map(|folder| folder.join("admin.connection"));
-        let text = file.and_then(|file| user_input::read_text(&file).ok());
+        let text = self.saved_connection();
         if let Some(encrypted) = text.as_deref().and_then(EncryptedText::parse) {
             let locked =
                 |error| Failure::Usage(format!("admin.connection is encrypted, and {error}"));
@@ -396,7 +418,7 @@ impl HubArguments {
         let patience = if endpoints.len() > 1 { CONNECT_TIMEOUT / 4 } else { CONNECT_TIMEOUT };
         let endpoints = endpoints.iter().map(|endpoint| self.endpoint(endpoint.trim(), patience));
         let channel = Endpoints::new(endpoints.collect::<Result<_, _>>()?);
-        Ok(Client { channel, credential, timeout: self.timeout })
+        Ok(Client { channel, credential, timeout: self.timeout, omits_secrets: false })
     }
 
     fn endpoint(&self, endpoint: &str, patience: Duration) -> Result<Endpoint, Failure> {

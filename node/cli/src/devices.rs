@@ -145,7 +145,7 @@ pub(super) async fn call(
         Command::Get { id } => show(&get(&client()?, &id).await?, out),
         Command::Show(arguments) => super::past::show(arguments, &client()?, out).await,
         Command::Diff(arguments) => super::past::diff(arguments, &client()?, out).await,
-        Command::List { limit } => list(limit, &client()?, out).await,
+        Command::List { limit } => list(limit, &client()?.for_list(out.form()), out).await,
         Command::Update(arguments) => update(arguments, connection, out).await,
         Command::Enable { id, condition } => {
             let request = set_status(id, condition, DeviceStatus::Enabled, None);
@@ -273,7 +273,7 @@ async fn update(
     let secret = arguments.secret.authentication(arguments.keep_former)?;
     let has_new_secret = secret.is_some();
     let authentication = if arguments.drop_former {
-        Some(without_former(get(&client, &arguments.id).await?)?)
+        Some(without_former(get(&client.without_secrets(), &arguments.id).await?)?)
     } else {
         secret.or(arguments.credentials.authentication()?)
     };

@@ -3,7 +3,7 @@
 //! These commands call no hub. A node reads its key file every second and follows it.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use drover_base::encryption::{self, DEV_FILE, Key, KeyFile, USUAL_FILE};
@@ -16,14 +16,15 @@ use crate::output::{Form, Output, printable};
 
 #[derive(Debug, Args)]
 pub(crate) struct KeyFileArgument {
-    /// The file with the encryption keys [default: that of `drover dev`, or else /etc/drover-keys/encryption.key].
+    /// The file with the encryption keys [default: that of the profile's hub, or else /etc/drover-keys/encryption.key].
     #[arg(long, env = "DROVER_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,
 }
 
 impl KeyFileArgument {
     pub(crate) fn path(&self, connection: &HubArguments) -> PathBuf {
-        let of_profile = || connection.profile_file(DEV_FILE);
+        let of_profile =
+            || connection.profile_file(DEV_FILE).or_else(|| connection.key_file_of_node());
         self.key_file.clone().or_else(of_profile).unwrap_or_else(|| USUAL_FILE.into())
     }
 }
@@ -63,7 +64,7 @@ pub(crate) fn call(
     let path = file.path(connection);
     let (keys, advice) = match command {
         Command::Create(_) => (KeyFile::create(&path)?, "Keep a copy of it on another machine"),
-        Command::Export(_) => return export(&KeyFile::read(&path)?, out),
+        Command::Export(_) => return export(&path, out),
         Command::Rotate(_) => (
             KeyFile::read(&path)?.rotate()?,
             "Update your copy of it now. drover cluster status shows which key each node uses",
@@ -79,10 +80,16 @@ pub(crate) fn call(
     out.either(&json!({ "file": path, "key": key, "formerKeys": former }), &text)
 }
 
-fn export(keys: &KeyFile, out: &mut Output<'_>) -> Result<(), Failure> {
+/// The output names the file, because a machine can have several.
+fn export(path: &Path, out: &mut Output<'_>) -> Result<(), Failure> {
+    let (keys, file) = (KeyFile::read(path)?, path.display().to_string());
+    let text = keys.text();
     match out.form() {
-        Form::Json => out.json(&json!({ "key": keys.current().id(), "text": keys.text() })),
-        Form::People => keys.text().lines().try_for_each(|line| out.line(line)),
+        Form::Json => out.json(&json!({ "file": file, "key": keys.current().id(), "text": text })),
+        Form::People => {
+            out.line(&format!("# A copy of {file}"))?;
+            text.lines().try_for_each(|line| out.line(line))
+        }
     }
 }
 

@@ -158,7 +158,7 @@ pub(super) async fn call(
         }
         Command::List { groups } => {
             let kind = if groups { Kind::EnrollmentGroup } else { Kind::Enrollment };
-            list(&definitions::all(client, kind.name()).await?, out)
+            list(&definitions::all(&client.for_list(out.form()), kind.name()).await?, out)
         }
         Command::Delete { named, if_match } => {
             definitions::delete(client, named.kind(), named.stored(), if_match).await

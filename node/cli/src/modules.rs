@@ -78,7 +78,7 @@ pub(super) async fn call(
     match command {
         Command::Create(arguments) => create(arguments, client, out).await,
         Command::Get(Name { device, module }) => show(&get(client, &device, &module).await?, out),
-        Command::List { device } => list(device, client, out).await,
+        Command::List { device } => list(device, &client.for_list(out.form()), out).await,
         Command::Update(arguments) => update(arguments, client, out).await,
         Command::RotateKeys(arguments) => rotate(arguments, client, out).await,
         Command::Delete { name: Name { device, module }, condition } => {

@@ -98,7 +98,10 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     let client = connection.client()?;
     match command {
-        Command::List => print(&client.call(ListPoliciesRequest {}).await?.policies, out),
+        Command::List => {
+            let client = client.for_list(out.form());
+            print(&client.call(ListPoliciesRequest {}).await?.policies, out)
+        }
         Command::Put(put) => {
             let permissions =
                 put.permissions.into_iter().map(|allowed| Permission::from(allowed).into());

@@ -183,6 +183,7 @@ async fn presence(
         identity.take("authentication");
         (identity, table)
     };
+    let client = client.without_secrets();
     let found = if module.is_empty() {
         let found = client.call(GetDeviceRequest { id: device.to_owned() }).await;
         found.map(|device| shown(Presence::from(&device), json::of(&device)))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::body::HttpBody as _;
 use drover_cluster::Cluster;
-use drover_cluster::hub::audit::as_actor;
+use drover_cluster::hub::audit::{acting, as_actor};
 use drover_core::audit::{Actor, Protocol, Record};
 use drover_edge::peer::Peer;
 use drover_edge::service::audit::actor;
@@ -42,7 +42,7 @@ pub(super) async fn run<E>(
     call: impl Future<Output = Result<Response<Body>, E>>,
 ) -> Result<Response<Body>, E> {
     let actor = Arc::new(actor);
-    let response = cluster.acting(Arc::clone(&actor), call).await?;
+    let response = acting(Arc::clone(&actor), call).await?;
     if let Some(status) = Status::from_header_map(response.headers()).filter(is_refusal) {
         cluster.record(refusal(Actor::clone(&actor), &method, &status));
     }

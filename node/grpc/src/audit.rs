@@ -1,5 +1,6 @@
 //! The gRPC service `drover.admin.v1.Audit`: the audit log, and the earlier versions of definitions.
 
+use drover_base::device_json::Keys;
 use drover_base::document_diff::unified;
 use drover_cluster::hub::audit::ReadAudit;
 use drover_core::access::Permission;
@@ -127,20 +128,22 @@ impl Service {
         }
     }
 
-    /// The same for a definition. Other callers than administrators get none with secrets.
-    pub(super) fn record_secrets(
+    /// A stored document as JSON. Only administrators get its secrets, and only if they want them. That is recorded.
+    pub(super) fn shown_document(
         &self,
-        caller: &Caller,
+        (caller, wanted): (&Caller, Keys),
         kind: Kind,
-        target: &str,
+        name: &str,
         document: &Object,
-    ) {
-        if secrets::exist_in(kind)
-            && caller.may(Permission::ClusterAdmin)
-            && !secrets::values(kind, &secrets::without_hashes(kind, document)).is_empty()
-        {
-            self.cluster.record_secret_read(kind.name(), target);
+    ) -> String {
+        let document = secrets::without_hashes(kind, document);
+        if secrets::exist_in(kind) && !secrets::values(kind, &document).is_empty() {
+            if wanted == Keys::Hidden || !caller.may(Permission::ClusterAdmin) {
+                return json::render_object(&secrets::concealed(kind, &document));
+            }
+            self.cluster.record_secret_read(kind.name(), name);
         }
+        json::render_object(&document)
     }
 }
 

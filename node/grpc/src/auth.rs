@@ -19,7 +19,8 @@ use std::task::{Context, Poll};
 
 use drover_base::credentials::cluster_secret::Secret;
 use drover_base::credentials::console::Claims;
-use drover_base::credentials::{join_token, session};
+use drover_base::credentials::{OMIT_SECRETS, join_token, session};
+use drover_base::device_json::Keys;
 use drover_base::tls::{Proven, signer};
 use drover_cluster::{Cluster, Error};
 use drover_core::definitions::Trust;
@@ -89,8 +90,27 @@ struct Known<'a> {
 }
 
 impl Authority {
-    /// Decides whether the request's credential opens the method at `path`.
-    fn admit<B>(&self, request: &Request<B>, path: &str) -> Result<Caller, Status> {
+    /// Decides whether the request's credential opens its method, and records a refusal.
+    fn admit<B>(&self, request: &Request<B>) -> Result<Caller, Status> {
+        let record = |caller: &Caller, status: &Status| {
+            if acting::is_refusal(status) {
+                let actor = acting::actor_of(request, caller);
+                self.cluster.record(acting::refusal(actor, request.uri(), status));
+            }
+        };
+        let path = request.uri().path();
+        let caller = self
+            .authenticate(request, path)
+            .inspect_err(|status| record(&Caller::Anyone, status))?;
+        authorize(&caller, path).inspect_err(|status| record(&caller, status))?;
+        let peer = request.extensions().get::<GrpcPeer>();
+        if let Some(peer) = peer.filter(|_| !matches!(caller, Caller::Anyone)) {
+            peer.prove()?;
+        }
+        Ok(caller)
+    }
+
+    fn authenticate<B>(&self, request: &Request<B>, path: &str) -> Result<Caller, Status> {
         let authorization =
             request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         let peer = request.extensions().get::<GrpcPeer>();
@@ -108,33 +128,21 @@ impl Authority {
         let (meta, trust) = (self.cluster.meta(), self.cluster.trust());
         let known = Known { meta: meta.as_deref(), trust: &trust };
         let token = authorization.and_then(|text| text.strip_prefix(session::SCHEME));
-        let mut caller = if let (Some(token), Some(Rule::Policy(needed))) = (token, rule(path)) {
-            let user = Caller::of_session(&self.cluster, token)?;
-            user.require(needed).map(|()| user)?
+        let mut caller = if let (Some(token), Some(Rule::Policy(_))) = (token, rule(path)) {
+            Caller::of_session(&self.cluster, token)?
         } else {
-            self.rules.decide(path, presented, known, self.cluster.now_s())?
+            self.rules.authenticate(path, presented, known, self.cluster.now_s())?
         };
         if let Caller::Policy { session: own, .. } = &mut caller {
             *own = session.cloned();
         }
-        if let Some(peer) = peer.filter(|_| !matches!(caller, Caller::Anyone)) {
-            peer.prove()?;
-        }
         Ok(caller)
-    }
-
-    /// A caller who only lacks a right has a name: that which `GetCaller` would return.
-    fn record_refusal<B>(&self, request: &Request<B>, status: &Status) {
-        let is_known = status.code() == Code::PermissionDenied;
-        let known = is_known.then(|| self.admit(request, "/drover.admin.v1.Sessions/GetCaller"));
-        let caller = known.and_then(Result::ok).unwrap_or(Caller::Anyone);
-        let actor = acting::actor_of(request, &caller);
-        self.cluster.record(acting::refusal(actor, request.uri(), status));
     }
 }
 
 impl Rules {
-    fn decide(
+    /// The caller, by the kind of credential that the method takes.
+    fn authenticate(
         &self,
         path: &str,
         presented: Presented<'_>,
@@ -145,27 +153,25 @@ impl Rules {
         let Some(rule) = rule(path) else {
             return Err(Status::unimplemented(format!("there is no method {path}")));
         };
-        let allowed = match rule {
+        let is_bootstrap = match rule {
             Rule::Open | Rule::SignIn => return Ok(Caller::Anyone),
             Rule::JoinToken => return joining(presented, meta),
-            Rule::Bootstrap => None,
-            Rule::Policy(permissions) => Some(permissions.as_slice()),
+            Rule::Bootstrap => true,
+            Rule::Policy(_) => false,
         };
         if let Some(token) = presented.authorization.and_then(|text| text.strip_prefix("Bearer ")) {
-            return self.bootstrap(token, allowed.is_none(), meta);
+            return self.bootstrap(token, is_bootstrap, meta);
         }
         if let Some(given) = presented.authorization.and_then(|text| text.strip_prefix("Cluster "))
         {
             return self.listed_node(given, path);
         }
-        match (allowed, meta) {
-            (Some(permissions), Some(_)) => {
-                Ok(self.authorizer.policy(permissions, presented, trust, now_s)?)
-            }
-            (Some(_), None) => {
+        match (is_bootstrap, meta) {
+            (false, Some(_)) => Ok(self.authorizer.authenticate(presented, trust, now_s)?),
+            (false, None) => {
                 Err(status::refused(Code::FailedPrecondition, "NOT_INITIALIZED", HOW_TO_BOOTSTRAP))
             }
-            (None, _) => Err(unauthenticated(HOW_TO_BOOTSTRAP).into()),
+            (true, _) => Err(unauthenticated(HOW_TO_BOOTSTRAP).into()),
         }
     }
 
@@ -199,6 +205,16 @@ impl Rules {
     }
 }
 
+/// Checks the permissions of a policy or a user. Each other credential is accepted only for the methods that it opens.
+fn authorize(caller: &Caller, path: &str) -> Result<(), Status> {
+    if let (Caller::Policy { .. } | Caller::User(_), Some(Rule::Policy(needed))) =
+        (caller, rule(path))
+    {
+        caller.require(needed)?;
+    }
+    Ok(())
+}
+
 /// Checks only whether the token is known. Whether it is still valid is decided when the join is committed.
 fn joining(presented: Presented<'_>, meta: Option<&Meta>) -> Result<Caller, Status> {
     let known = || {
@@ -217,6 +233,16 @@ fn joining(presented: Presented<'_>, meta: Option<&Meta>) -> Result<Caller, Stat
 /// The caller of a request, as [`AuthorizeLayer`] has set it.
 pub(super) fn caller<T>(request: &tonic::Request<T>) -> &Caller {
     request.extensions().get::<Caller>().expect("every call passes the authorization layer")
+}
+
+/// Whether the caller wants the secrets that it may see.
+pub(super) fn wanted_secrets<T>(request: &tonic::Request<T>) -> Keys {
+    if request.metadata().contains_key(OMIT_SECRETS) { Keys::Hidden } else { Keys::Shown }
+}
+
+/// Whether the answer has the keys of devices. The right to change a device does not include the right to see them.
+pub(super) fn device_keys<T>(request: &tonic::Request<T>) -> Keys {
+    if caller(request).may_see_keys() { wanted_secrets(request) } else { Keys::Hidden }
 }
 
 /// Passes authorized calls on, and answers all others with an error.
@@ -252,14 +278,9 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        let caller = match self.authority.admit(&request, request.uri().path()) {
+        let caller = match self.authority.admit(&request) {
             Ok(caller) => caller,
-            Err(status) => {
-                if acting::is_refusal(&status) {
-                    self.authority.record_refusal(&request, &status);
-                }
-                return Box::pin(ready(Ok(status.into_http())));
-            }
+            Err(status) => return Box::pin(ready(Ok(status.into_http()))),
         };
         // A sign-in has no actor yet, and records its own outcome.
         let actor =
@@ -352,7 +373,9 @@ mod tests {
         meta: Option<&Meta>,
         now_s: u64,
     ) -> Result<Caller, Status> {
-        rules().decide(path, presented, Known { meta, trust: &trust() }, now_s)
+        let caller =
+            rules().authenticate(path, presented, Known { meta, trust: &trust() }, now_s)?;
+        authorize(&caller, path).map(|()| caller)
     }
 
     fn token(policy: &str, letter: u8) -> String {
@@ -464,7 +487,8 @@ mod tests {
         let rules = Rules { bootstrap: None, ..rules() };
         let presented = Presented { authorization: Some("Bearer "), certificate: None };
         let known = Known { meta: None, trust: &Trust::default() };
-        let refused = rules.decide(INITIALIZE, presented, known, NOW_S).expect_err("no token");
+        let refused =
+            rules.authenticate(INITIALIZE, presented, known, NOW_S).expect_err("no token");
         assert_eq!(refused.code(), Code::Unauthenticated);
     }
 

@@ -1,5 +1,6 @@
 //! The gRPC service `drover.admin.v1.Cluster`: makes a cluster, shows its status, manages access policies.
 
+use drover_base::device_json::Keys;
 use drover_cluster::Error;
 use drover_core::change::Condition;
 use drover_core::definitions::{Definition, Kind, Trust};
@@ -12,6 +13,7 @@ use drover_proto::admin::{
 };
 use tonic::{Request, Response};
 
+use super::auth::wanted_secrets;
 use super::convert::cluster;
 use super::service::{Ports, Reply, Service, shard_count};
 use super::status::{self, Invalid};
@@ -52,9 +54,21 @@ impl ClusterMethods for Service {
         Ok(Response::new(cluster::status(&status)))
     }
 
-    async fn list_policies(&self, _: Request<ListPoliciesRequest>) -> Reply<ListPoliciesResponse> {
-        self.cluster.record_secret_read("policy", "*");
-        Ok(Response::new(ListPoliciesResponse { policies: policies(&self.cluster.trust()) }))
+    async fn list_policies(
+        &self,
+        request: Request<ListPoliciesRequest>,
+    ) -> Reply<ListPoliciesResponse> {
+        let mut policies = policies(&self.cluster.trust());
+        match wanted_secrets(&request) {
+            Keys::Shown => self.cluster.record_secret_read("policy", "*"),
+            Keys::Hidden => {
+                for policy in &mut policies {
+                    policy.primary_key.clear();
+                    policy.secondary_key.clear();
+                }
+            }
+        }
+        Ok(Response::new(ListPoliciesResponse { policies }))
     }
 
     async fn put_policy(&self, request: Request<PutPolicyRequest>) -> Reply<admin::Policy> {

@@ -1,5 +1,6 @@
 //! The gRPC service `drover.admin.v1.Definitions`: routes and other definitions, and the progress of their consumers.
 
+use drover_base::device_json::Keys;
 use drover_core::access::Permission;
 use drover_core::change::Condition;
 use drover_core::definitions::{self, Change, Health, Kind, secrets};
@@ -19,12 +20,12 @@ use drover_proto::admin::{
 use drover_types::changes;
 use tonic::{Request, Response, Status};
 
-use super::auth::caller;
+use super::auth::{caller, wanted_secrets};
 use super::convert::{condition, documents, page_size, timestamp};
 use super::scoped_definitions;
 use super::service::{Reply, Service};
 use super::status::{self, Invalid};
-use super::types::{check_push_target, shown_to};
+use super::types::check_push_target;
 
 /// A page ends at this size, so that a page of codecs stays below the 4 MiB that gRPC clients accept by default.
 const PAGE_BYTES_MAX: usize = 3 * 1024 * 1024;
@@ -32,7 +33,7 @@ const PAGE_BYTES_MAX: usize = 3 * 1024 * 1024;
 #[tonic::async_trait]
 impl Definitions for Service {
     async fn put_definition(&self, request: Request<PutDefinitionRequest>) -> Reply<Definition> {
-        let caller = caller(&request).clone();
+        let (caller, wanted) = (caller(&request).clone(), wanted_secrets(&request));
         check_right(&caller, &request.get_ref().kind)?;
         let PutDefinitionRequest { kind, name, document, if_match } = request.into_inner();
         let kind = self::kind(&kind)?;
@@ -71,7 +72,7 @@ impl Definitions for Service {
             define(&self.cluster, &self.host_names, kind, &name, if_match, document).await;
         let defined = defined.map_err(status::of)?;
         if secrets::values(kind, defined.content.document()) != given {
-            self.record_secrets(&caller, kind, &name, defined.content.document());
+            return Ok(Response::new(self.definition_for((&caller, wanted), &defined)));
         }
         Ok(Response::new(definition(&defined)))
     }
@@ -81,15 +82,15 @@ impl Definitions for Service {
         let GetDefinitionRequest { kind, name } = request.get_ref();
         let found = scoped_definitions::get(&self.cluster, self::kind(kind)?, name).await;
         let found = found.map_err(status::of)?;
-        self.record_secrets(caller(&request), found.kind, name, found.content.document());
-        Ok(Response::new(definition_for(caller(&request), &found)))
+        let reader = (caller(&request), wanted_secrets(&request));
+        Ok(Response::new(self.definition_for(reader, &found)))
     }
 
     async fn list_definitions(
         &self,
         request: Request<ListDefinitionsRequest>,
     ) -> Reply<ListDefinitionsResponse> {
-        let caller = caller(&request).clone();
+        let (caller, wanted) = (caller(&request).clone(), wanted_secrets(&request));
         check_right(&caller, &request.get_ref().kind)?;
         let ListDefinitionsRequest { kind, page_size: limit, page_token } = request.into_inner();
         let limit = page_size(limit).map_err(status::of)?;
@@ -101,8 +102,7 @@ impl Definitions for Service {
             if bytes >= PAGE_BYTES_MAX {
                 break;
             }
-            let one = definition_for(&caller, found);
-            self.record_secrets(&caller, found.kind, &found.name, found.content.document());
+            let one = self.definition_for((&caller, wanted), found);
             bytes += one.document.len();
             shown.push(one);
         }
@@ -190,6 +190,16 @@ impl Definitions for Service {
 }
 
 impl Service {
+    fn definition_for(
+        &self,
+        reader: (&Caller, Keys),
+        found: &definitions::Definition,
+    ) -> Definition {
+        let document =
+            self.shown_document(reader, found.kind, &found.name, found.content.document());
+        with_document(found, document)
+    }
+
     /// Puts stored secrets in place of `<secret>`. Returns a condition that holds only for the version that had them.
     fn unmask(
         &self,
@@ -244,22 +254,18 @@ fn health(health: Health) -> admin::Health {
     }
 }
 
-fn definition_for(caller: &Caller, found: &definitions::Definition) -> Definition {
-    let mut shown = definition(found);
-    if found.kind == Kind::DeviceType {
-        shown.document = shown_to(caller, found.content.document());
-    }
-    shown
-}
-
 pub(super) fn definition(definition: &definitions::Definition) -> Definition {
     let shown = secrets::without_hashes(definition.kind, definition.content.document());
+    with_document(definition, json::render_object(&shown))
+}
+
+fn with_document(definition: &definitions::Definition, document: String) -> Definition {
     Definition {
         kind: definition.kind.name().to_owned(),
         name: definition.name.clone(),
         etag: definition.etag.to_string(),
         created: Some(timestamp(definition.created)),
         changed: Some(timestamp(definition.changed)),
-        document: json::render_object(&shown),
+        document,
     }
 }

@@ -1,12 +1,11 @@
 //! The gRPC service `drover.admin.v1.Devices`: device identities and their events.
 
-use drover_base::device_json::{BULK_MAX, Entry};
+use drover_base::device_json::{BULK_MAX, Entry, Keys};
 use drover_cluster::Cluster;
 use drover_cluster::sessions::LiveReader;
 use drover_core::device::Device;
 use drover_core::message::{Live, Source, Sources};
 use drover_core::operations::EndConnection;
-use drover_edge::service::authorization::Caller;
 use drover_edge::service::stream_guard::Guard;
 use drover_edge::service::{identities, import, secrets};
 use drover_proto::admin::devices_server::Devices;
@@ -20,7 +19,7 @@ use drover_proto::admin::{
 use futures::{StreamExt as _, stream};
 use tonic::{Request, Response, Status};
 
-use super::auth::caller;
+use super::auth::{caller, device_keys};
 use super::convert::{self, devices};
 use super::service::{Reply, Responses, Service, shard_count};
 use super::status::{self, Invalid};
@@ -55,23 +54,22 @@ impl Devices for Service {
     }
 
     async fn create_device(&self, request: Request<CreateDeviceRequest>) -> Reply<admin::Device> {
-        let caller = caller(&request).clone();
+        let keys = device_keys(&request);
         let device = self.create_one(request.into_inner()).await?;
-        Ok(Response::new(shown_to(&caller, device)))
+        Ok(Response::new(shown_to(keys, device)))
     }
 
     async fn bulk_create_devices(
         &self,
         request: Request<BulkCreateDevicesRequest>,
     ) -> Reply<BulkCreateDevicesResponse> {
-        let caller = caller(&request).clone();
+        let keys = device_keys(&request);
         let requests = request.into_inner().devices;
         if requests.is_empty() || requests.len() > BULK_MAX {
             let problem = format!("give 1 to {BULK_MAX} devices, not {}", requests.len());
             return Err(status::of(Invalid::new("devices", problem)));
         }
-        let results =
-            stream::iter(requests).map(|request| self.create_one_of_many(&caller, request));
+        let results = stream::iter(requests).map(|request| self.create_one_of_many(keys, request));
         let results = results.buffered(BULK_CONCURRENCY).collect().await;
         Ok(Response::new(BulkCreateDevicesResponse { results }))
     }
@@ -106,7 +104,7 @@ impl Devices for Service {
         let id = convert::device_id("id", &request.get_ref().id).map_err(status::of)?;
         let device = self.cluster.device(&id).await.map_err(status::of)?;
         let mut device = devices::device(device);
-        devices::hide_keys(caller(&request), &mut device.authentication);
+        devices::hide_keys(device_keys(&request), &mut device.authentication);
         self.record_keys(&device.id, &device.authentication);
         Ok(Response::new(device))
     }
@@ -115,7 +113,7 @@ impl Devices for Service {
         &self,
         request: Request<ListDevicesRequest>,
     ) -> Reply<ListDevicesResponse> {
-        let caller = caller(&request);
+        let keys = device_keys(&request);
         let request = request.get_ref();
         let limit = convert::page_size(request.page_size).map_err(status::of)?;
         let shards = shard_count(&self.cluster)?;
@@ -123,28 +121,28 @@ impl Devices for Service {
         let page = self.cluster.devices(from, limit).await.map_err(status::of)?;
         let mut page = devices::page(page);
         for device in &mut page.devices {
-            devices::hide_keys(caller, &mut device.authentication);
+            devices::hide_keys(keys, &mut device.authentication);
         }
         self.record_keys("*", page.devices.iter().flat_map(|device| &device.authentication));
         Ok(Response::new(page))
     }
 
     async fn update_device(&self, request: Request<UpdateDeviceRequest>) -> Reply<admin::Device> {
-        let caller = caller(&request).clone();
+        let keys = device_keys(&request);
         let mut request = request.into_inner();
         let generated = devices::secret(&mut request.authentication).and_then(secrets::generate);
         let update = devices::UpdateDevice::try_from(request).map_err(status::of)?;
         let device = update_identity(&self.cluster, &update).await?;
-        let device = shown_to(&caller, devices::with_secret(device, generated));
+        let device = shown_to(keys, devices::with_secret(device, generated));
         self.record_keys(&device.id, &device.authentication);
         Ok(Response::new(device))
     }
 
     async fn rotate_keys(&self, request: Request<RotateKeysRequest>) -> Reply<admin::Device> {
-        let caller = caller(&request).clone();
+        let keys = device_keys(&request);
         let rotate = devices::RotateKeys::try_from(request.into_inner()).map_err(status::of)?;
         let device = rotate_keys(&self.cluster, &rotate).await?;
-        let device = shown_to(&caller, devices::device(device));
+        let device = shown_to(keys, devices::device(device));
         self.record_keys(&device.id, &device.authentication);
         Ok(Response::new(device))
     }
@@ -184,21 +182,21 @@ impl Service {
 
     async fn create_one_of_many(
         &self,
-        caller: &Caller,
+        keys: Keys,
         request: CreateDeviceRequest,
     ) -> admin::BulkResult {
         let id = request.id.clone();
         let result = match self.create_one(request).await {
-            Ok(device) => admin::bulk_result::Result::Device(shown_to(caller, device)),
+            Ok(device) => admin::bulk_result::Result::Device(shown_to(keys, device)),
             Err(refused) => admin::bulk_result::Result::Error(status::bulk_error(&refused)),
         };
         admin::BulkResult { id, result: Some(result) }
     }
 }
 
-/// The answer to a change. The right to change a device does not include the right to see its keys.
-fn shown_to(caller: &Caller, mut device: admin::Device) -> admin::Device {
-    devices::hide_keys(caller, &mut device.authentication);
+/// The answer to a change.
+fn shown_to(keys: Keys, mut device: admin::Device) -> admin::Device {
+    devices::hide_keys(keys, &mut device.authentication);
     device
 }
 

@@ -1,8 +1,8 @@
 //! The gRPC service `drover.admin.v1.Modules`: module identities.
 
+use drover_base::device_json::Keys;
 use drover_core::device::Device;
 use drover_core::operations::Delete;
-use drover_edge::service::authorization::Caller;
 use drover_proto::admin::modules_server::Modules;
 use drover_proto::admin::{
     self, CreateModuleRequest, DeleteModuleRequest, DeleteModuleResponse, GetModuleRequest,
@@ -10,7 +10,7 @@ use drover_proto::admin::{
 };
 use tonic::{Request, Response};
 
-use super::auth::caller;
+use super::auth::device_keys;
 use super::convert::devices::{CreateDevice, RotateKeys, UpdateDevice, hide_keys};
 use super::convert::{self, modules};
 use super::devices::{rotate_keys, update_identity};
@@ -20,10 +20,10 @@ use super::status;
 #[tonic::async_trait]
 impl Modules for Service {
     async fn create_module(&self, request: Request<CreateModuleRequest>) -> Reply<admin::Module> {
-        let caller = caller(&request).clone();
+        let keys = device_keys(&request);
         let create = CreateDevice::try_from(request.into_inner()).map_err(status::of)?;
         let module = self.cluster.create_device(create.id, create.spec).await;
-        Ok(Response::new(shown_to(&caller, module.map_err(status::of)?)))
+        Ok(Response::new(shown_to(keys, module.map_err(status::of)?)))
     }
 
     async fn get_module(&self, request: Request<GetModuleRequest>) -> Reply<admin::Module> {
@@ -31,7 +31,7 @@ impl Modules for Service {
         let id = modules::module_id(device_id, module_id).map_err(status::of)?;
         let module = self.cluster.device(&id).await.map_err(status::of)?;
         let mut module = modules::module(module);
-        hide_keys(caller(&request), &mut module.authentication);
+        hide_keys(device_keys(&request), &mut module.authentication);
         self.record_keys(id.as_str(), &module.authentication);
         Ok(Response::new(module))
     }
@@ -45,16 +45,16 @@ impl Modules for Service {
         let modules = self.cluster.modules(&device).await.map_err(status::of)?;
         let mut modules: Vec<_> = modules.into_iter().map(modules::module).collect();
         for module in &mut modules {
-            hide_keys(caller(&request), &mut module.authentication);
+            hide_keys(device_keys(&request), &mut module.authentication);
         }
         self.record_keys(&format!("{id}/*"), modules.iter().flat_map(|it| &it.authentication));
         Ok(Response::new(ListModulesResponse { modules }))
     }
 
     async fn update_module(&self, request: Request<UpdateModuleRequest>) -> Reply<admin::Module> {
-        let caller = caller(&request).clone();
+        let keys = device_keys(&request);
         let update = UpdateDevice::try_from(request.into_inner()).map_err(status::of)?;
-        let module = shown_to(&caller, update_identity(&self.cluster, &update).await?);
+        let module = shown_to(keys, update_identity(&self.cluster, &update).await?);
         self.record_keys(update.id.as_str(), &module.authentication);
         Ok(Response::new(module))
     }
@@ -63,9 +63,9 @@ impl Modules for Service {
         &self,
         request: Request<RotateModuleKeysRequest>,
     ) -> Reply<admin::Module> {
-        let caller = caller(&request).clone();
+        let keys = device_keys(&request);
         let rotate = RotateKeys::try_from(request.into_inner()).map_err(status::of)?;
-        let module = shown_to(&caller, rotate_keys(&self.cluster, &rotate).await?);
+        let module = shown_to(keys, rotate_keys(&self.cluster, &rotate).await?);
         self.record_keys(rotate.id.as_str(), &module.authentication);
         Ok(Response::new(module))
     }
@@ -82,9 +82,9 @@ impl Modules for Service {
     }
 }
 
-/// The answer to a change. The right to change a module does not include the right to see its keys.
-fn shown_to(caller: &Caller, module: Device) -> admin::Module {
+/// The answer to a change.
+fn shown_to(keys: Keys, module: Device) -> admin::Module {
     let mut module = modules::module(module);
-    hide_keys(caller, &mut module.authentication);
+    hide_keys(keys, &mut module.authentication);
     module
 }

@@ -1,10 +1,10 @@
 //! The gRPC service `drover.admin.v1.Types`: device types with the built-in ones, and trials of drafts.
 
+use drover_base::device_json::Keys;
 use drover_core::access::Permission;
 use drover_core::change::Condition;
-use drover_core::definitions::{Change, Kind, secrets};
+use drover_core::definitions::{Change, Kind};
 use drover_core::document::{Object, Value};
-use drover_core::json;
 use drover_edge::service::authorization::{Caller, denied};
 use drover_proto::admin::types_server::Types;
 use drover_proto::admin::{
@@ -14,7 +14,7 @@ use drover_proto::admin::{
 use drover_types::{Catalog, PushTarget, changes};
 use tonic::{Request, Response, Status};
 
-use super::auth::caller;
+use super::auth::{caller, wanted_secrets};
 use super::convert::{condition, documents};
 use super::service::{Reply, Service};
 use super::status;
@@ -31,11 +31,12 @@ impl Types for Service {
     }
 
     async fn get_type(&self, request: Request<GetTypeRequest>) -> Reply<DeviceType> {
-        self.device_type(caller(&request), &request.get_ref().name).map(Response::new)
+        let reader = (caller(&request), wanted_secrets(&request));
+        self.device_type(reader, &request.get_ref().name).map(Response::new)
     }
 
     async fn put_type(&self, request: Request<PutTypeRequest>) -> Reply<DeviceType> {
-        let caller = caller(&request).clone();
+        let (caller, wanted) = (caller(&request).clone(), wanted_secrets(&request));
         let PutTypeRequest { name, document, if_match, force } = request.into_inner();
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let document = documents::object("document", &document).map_err(status::of)?;
@@ -45,7 +46,7 @@ impl Types for Service {
             Change { kind, name: name.clone(), if_match, document: Some(document.clone()) };
         self.check_type_or_codec(&change, force).await?;
         self.cluster.define(kind, &name, if_match, document).await.map_err(status::of)?;
-        self.device_type(&caller, &name).map(Response::new)
+        self.device_type((&caller, wanted), &name).map(Response::new)
     }
 
     async fn delete_type(&self, request: Request<DeleteTypeRequest>) -> Reply<DeleteTypeResponse> {
@@ -96,14 +97,6 @@ pub(super) fn check_push_target(caller: &Caller, document: &Object) -> Result<()
     Ok(())
 }
 
-/// The document of a type. Only administrators see a key in it.
-pub(super) fn shown_to(caller: &Caller, document: &Object) -> String {
-    if caller.may(Permission::ClusterAdmin) {
-        return json::render_object(document);
-    }
-    json::render_object(&secrets::concealed(Kind::DeviceType, document))
-}
-
 impl Service {
     pub(super) async fn check_type_or_codec(
         &self,
@@ -118,11 +111,10 @@ impl Service {
         changes::check_homes(&self.cluster, &before, &after, change).await.map_err(status::of)
     }
 
-    fn device_type(&self, caller: &Caller, name: &str) -> Result<DeviceType, Status> {
+    fn device_type(&self, reader: (&Caller, Keys), name: &str) -> Result<DeviceType, Status> {
         let catalog = self.catalogs.current(&self.cluster);
         let document = catalog.document(name).ok_or_else(|| not_found(name))?;
-        self.record_secrets(caller, Kind::DeviceType, name, document);
-        let document = shown_to(caller, document);
+        let document = self.shown_document(reader, Kind::DeviceType, name, document);
         Ok(DeviceType { document, ..self.summary(&catalog, name) })
     }
 

@@ -15,6 +15,7 @@ use drover_cluster::wire::notifications;
 use drover_core::definitions::{Format, Route};
 use drover_core::documents::iso_time;
 use drover_core::message::StoredMessage;
+use drover_core::readings::rollup::DAY_MS;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use object_store::path::Path;
@@ -26,7 +27,6 @@ use url::Url;
 
 use super::cloud_event;
 
-const DAY_MS: u64 = 24 * 3_600_000;
 /// Limits of one object.
 const JSON: (usize, usize) = (10_000, 8 * 1024 * 1024);
 const PARQUET: (usize, usize) = (256 * 1024, 64 * 1024 * 1024);

@@ -159,8 +159,11 @@ pub(super) fn save_connection(config: &Config, trust: &Trust) -> Result<(), Erro
         Err(encryption::Error::Missing(_)) if saved.is_none() => return update(&file, &text),
         Err(error) => return Err(failed(&file, &error)),
     };
+    // `drover cluster key` changes the key file that is named there, so a former copy must not stay named.
     let is_current = |saved: EncryptedText| {
-        saved.encrypted.key == keys.current().id() && saved.decrypt().is_ok_and(|it| it == text)
+        std::path::absolute(&config.storage.key_file).is_ok_and(|path| path == saved.key_file)
+            && saved.encrypted.key == keys.current().id()
+            && saved.decrypt().is_ok_and(|it| it == text)
     };
     if saved.is_some_and(is_current) {
         return Ok(());

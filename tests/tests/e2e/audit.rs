@@ -11,9 +11,11 @@ use drover_tests::nodes::{Nodes, program};
 use drover_tests::{needs, programs, service_sdks, until, until_ok};
 use futures::future::join_all;
 use serde_json::{Value, json};
+use tonic::Code;
 
 use crate::backup::restore;
 use crate::console::{given, person};
+use crate::users::Terminal;
 
 /// The ids and the `ACTION TARGET` of all records.
 async fn log(nodes: &Nodes, node: usize) -> Result<Vec<(String, String)>> {
@@ -48,6 +50,7 @@ async fn killed_leaders_lose_no_record_and_routes_and_backups_have_all() -> Resu
     let receiver = Receiver::start(IpAddr::V4(Ipv4Addr::LOCALHOST), 5).await?;
     let to = receiver.url("siem");
     nodes.drover(0, &["routes", "put", "siem", "--source", "audit", "--to", &to]).await?;
+    let session = Terminal::of(&nodes, "ada", "--role administrator").await?.authorization()?;
     let mut promised = BTreeSet::new();
     for victim in 0..3 {
         let admin = nodes.admin((victim + 1) % 3)?;
@@ -82,6 +85,8 @@ async fn killed_leaders_lose_no_record_and_routes_and_backups_have_all() -> Resu
     assert_eq!([&event["type"], &event["subject"]], ["Drover.Audit.Recorded", "audit"]);
 
     nodes.drover(1, &["definitions", "delete", "query", "last-0"]).await?;
+    let ada = Admin::with_credential(&nodes.ca(), nodes.grpc(0), Some(&session))?;
+    until_ok("the session to be valid", async || ada.status().await).await;
     let folder = nodes.folder().join("backup");
     nodes.drover(1, &["cluster", "backup", "create", &folder.display().to_string()]).await?;
     nodes.stop_all()?;
@@ -95,6 +100,8 @@ async fn killed_leaders_lose_no_record_and_routes_and_backups_have_all() -> Resu
     let count = |said| records.iter().filter(|(_, found)| found == said).count();
     assert_eq!(["query.create last-0", "cluster.restore "].map(count), [2, 1]);
     assert!(count("backup.read-secret *") > 0, "{records:?}");
+    let ada = Admin::with_credential(&restored.ca(), restored.grpc(0), Some(&session))?;
+    assert_eq!(ada.status().await.expect_err("a restore ends it").code(), Code::Unauthenticated);
     Ok(())
 }
 
@@ -113,5 +120,7 @@ async fn each_door_names_its_caller_and_only_administrators_read_the_log() -> Re
 async fn an_administrator_finds_a_deletion_in_the_console_and_undoes_it() -> Result<()> {
     needs!("chromium");
     let nodes = Nodes::start(1).await?;
-    person("audits", &given(&nodes)?)?.says("done").await.map(drop)
+    let mut person = person("audits", &given(&nodes)?)?;
+    person.says("restored").await?;
+    person.says("done").await.map(drop)
 }

@@ -211,6 +211,33 @@ async fn a_single_node_serves_and_grows_by_a_token() -> Result<()> {
 }
 
 #[tokio::test]
+async fn the_key_commands_find_the_key_file_of_the_node_and_its_connection_follows() -> Result<()> {
+    let [mut node] = machines();
+    node.set("DROVER_KEY_FILE", "keys/first.key");
+    node.start()?;
+    node.until_ready().await;
+    node.kill().await?;
+    fs::copy(node.path("keys/first.key"), node.path("moved.key"))?;
+    node.set("DROVER_KEY_FILE", "moved.key");
+    node.start()?;
+    node.until_ready().await;
+
+    // An operator's shell does not have the variables of the service.
+    node.settings.clear();
+    let exported = node.drover("cluster key export").await?;
+    assert!(exported.ends_with(&format!("/moved.key\n{}", node.read("moved.key"))), "{exported}");
+    let rotated: Value = serde_json::from_str(&node.drover("cluster key rotate --json").await?)?;
+    let key = rotated["key"].as_str().context("a key")?;
+    let former = rotated["formerKeys"][0].as_str().context("a former key")?;
+    let status = async || node.drover("cluster status").await.unwrap_or_default();
+    let wanted = format!("Secrets: encrypted with key {key}");
+    until("the store to use the new key", status, |said| said.contains(&wanted)).await;
+    node.drover(&format!("cluster key remove {former}")).await?;
+    until_ok("admin.connection to use the new key", async || node.status().await).await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_single_node_that_lost_its_disk_founds_nothing_and_a_backup_restores_its_ca() -> Result<()>
 {
     let [mut node] = machines();

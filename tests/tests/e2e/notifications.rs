@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 
 use anyhow::{Context, Result};
+use drover_base::clock;
 use drover_chaos::{http, ports};
 use drover_proto::admin::{BulkCreateDevicesRequest, CreateDeviceRequest};
 use drover_tests::certificates::Authority;
@@ -12,6 +13,7 @@ use drover_tests::clients::Device;
 use drover_tests::nodes::{Layout, Nodes};
 use drover_tests::programs::{DEBIAN_PYTHON, Running, checkout};
 use drover_tests::{needs, until, until_ok};
+use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
@@ -82,6 +84,13 @@ async fn until_told(nodes: &Nodes, node: usize, device: &str, expected: &[&str])
     until(&expected.join(", "), told, |told| told.as_ref().is_some_and(|it| it == expected)).await;
 }
 
+/// When the first contact was told of the alarm of `truck-0`, in Unix milliseconds.
+async fn first_told_ms(nodes: &Nodes) -> Result<u64> {
+    let told = run(nodes, 0, "alarms told truck-0").await?;
+    let time: Timestamp = told[0]["time"].as_str().context("a time")?.parse()?;
+    Ok(u64::try_from(time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000)?)
+}
+
 /// The error of a command that must fail. It contains no secret.
 async fn refusal(nodes: &Nodes, command: &str) -> String {
     let error = run(nodes, 0, command).await.expect_err(command).to_string();
@@ -119,6 +128,7 @@ async fn mail_waits_for_its_server_goes_to_the_next_contact_and_respects_a_shelf
     let contacts = async || nodes.drover(0, &["contacts", "list"]).await.unwrap_or_default();
     until("the outage is shown", contacts, |shown| shown.contains("Connection refused")).await;
 
+    let outage_ms = clock::unix_ms();
     let mut inbox = server.start().await?;
     let (subject, text) = mail(&mut inbox, "shift").await?;
     assert_eq!(subject, "[high] truck-0: Cargo is warm");
@@ -128,6 +138,8 @@ async fn mail_waits_for_its_server_goes_to_the_next_contact_and_respects_a_shelf
         assert!(text.contains(part), "{part} in {text}");
     }
     until_told(&nodes, 0, "truck-0", &["shift raised"]).await;
+    let told_ms = first_told_ms(&nodes).await?;
+    assert!((outage_ms..=clock::unix_ms()).contains(&told_ms), "{told_ms} after {outage_ms}");
     run(&nodes, 0, "alarms shelve truck-0 warm --for 1h").await?;
     run(&nodes, 0, &format!("{night} --then 3s=boss")).await?;
     // The alarm of a group is one mail, and the shelved alarm sends none meanwhile.

@@ -23,7 +23,7 @@ const PASSWORD: &str = "correct horse battery";
 const REFUSED: i32 = 5;
 
 /// A person's command line, with a folder of its own for the session.
-struct Terminal {
+pub(crate) struct Terminal {
     folder: PathBuf,
 }
 
@@ -35,7 +35,7 @@ impl Terminal {
     }
 
     /// Creates a user, and signs them in at the first node.
-    async fn of(nodes: &Nodes, name: &str, options: &str) -> Result<Self> {
+    pub(crate) async fn of(nodes: &Nodes, name: &str, options: &str) -> Result<Self> {
         let (terminal, hub) = (Self::new(nodes, name)?, nodes.cli_arguments(0)?.join(" "));
         let create = format!("users create {name} {options} --password-stdin {hub}");
         let (code, text) = terminal.types(&create, PASSWORD).await?;
@@ -64,7 +64,7 @@ impl Terminal {
         self.types(line, "").await
     }
 
-    fn authorization(&self) -> Result<String> {
+    pub(crate) fn authorization(&self) -> Result<String> {
         let file = self.folder.join("login.json");
         ensure!(fs::metadata(&file)?.permissions().mode() & 0o777 == 0o600, "others can read it");
         let saved: Value = serde_json::from_slice(&fs::read(file)?)?;
@@ -173,7 +173,13 @@ async fn a_session_ends_at_every_node_with_its_streams_and_one_administrator_sta
         assert_eq!(ada.log_in(&nodes, name, PASSWORD).await?, disabled, "{name}");
     }
     let log = async || run(&nodes, "audit --json").await.unwrap_or_default();
-    let wanted = ["session.sign-in", "session.sign-out", "session.delete", "the user is disabled"];
+    let wanted = [
+        "user.create",
+        "session.sign-in",
+        "session.sign-out",
+        "session.delete",
+        "the user is disabled",
+    ];
     until("the audit log", log, |log| wanted.iter().all(|text| log.contains(text))).await;
 
     for name in ["one", "two"] {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use drover_cluster::Cluster;
+use drover_cluster::hub::audit::acting;
 use drover_cluster::hub::commands::SendCommand;
 use drover_core::audit::Protocol;
 use drover_core::change::Refusal;
@@ -38,7 +39,7 @@ pub(crate) async fn serve(link: Link) {
             let sender = caller(&link.client, Need::Commands)?;
             let cluster = link.client.hub.cluster.within(sender.scope());
             let actor = actor(&sender, link.client.peer.address, Protocol::Amqp);
-            cluster.acting(actor, send_all(&link, &cluster, transfers)).await;
+            acting(actor, send_all(&link, &cluster, transfers)).await;
         }
         Ok(())
     };

@@ -25,6 +25,7 @@ pub(super) async fn of(client: &Client, device: &str, module: &str) -> BTreeMap<
         let tags: Value = serde_json::from_str(&client.call(request).await.ok()?.tags).ok()?;
         let (kind, name) =
             (Kind::DeviceType.name().to_owned(), tags[DeviceType::TAG].as_str()?.to_owned());
+        let client = client.without_secrets();
         let definition = client.call(GetDefinitionRequest { kind, name }).await.ok()?;
         let document = parse_object(definition.document.as_bytes()).ok()?;
         let content = Content::read(Kind::DeviceType, document).ok()?;

@@ -181,10 +181,9 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// Accepts a caller whose policy has at least one of these permissions.
-    pub fn policy(
+    /// The policy that the credentials prove. It checks no permission: see [`Caller::require`].
+    pub fn authenticate(
         &self,
-        permissions: &[Permission],
         presented: Presented<'_>,
         trust: &Trust,
         now_s: u64,
@@ -206,7 +205,7 @@ impl Authorizer {
         };
         let policy =
             trust.policies.get(&name).ok_or_else(|| unauthenticated(HOW_TO_AUTHENTICATE))?;
-        permitted(name, policy.clone(), expires_s, permissions)
+        Ok(Caller::Policy { name, policy: policy.clone(), expires_s, session: None })
     }
 
     /// The error lists the hub's names. They are no secret: clients write them into every token.

@@ -5,20 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_cluster::{Cluster, Error};
-use drover_core::definitions::Kind;
 use drover_core::refusal::Class;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::authorization::Caller;
-use super::permits::{Permit, Permits};
+use super::permits::{Holder, Permit, Permits};
 use super::problem::Problem;
 use crate::users::sessions;
 
 /// How long a stream may continue after its credential has expired or its policy was changed.
 pub const RECHECK: Duration = Duration::from_secs(10);
 
-/// Streams that can be open at a node at the same time. Each keeps a page of messages and an entry in a queue.
+/// Streams that policies can have open at a node, and users as many. Each keeps a page of messages and an entry in a queue.
 const READERS_MAX: usize = 1_000;
 
 /// The open streams of a node. Cheap to clone.
@@ -36,9 +35,11 @@ impl Readers {
     }
 
     pub fn guard(&self, caller: &Caller) -> Result<Guard, Problem> {
-        let users = self.cluster.all_definitions(Kind::User).len();
-        let callers = self.cluster.trust().policies.len() + users;
-        let permit = self.permits.take(caller.name(), callers).ok_or_else(|| {
+        let name = caller.name().to_owned();
+        let holder =
+            if caller.user().is_some() { Holder::User(name) } else { Holder::Policy(name) };
+        let policies = self.cluster.trust().policies.len();
+        let permit = self.permits.take(holder, policies).ok_or_else(|| {
             let text = format!(
                 "{} has too many open streams at this node: close some, or use another node",
                 caller.name()

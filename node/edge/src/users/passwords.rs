@@ -202,4 +202,29 @@ mod tests {
         assert_eq!((beside_it, elsewhere), (Ok(true), Ok(true)));
         assert!(hasher.queued.lock().is_empty());
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_address_that_tries_many_names_is_slowed_down() {
+        let hasher = Hasher::default();
+        for _ in 1..ADDRESS_FAILURES_MAX {
+            hasher.failures.add(Subnet::of(address(1)));
+        }
+        for (name, last, waits) in [("ada", 1, false), ("bob", 1, true), ("eve", 2, false)] {
+            let began = Instant::now();
+            assert_eq!(hasher.check((name, address(last)), None, "guess").await, Ok(false));
+            assert_eq!(!began.elapsed().is_zero(), waits, "{name}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_right_password_forgives_earlier_attempts() {
+        let (hasher, known) = (Hasher::default(), hash(RIGHT));
+        for _ in 1..ATTEMPTS_MAX {
+            hasher.attempts.add(("ada", Subnet::of(address(1))));
+        }
+        for _ in 0..2 {
+            let checked = hasher.check(("ada", address(1)), Some(known.clone()), RIGHT).await;
+            assert_eq!(checked, Ok(true));
+        }
+    }
 }

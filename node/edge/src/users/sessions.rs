@@ -162,9 +162,7 @@ impl Grant {
 
     async fn store(self, cluster: &Cluster, digest: &str, origin: &Origin) -> Result<(), Problem> {
         let Self { user, stamp, ends_s, how } = self;
-        if OPENINGS.add((&user, &stamp)) > OPENINGS_MAX {
-            return Err(too_many());
-        }
+        count_opening(&user, &stamp)?;
         let (client, address) = (origin.client.clone(), origin.address.to_string());
         let expires_s = ends_s.min(cluster.now_s() + IDLE_S);
         let session = Session { user, stamp, client, address, expires_s, ends_s };
@@ -174,6 +172,11 @@ impl Grant {
         tokio::spawn(sweep(cluster.clone(), session.user));
         Ok(())
     }
+}
+
+/// Fails if this version of the user has opened too many sessions in a minute.
+fn count_opening(user: &str, stamp: &str) -> Result<(), Problem> {
+    if OPENINGS.add((user, stamp)) > OPENINGS_MAX { Err(too_many()) } else { Ok(()) }
 }
 
 /// The id that people see of the session with this digest.
@@ -225,4 +228,23 @@ fn stamp(cluster: &Cluster, user: &Definition, provider: Option<&Definition>) ->
     let id = cluster.meta().map(|meta| meta.cluster_id.clone()).unwrap_or_default();
     let provider = provider.map(|provider| format!("/{}", provider.etag)).unwrap_or_default();
     format!("{id}/{}{provider}", user.etag)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_user_opens_thirty_sessions_a_minute_and_a_new_password_starts_a_new_count() {
+        assert_eq!((0..100).filter(|_| count_opening("ada", "hub/1").is_ok()).count(), 30);
+        assert_eq!(count_opening("ada", "hub/1"), Err(too_many()));
+        assert_eq!(count_opening("bob", "hub/1"), Ok(()));
+        assert_eq!(count_opening("ada", "hub/2"), Ok(()));
+        advance(Duration::from_mins(1)).await;
+        assert_eq!(count_opening("ada", "hub/1"), Ok(()));
+    }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drover_cluster::Cluster;
 use drover_cluster::admission::Subnet;
+use drover_cluster::hub::audit::acting;
 use drover_core::audit::ActorKind;
 use drover_core::change::Condition;
 use drover_core::definitions::{ABSENT, Definition, IdentityProvider, Kind, User};
@@ -29,7 +30,9 @@ static SUSPECTS: Semaphore = Semaphore::const_new(1);
 
 /// The URL at the provider to which the browser goes.
 pub async fn begin(cluster: &Cluster, attempt: &Attempt) -> Result<String, Problem> {
-    let stored = cluster.definition(Kind::IdentityProvider, &attempt.provider)?;
+    // Any web site can choose the name in a link, so the error must not put it on the sign-in page.
+    let stored = cluster.definition(Kind::IdentityProvider, &attempt.provider);
+    let stored = stored.map_err(|_| unauthenticated("this hub has no such identity provider"))?;
     attempt.url(provider(&stored)).await.map_err(unauthenticated)
 }
 
@@ -42,17 +45,22 @@ pub async fn finish(
 ) -> Result<String, Problem> {
     let stored = cluster.definition(Kind::IdentityProvider, &attempt.provider)?;
     let subnet = Subnet::of(origin.address);
-    if FAILURES.count(subnet) >= FAILURES_MAX {
-        // Many people may share the address, so it is slowed down and not refused.
-        let _turn = timeout(WAIT_MAX, SUSPECTS.acquire()).await.map_err(|_| too_many())?;
-        sleep(SUSPECT_PAUSE).await;
-    }
+    slow_down(subnet).await?;
     let person = attempt.redeem(provider(&stored), code).await.map_err(|text| {
         FAILURES.add(subnet);
         unauthenticated(text)
     })?;
     let user = admit(cluster, &stored, person, origin).await?;
     Grant::new(cluster, &user, Some(&stored)).open(cluster, origin).await
+}
+
+/// Delays an address with many failures. It is not refused, because many people may share it.
+async fn slow_down(subnet: Subnet) -> Result<(), Problem> {
+    if FAILURES.count(subnet) >= FAILURES_MAX {
+        let _turn = timeout(WAIT_MAX, SUSPECTS.acquire()).await.map_err(|_| too_many())?;
+        sleep(SUSPECT_PAUSE).await;
+    }
+    Ok(())
 }
 
 fn provider(stored: &Definition) -> &IdentityProvider {
@@ -105,5 +113,32 @@ async fn admit(
         None => ABSENT,
     };
     let actor = Arc::new(origin.actor(ActorKind::User, &name));
-    Ok(cluster.acting(actor, cluster.define(Kind::User, &name, if_match, document)).await?)
+    Ok(acting(actor, cluster.define(Kind::User, &name, if_match, document)).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use futures::FutureExt as _;
+    use futures::future::join_all;
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn callbacks_from_an_address_with_many_failures_take_turns_for_a_minute() {
+        let [noisy, quiet] = [1, 2].map(|last: u8| Subnet::of(IpAddr::from([10, 0, 0, last])));
+        for _ in 0..FAILURES_MAX {
+            assert_eq!(slow_down(noisy).now_or_never(), Some(Ok(())));
+            FAILURES.add(noisy);
+        }
+        assert_eq!(slow_down(quiet).now_or_never(), Some(Ok(())));
+        let flood = join_all((0..200).map(|_| slow_down(noisy))).await;
+        let passed = flood.iter().filter(|answer| answer.is_ok()).count();
+        assert!((95..=105).contains(&passed), "five a second for 20 seconds, not {passed}");
+        assert_eq!(flood.last(), Some(&Err(too_many())));
+        advance(Duration::from_mins(1)).await;
+        assert_eq!(slow_down(noisy).now_or_never(), Some(Ok(())));
+    }
 }

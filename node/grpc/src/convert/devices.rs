@@ -1,5 +1,6 @@
 //! Converts device identities and their credentials between protobuf and typed values.
 
+use drover_base::device_json::Keys;
 use drover_cluster::hub::registry::DevicePage;
 use drover_core::change::{Condition, DeviceSpec};
 use drover_core::device::{Authentication, Device, Key, Presence, Status};
@@ -16,7 +17,6 @@ use super::documents;
 use crate::status::Invalid;
 pub(crate) use drover_base::credentials::keys::{key_text, random_key};
 pub(crate) use drover_edge::service::authentication::{authentication_or_keys, key};
-use drover_edge::service::authorization::Caller;
 pub(crate) use drover_edge::service::pages::{page_start, page_token};
 use drover_edge::service::parameters::status_reason;
 use drover_edge::service::secrets;
@@ -248,9 +248,9 @@ pub(crate) fn with_secret(changed: Device, generated: Option<String>) -> admin::
     shown
 }
 
-/// Removes the keys from an answer if the caller may not see them.
-pub(crate) fn hide_keys(caller: &Caller, authentication: &mut Option<admin::Authentication>) {
-    if !caller.may_see_keys()
+/// Removes the keys from an answer if they are hidden.
+pub(crate) fn hide_keys(shown: Keys, authentication: &mut Option<admin::Authentication>) {
+    if shown == Keys::Hidden
         && let Some(admin::Authentication { kind: Some(Kind::Sas(keys)) }) = authentication
     {
         *keys = admin::SymmetricKeys::default();

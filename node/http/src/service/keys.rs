@@ -83,6 +83,7 @@ async fn rotate(call: &Call, item: &Item, which: Which) -> Result<Value, Problem
         Ok(Update { if_match: Condition::Any, status: None, status_reason: None, authentication })
     };
     identities::change(call.cluster(), &id, Condition::Any, update).await?;
+    call.cluster().record_secret_read("device", id.as_str());
     let [primary, secondary] = new.map(|key| key.as_ref().map(key_text));
     Ok(
         json!({ "id": item.id, "moduleId": item.module_id, "primaryKey": primary, "secondaryKey": secondary }),

@@ -15,6 +15,7 @@ use axum::response::IntoResponse as _;
 use axum::routing::post_service;
 use drover_base::device_json::ENTRY_BYTES_MAX;
 use drover_cluster::Error;
+use drover_cluster::hub::audit::acting;
 use drover_core::access::Permission;
 use drover_core::audit::{Actor, Protocol, Record};
 use drover_edge::peer::Peer;
@@ -94,7 +95,7 @@ async fn answer(State(api): State<Arc<Api>>, request: Request) -> Answer {
         Arc::new(actor(caller.as_ref().unwrap_or(&Caller::Anyone), address, Protocol::Https));
     let (method, uri) = (operation.method, parts.uri.clone());
     let answering = async { call(&api, (operation, names), caller?, parts, body).await };
-    let answer = cluster.acting(Arc::clone(&actor), answering).await;
+    let answer = acting(Arc::clone(&actor), answering).await;
     if let Some(problem) = answer.as_ref().err().filter(|problem| problem.code == UNAUTHORIZED) {
         let asked = format!("{method} {}", uri.path());
         cluster.record(Record::refusal(Actor::clone(&actor), &asked, problem.text()));
@@ -167,7 +168,7 @@ impl Api {
             return Err(Problem::new(UNAUTHORIZED, text));
         }
         let presented = Presented { authorization, certificate: None };
-        Ok(authorizer.policy(&Permission::ALL, presented, &cluster.trust(), cluster.now_s())?)
+        Ok(authorizer.authenticate(presented, &cluster.trust(), cluster.now_s())?)
     }
 }
 

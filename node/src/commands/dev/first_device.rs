@@ -35,6 +35,7 @@ use tokio::time::{Instant, sleep};
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use tonic::{Code, Request, Status};
+use url::Url;
 
 use super::files::read;
 use super::layout::Layout;
@@ -85,12 +86,17 @@ impl NewHub {
         stream::iter(demo::DEVICES).map(register).buffered(AT_ONCE).try_collect().await
     }
 
-    /// Makes the rules, the boards and the drawing of the factory. One that exists stays as people have changed it.
-    pub(super) async fn definitions(&self) -> Result<()> {
+    /// Makes the rules, the boards, the drawing and the route of the factory. One that exists stays as people have changed it.
+    pub(super) async fn definitions(&self, layout: &Layout) -> Result<()> {
         let token = policy_token(&self.admin)?;
         let mut client = DefinitionsClient::new(self.channel.clone());
         let rules = demo::rules().map(|(name, rule)| ("rule", name, rule));
-        for (kind, name, document) in rules.into_iter().chain(demo::boards()) {
+        // A route of telemetry would take it away from the built-in endpoint.
+        let archive = Url::from_directory_path(layout.folder.join("alarms")).ok();
+        let archive = archive.context("the folder has no absolute path")?;
+        let route =
+            ("route", "alarm-archive", json!({ "source": "alarms", "url": archive.as_str() }));
+        for (kind, name, document) in rules.into_iter().chain(demo::boards()).chain([route]) {
             let (kind, name) = (kind.to_owned(), name.to_owned());
             let get = GetDefinitionRequest { kind: kind.clone(), name: name.clone() };
             let found = client.get_definition(authorized(get, &token)?).await;

@@ -201,7 +201,7 @@ async fn greet(
         let device = hub.device(&layout, DEVICE).await?;
         // The first device stays free: the lines that a user pastes connect as it.
         let devices = if arguments.demo {
-            hub.definitions().await?;
+            hub.definitions(&layout).await?;
             hub.factory().await?
         } else {
             Vec::new()

@@ -9,13 +9,12 @@ use std::sync::Arc;
 use drover_cluster::{Cluster, Error};
 use drover_core::audit::{Actor, ActorKind, Protocol, Record};
 use drover_core::broker::topic::has_wildcard;
-use drover_core::definitions::{Access, Definition, Role, TopicGrants, Trust};
+use drover_core::definitions::{Access, Definition, DeviceType, Role, TopicGrants, Trust};
 use drover_core::ids::DeviceId;
 use drover_types::{Catalog, Catalogs, Class, Type};
 use tokio::sync::watch;
 
-/// The type of a device that names none with topics.
-const GENERIC: &str = "generic";
+const GENERIC: &str = DeviceType::GENERIC;
 /// The start of a topic that the note of a denial shows. The reason must still fit.
 const SHOWN_CHARACTERS_MAX: usize = 120;
 

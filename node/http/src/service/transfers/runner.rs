@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use drover_base::config;
+use drover_cluster::hub::audit::acting;
 use drover_cluster::{Cluster, Error};
 use drover_core::audit::{Actor, ActorKind, Protocol};
 use drover_core::change::Condition;
@@ -87,7 +88,7 @@ impl Runner {
         let work = Work { cluster, containers: &self.containers, transfer, progress: &progress };
         let actor = Actor::new(ActorKind::Job, name, "", Protocol::Internal);
         let outcome = tokio::select! {
-            outcome = cluster.acting(actor, work.run()) => outcome,
+            outcome = acting(actor, work.run()) => outcome,
             lost = self.keep(name, &claimed, &progress) => return lost,
         };
         let (status, progress, problem) = match outcome {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_cluster::Error;
+use drover_cluster::hub::audit::acting;
 use drover_cluster::hub::commands::SendCommand;
 use drover_cluster::hub::methods::MethodCall;
 use drover_cluster::hub::session::Session;
@@ -50,12 +51,10 @@ pub async fn publish(
     let cluster = &feeds.0.cluster;
     match publication.topic.split('/').collect::<Vec<_>>()[..] {
         [_, "devices", id, "send"] => {
-            cluster
-                .acting(actor, cluster.send_command(&device(id)?, command(publication)?))
-                .await?;
+            acting(actor, cluster.send_command(&device(id)?, command(publication)?)).await?;
         }
         [_, "devices", id, "desired"] => {
-            cluster.acting(actor, cluster.ask(&device(id)?, patch(publication)?)).await?;
+            acting(actor, cluster.ask(&device(id)?, patch(publication)?)).await?;
         }
         [_, "devices", id, "methods", name] => {
             if publication.response_topic.as_ref().is_some_and(|it| !rights.may_publish(it)) {
@@ -125,7 +124,7 @@ fn call(
         permit.map_err(|_| Error::Busy { what: "this node's table of method calls".to_owned() })?;
     let (caller, epoch, request) = (session.device().clone(), session.epoch(), request.clone());
     tokio::spawn(async move {
-        let result = node.cluster.acting(actor, node.cluster.invoke_method(&device, call)).await;
+        let result = acting(actor, node.cluster.invoke_method(&device, call)).await;
         if let Some(response) = response(request, result) {
             let posts = node.catalog().posts(&caller, false, &response, &Meaning::default());
             if let Err(error) = node.cluster.publish_answer(&caller, epoch, posts).await {
