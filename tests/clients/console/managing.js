@@ -102,8 +102,9 @@ module.exports = {
     await page.button('Add a policy').click();
     await page.getByLabel('Name', { exact: true }).fill('wall');
     await page.button('Add').click();
-    await page.getByRole('row', { name: /^wall/ }).getByRole('button', { name: 'Delete' }).click();
-    assert.ok(isThere(), 'it asks first');
+    await page.getByRole('row', { name: /^wall/ }).getByRole('button', { name: 'Delete' }).dblclick();
+    await page.settled();
+    assert.ok(isThere(), 'it asks first, even after a double click');
     await page.button('Delete wall: its clients lose access').click();
     await page.getByText('wall was deleted.').waitFor();
     assert.ok(!isThere());

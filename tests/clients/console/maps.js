@@ -114,10 +114,12 @@ module.exports = {
     assert.deepEqual(await inspect(page, 'drawing-and-map'), []);
     say('inspected');
     const [, all, drawing] = drover(given, 'definitions', 'get', 'board', 'site')[0].document.tiles;
+    drawing.points.push({ device: 'scrapped', reading: 'speed', x: 75, y: 20 });
     drover(given, 'definitions', 'put', 'board', 'hall', { tiles: [drawing, all, { show: 'figure', device: 'truck', reading: 'load', label: 'Cargo' }] });
     await page.at('/boards/hall?span=1h&wall');
     await page.getByRole('img', { name: 'The drawing hall-1' }).waitFor();
     await page.getByRole('application', { name: /^All: 602 devices/ }).waitFor();
+    await page.getByRole('link', { name: /^Speed\s+unknown device/ }).waitFor();
     await page.locator('main li').filter({ hasText: /Cargo.*22\.5/s }).waitFor();
     assert.deepEqual(await inspectAt(page, 'drawing-and-map-wall', WALL), []);
 

@@ -1,8 +1,10 @@
 // The latest readings of a device by their own time, and what its device type says about them.
+import { Code } from '@connectrpc/connect';
+
 import type { Reading } from '../gen/drover/admin/v1/readings_pb';
 import { listed } from './condition';
 import { nameOf } from './fleet';
-import { hub, NO_SECRETS } from './hub.svelte';
+import { codeOf, hub, NO_SECRETS } from './hub.svelte';
 import { live, type Sender } from './live.svelte';
 import { loaded, type Loaded } from './loaded.svelte';
 import { latest, meaningOf, valuesOf, type Latest, type Meaning, type Meanings, type Value } from './readings';
@@ -27,7 +29,7 @@ export async function meaningsOf(tags: string | undefined): Promise<Meanings | u
 export class Newest {
   #sender: () => Sender | undefined;
   #asked: Loaded<Latest & { of: Sender }>;
-  #tagged: Loaded<{ name: string; meanings?: Meanings } | undefined>;
+  #tagged: Loaded<{ name?: string; meanings?: Meanings; isUnknown?: boolean }>;
   /** What the stream has brought. An answer may be older. */
   #fresh = $state.raw(NONE);
   #latest = $derived.by(() => latest(this.#asked.value?.of === this.#sender() ? (this.#asked.value ?? NONE) : NONE, this.#fresh));
@@ -42,7 +44,7 @@ export class Newest {
       const asked = of;
       return asked && hub.readings.getNewestReadings(ids(asked), { signal }).then(({ readings, clock }) => ({ readings, clock, of: asked }));
     });
-    this.#tagged = loaded((signal) => of && hub.twins.getTwin(ids(of), { signal }).then(async ({ tags }) => ({ name: nameOf(parse(tags)), meanings: await meaningsOf(tags) }), () => undefined));
+    this.#tagged = loaded((signal) => of && hub.twins.getTwin(ids(of), { signal }).then(async ({ tags }) => ({ name: nameOf(parse(tags)), meanings: await meaningsOf(tags) }), (error: unknown) => ({ isUnknown: codeOf(error) === Code.NotFound })));
   }
 
   /** Sorted by name. */
@@ -50,6 +52,13 @@ export class Newest {
   get clock(): Latest['clock'] { return this.#latest.clock; }
   /** What people call the device; empty if it has only its id. */
   get name(): string { return this.#tagged.value?.name ?? ''; }
+
+  /** Why there may be no readings, in a few words; empty if the hub has answered. */
+  get problem(): string {
+    const { error } = this.#asked;
+    if (error && codeOf(error) === Code.PermissionDenied) return 'no access';
+    return this.#tagged.value?.isUnknown ? 'unknown device' : error ? 'no answer' : '';
+  }
 
   meaning(name: string): Meaning {
     return meaningOf(name, this.values, this.#tagged.value?.meanings);

@@ -25,8 +25,9 @@
   const lacks = $derived(session.lacks(needs) || (fleet && lacksFleet()) || (range.isLive || past ? '' : 'History is read-only. Press L to return to the live view.') || off);
   const id = $props.id();
 
-  async function run() {
-    if (lacks || isBusy) return;
+  async function run({ detail: clicks }: MouseEvent) {
+    // The second click of a double click must not confirm what the first one asked.
+    if (lacks || isBusy || clicks > 1) return;
     isBusy = true;
     try {
       await press();

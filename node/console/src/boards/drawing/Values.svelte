@@ -60,7 +60,9 @@
       <span class="label cut">{short(label, 40)}</span>
       <span class="value">
         {#if alarm}<Mark severity={alarm.severity} state={stateOf(alarm)} size={13} />{/if}
-        {#if text}<b class:dim={age}>{text}</b>{:else}<span class="dim" aria-hidden="true">–</span><span class="hide">no value</span>{/if}
+        {#if text}<b class:dim={age}>{text}</b>
+        {:else if newest.problem}<span class="dim">{newest.problem}</span>
+        {:else}<span class="dim" aria-hidden="true">–</span><span class="hide">no value</span>{/if}
         <span class="dim">{short(unit ?? '', 10)}{age && `${unit ? ', ' : ''}${age} ago`}</span>
       </span>
     </a>
