@@ -12,7 +12,7 @@ const MARKUP = "<img src=x onerror='window.hacked=1'>";
 async function looks(page, given) {
   drover(given, 'devices', 'create', 'pump-2');
   drover(given, 'modules', 'create', 'pump-1', 'filter');
-  drover(given, 'enrollments', 'put', 'line-1', '--group');
+  assert.match(JSON.stringify(drover(given, 'enrollments', 'put', 'line-1', '--group')), /"primaryKey":"[\w+/=]{20,}"/);
   drover(given, 'definitions', 'put', 'board', 'shift', { tiles: [{ show: 'switch', device: 'pump-1', property: 'run' }] });
   await eachPage(page, () => {}, { board: '/boards/shift', device: '/devices/pump-1', keys: '/devices/pump-1/keys', module: '/devices/pump-1?module=filter' });
   for (const words of [['devices', 'list'], ['modules', 'list', 'pump-1'], ['policies', 'list']]) execFileSync(given.program, [...words, ...given.hub]);
@@ -23,8 +23,8 @@ async function looks(page, given) {
   const reads = () => drover(given, 'audit', '--category', 'secret').map(({ action, target, protocol }) => `${action} ${target} ${protocol}`);
   const shown = 'device.read-secret pump-2 console', deadline = Date.now() + PATIENCE;
   while (!reads().includes(shown)) assert.ok(Date.now() < deadline, `${shown} is not in ${reads()}`);
-  // The scenario has read the restored route with the command line.
-  assert.deepEqual(new Set(reads()), new Set([shown, 'route.read-secret erp grpc']));
+  // The command line has printed the restored route, and the keys of the enrollment.
+  assert.deepEqual(new Set(reads()), new Set([shown, 'route.read-secret erp grpc', 'enrollment-group.read-secret line-1 grpc']));
 }
 
 module.exports = {
