@@ -204,7 +204,7 @@ refusals! {
         FleetUntold { reason: String } => OutOfRange, "FLEET_UNTOLD", "the fleet of that time cannot be listed, because {reason}";
         MessageNotKept { shard: ShardId, offset: Offset }
             => NotFound, "MESSAGE_NOT_KEPT",
-            "shard {shard} has no message at offset {offset} any more: retention has deleted it";
+            "shard {shard} has no message at offset {offset}: retention has deleted it, or your scope does not cover it";
         CommandNotLocked
             => Precondition, "COMMAND_NOT_LOCKED",
             "the command was not sent over this connection, or has been sent again since";

@@ -1,9 +1,14 @@
 //! Alarms: methods of the [`Cluster`] handle for the people who look after them.
 
+use std::sync::Arc;
+
+use drover_core::alarm::notices::{Call, Told};
 use drover_core::alarm::{Alarm, Alarms, COMMENT_CHARACTERS_MAX, Handling};
+use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::DeviceId;
 use drover_core::operations::HandleAlarm;
 
+use crate::consumers::twins::Records;
 use crate::error::Error;
 use crate::hub::cluster::{Cluster, PageStart};
 use crate::reads::alarms::{GetAlarms, ListAlarms};
@@ -27,9 +32,53 @@ impl Cluster {
     }
 
     /// The alarms of one device or module. Linearizable.
+    ///
+    /// A scoped caller does not see the alarms of groups, so its held alarms show who was told of their groups.
     pub async fn alarms_of(&self, device: &DeviceId) -> Result<AlarmPage, Error> {
-        let alarms = self.read(self.shard_of(device)?, GetAlarms(device.clone())).await?;
+        let mut alarms = self.read(self.shard_of(device)?, GetAlarms(device.clone())).await?;
+        if self.scope().is_some() {
+            for alarm in alarms.values_mut().filter(|alarm| alarm.is_open()) {
+                let Some(group) = alarm.held_by() else { continue };
+                let told = self.unscoped().told_for(device, group, &alarm.rule).await?;
+                alarm.notices.get_or_insert_default().told = told;
+            }
+        }
         Ok(self.alarm_page(vec![(device.clone(), alarms)], None))
+    }
+
+    /// The open alarm of a group, if it has one. Linearizable.
+    pub(crate) async fn alarm_of_group(
+        &self,
+        group: &DeviceId,
+        rule: &str,
+    ) -> Result<Option<Alarm>, Error> {
+        match self.read(self.shard_of(group)?, GetAlarms(group.clone())).await {
+            Ok(mut all) => Ok(all.remove(rule).filter(|it| it.is_open() && it.common().is_some())),
+            Err(Error::Refused(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The messages about a group to the contacts of those notifications that select one of its devices. Other messages would
+    /// show which other parts of the fleet are concerned.
+    async fn told_for(
+        &self,
+        id: &DeviceId,
+        group: &DeviceId,
+        rule: &str,
+    ) -> Result<Vec<Told>, Error> {
+        let Some(alarm) = self.alarm_of_group(group, rule).await? else { return Ok(Vec::new()) };
+        let mut records = Vec::new();
+        for id in [Some(id.clone()), id.is_module().then(|| id.owner())].into_iter().flatten() {
+            records.push(Records(self.device(&id).await?, Arc::new(self.twin(&id).await?)));
+        }
+        let is_own = |call: &Call| {
+            let found = self.definition(Kind::Notification, &call.notification).ok();
+            let found = found.as_deref().and_then(Definition::notification);
+            found.is_some_and(|it| it.selects(records.iter().map(Records::row)))
+        };
+        let told = alarm.told().iter().filter(|told| alarm.calls_of(&told.contact).any(&is_own));
+        Ok(told.cloned().collect())
     }
 
     /// Acknowledges, de-escalates, clears, shelves, assigns or comments an alarm. `by`: who does it.

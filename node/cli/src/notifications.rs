@@ -57,10 +57,20 @@ pub(super) async fn call(
     match command {
         Command::Put(put) => {
             let document = put.document()?.to_string();
-            list(&[definitions::put(client, KIND, put.name, document, String::new()).await?], out)
+            let stored = definitions::put(client, KIND, put.name, document, String::new()).await?;
+            warn_of_rules(client, &put.rules).await;
+            list(&[stored], out)
         }
         Command::List => list(&definitions::all(client, KIND).await?, out),
         Command::Delete { name } => definitions::delete(client, KIND, name, String::new()).await,
+    }
+}
+
+/// A misspelt rule would page nobody. It is no error, because the rule may be created later.
+async fn warn_of_rules(client: &Client, named: &[String]) {
+    let Ok(rules) = definitions::all(client, "rule").await else { return };
+    for name in named.iter().filter(|name| !rules.iter().any(|rule| rule.name == **name)) {
+        eprintln!("warning: there is no rule {name}: `drover rules list` shows the names");
     }
 }
 

@@ -74,7 +74,8 @@ pub fn run_to_end(arguments: Arguments) -> ! {
     let code = match call(arguments) {
         Ok(()) => 0,
         Err(failure) => {
-            eprintln!("drover: {failure}");
+            // `eprintln!` would panic if the output was closed, and hide the exit code.
+            writeln!(std::io::stderr(), "drover: {failure}").ok();
             failure.code()
         }
     };

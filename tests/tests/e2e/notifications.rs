@@ -10,8 +10,8 @@ use drover_chaos::{http, ports};
 use drover_proto::admin::{BulkCreateDevicesRequest, CreateDeviceRequest};
 use drover_tests::certificates::Authority;
 use drover_tests::clients::Device;
-use drover_tests::nodes::{Layout, Nodes};
-use drover_tests::programs::{DEBIAN_PYTHON, Running, checkout};
+use drover_tests::nodes::{Layout, Nodes, program};
+use drover_tests::programs::{self, DEBIAN_PYTHON, Running, checkout};
 use drover_tests::{needs, until, until_ok};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
@@ -162,6 +162,56 @@ async fn mail_waits_for_its_server_goes_to_the_next_contact_and_respects_a_shelf
     run(&nodes, 0, "contacts test boss").await?;
     assert!(mail(&mut inbox, "boss").await?.0.starts_with("[test]"));
     assert!(!nodes.log(0).contains("PLANTED"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn each_site_of_a_large_group_is_called_until_it_acknowledges_its_own_alarms() -> Result<()> {
+    needs!("aiosmtpd");
+    let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
+    let mut inbox = server.start().await?;
+    for name in ["north", "north-boss", "south", "south-boss"] {
+        run(&nodes, 0, &format!("{} --every 1", server.contact(name, "smtp"))).await?;
+    }
+    // The alarm of the group names only its first ten devices, which are all in the south.
+    for id in (0..10).map(|number| format!("a-{number}")).chain(["z".to_owned()]) {
+        let site = if id == "z" { "north" } else { "south" };
+        nodes.admin(0)?.create_device(&id).await?;
+        run(&nodes, 0, &format!(r#"twins patch {id} --tags {{"site":"{site}","bus":"B"}}"#))
+            .await?;
+    }
+    let call = async |site: &str, rest: &str| {
+        let put = format!("notifications put {site} --for tags.site='{site}' --to {site}{rest}");
+        run(&nodes, 0, &put).await
+    };
+    call("north", "").await?;
+    let rule = "rules put silent --when missing(t,'1s') --enable --group-by tags.bus";
+    run(&nodes, 0, &format!("{rule} --group-at-least 11 --group-wait 1h")).await?;
+    assert_eq!(mail(&mut inbox, "north").await?.0, "[medium] @bus=B: 11 devices");
+
+    // The second step for the north would be due at once.
+    run(&nodes, 0, "alarms ack z silent").await?;
+    call("north", " --then 1s=north-boss").await?;
+    call("south", " --then 3s=south-boss").await?;
+    mail(&mut inbox, "south").await?;
+    mail(&mut inbox, "south-boss").await?;
+    let told = ["north raised", "south raised", "south-boss unacknowledged"];
+    until_told(&nodes, 0, "@bus=B", &told).await;
+    let scope = "--permissions service-connect --scope tags.site='north'";
+    run(&nodes, 0, &format!("policies put north {scope}")).await?;
+    let key = nodes.drover(0, &["policies", "connection-string", "north"]).await?;
+    let mut scoped = Command::new(program()?);
+    scoped.args(["alarms", "told", "z", "--connection-string", key.trim()]);
+    let shown = programs::run(scoped.args(nodes.endpoint_arguments(0))).await?;
+    assert!(shown.contains("north") && !shown.contains("south"), "{shown}");
+
+    for name in ["south", "south-boss"] {
+        run(&nodes, 0, &format!("routes pause {name}")).await?;
+    }
+    run(&nodes, 0, "rules disable silent").await?;
+    let (subject, text) = mail(&mut inbox, "north").await?;
+    assert!(subject.starts_with("[cleared, rule disabled] @bus=B"), "{subject}");
+    assert!(text.contains("the problem may still exist"), "{text}");
     Ok(())
 }
 

@@ -96,6 +96,11 @@ impl Notification {
         self.steps.iter().flat_map(|step| &step.contacts)
     }
 
+    /// Whether it is for the alarms of this rule.
+    pub fn reports(&self, rule: &str) -> bool {
+        self.rules.is_empty() || self.rules.iter().any(|name| name == rule)
+    }
+
     /// Whether its condition holds for one of these devices. A condition that is over its budget holds, so that no alarm is lost.
     pub fn selects<'a>(&self, mut rows: impl Iterator<Item = Row<'a>>) -> bool {
         let Some(devices) = &self.devices else { return true };
@@ -133,8 +138,7 @@ impl Definition {
     /// [`Notification::selects`].
     pub fn next_call(&self, alarm: &Alarm, now: LogTime) -> Option<Call> {
         let it = self.notification().filter(|it| it.is_enabled && alarm.is_unattended())?;
-        if alarm.severity < it.severity || !(it.rules.is_empty() || it.rules.contains(&alarm.rule))
-        {
+        if alarm.severity < it.severity || !it.reports(&alarm.rule) {
             return None;
         }
         let last = alarm.last_call(&self.name);

@@ -142,7 +142,7 @@ pub struct Note {
     /// Empty: the rule itself.
     #[n(1)]
     pub by: String,
-    /// Of a comment.
+    /// Of a comment. In a message to a contact, also why the alarm has ended, if its rule was turned off.
     #[n(2)]
     pub text: String,
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::alarm::Alarm;
+use drover_core::alarm::notices::Call;
 use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::{DeviceId, Etag, LogTime};
 use drover_core::message::{Source, Sources};
@@ -16,6 +17,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::details::Subjects;
+use super::groups::{Need, Needs};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::leader_tasks::supervisor::{ACTIVE_INTERVAL, LeaderTask, Plan};
@@ -25,7 +27,7 @@ use crate::storage::stream::{self, PageLimit};
 
 const EVENTS: PageLimit =
     PageLimit { messages: 1_000, bytes: 1024 * 1024, sources: Sources::of(Source::Alarms) };
-const DEVICES_AT_ONCE: usize = 16;
+pub(super) const DEVICES_AT_ONCE: usize = 16;
 const RETRY_MS: u64 = 1_000;
 /// How often the condition of a notification is evaluated again for an open alarm, in case the device's tags have changed.
 const RECHECK_MS: u64 = 300_000;
@@ -46,7 +48,13 @@ impl LeaderTask for CallContacts {
     fn run(&self, cluster: Cluster, leader: ShardLeader, _: Vec<Etag>) -> BoxFuture<'static, ()> {
         let caller = Caller { notifications: enabled(&cluster), cluster, leader };
         Box::pin(async move {
-            while let Err(error) = caller.follow().await {
+            loop {
+                let needs = Needs::default();
+                let error = tokio::select! {
+                    biased;
+                    Err(error) = caller.follow(&needs) => error,
+                    never = caller.serve_groups(&needs) => match never {},
+                };
                 debug!(shard = %caller.leader.shard, %error, "notifications will read the alarms again");
                 sleep(Duration::from_millis(RETRY_MS)).await;
             }
@@ -60,15 +68,15 @@ fn enabled(cluster: &Cluster) -> Vec<Arc<Definition>> {
     all
 }
 
-struct Caller {
-    cluster: Cluster,
-    leader: ShardLeader,
-    notifications: Vec<Arc<Definition>>,
+pub(super) struct Caller {
+    pub(super) cluster: Cluster,
+    pub(super) leader: ShardLeader,
+    pub(super) notifications: Vec<Arc<Definition>>,
 }
 
 impl Caller {
     /// Reviews all alarms, and then each one whose timer or whose next event says so. Returns only with an error.
-    async fn follow(&self) -> Result<(), Error> {
+    async fn follow(&self, needs: &Needs) -> Result<(), Error> {
         self.leader.catch_up().await?;
         let end = self.leader.stream_end();
         let mut next = *end.borrow();
@@ -84,7 +92,8 @@ impl Caller {
             let now = self.cluster.now();
             let due: Vec<_> = timers.extract_if(.., |_, at| *at <= now).map(|(id, _)| id).collect();
             for some in due.chunks(DEVICES_AT_ONCE) {
-                let reviews: Vec<_> = some.iter().map(|device| self.review(device)).collect();
+                let reviews: Vec<_> =
+                    some.iter().map(|device| self.review(device, needs)).collect();
                 for (device, timer) in some.iter().zip(join_all(reviews).await) {
                     let timer = timer.unwrap_or_else(|error| {
                         debug!(%device, %error, "a step of a notification will be taken later");
@@ -100,8 +109,10 @@ impl Caller {
     /// An expired timer for each device with an alarm for which a step is left.
     fn all_due(&self) -> Result<BTreeMap<DeviceId, LogTime>, Error> {
         let (mut timers, mut after, now) = (BTreeMap::new(), None, self.cluster.now());
-        let has_steps =
-            |alarm: &Alarm| self.notifications.iter().any(|it| it.next_call(alarm, now).is_some());
+        let has_steps = |alarm: &Alarm| {
+            relies_on(alarm).is_some()
+                || self.notifications.iter().any(|it| it.next_call(alarm, now).is_some())
+        };
         loop {
             let page = self.leader.read(|store, shard| {
                 rules::alarms_after(store, shard, after.as_ref(), EVENTS.messages)
@@ -114,10 +125,26 @@ impl Caller {
     }
 
     /// Takes the steps that are due for the alarms of a device. Returns when to review them again.
-    async fn review(&self, device: &DeviceId) -> Result<Option<LogTime>, Error> {
+    async fn review(&self, device: &DeviceId, needs: &Needs) -> Result<Option<LogTime>, Error> {
         let alarms = self.leader.read(|store, shard| rules::alarms(store, shard, device))?;
-        let (now, mut timers) = (self.cluster.now(), Vec::new());
-        for alarm in alarms.values() {
+        let (now, mut timers, mut needed) = (self.cluster.now(), Vec::new(), Vec::new());
+        for (alarm, group) in alarms.values().filter_map(|it| Some((it, relies_on(it)?))) {
+            if alarm.is_shelved(now) {
+                timers.extend(alarm.shelved_until);
+                continue;
+            }
+            let subjects = Subjects::read(&self.cluster, &self.leader, device, alarm).await?;
+            for (place, definition) in self.notifications.iter().enumerate() {
+                let it = definition.notification();
+                if it.is_some_and(|it| it.reports(&alarm.rule) && it.selects(subjects.rows())) {
+                    let (group, rule) = (group.clone(), alarm.rule.clone());
+                    needed.push(Need { group, rule, notification: place });
+                }
+            }
+            timers.push(now.plus_ms(RECHECK_MS));
+        }
+        needs.set(device, needed);
+        for alarm in alarms.values().filter(|it| it.common().is_none() || !it.is_open()) {
             let mut due = Vec::new();
             for definition in &self.notifications {
                 match definition.notification().zip(definition.next_call(alarm, now)) {
@@ -134,16 +161,29 @@ impl Caller {
                 timers.push(now.plus_ms(RECHECK_MS));
                 continue;
             }
-            let notify = Notify {
-                rule: alarm.rule.clone(),
-                raised: alarm.raised,
-                calls: due.into_iter().map(|(_, call)| call).collect(),
-                details: subjects.details(&self.cluster, &self.leader, device, alarm)?,
-            };
-            self.cluster.ask(device, Box::new(notify)).await?;
+            let calls = due.into_iter().map(|(_, call)| call).collect();
+            self.notify(device, alarm, &subjects, calls).await?;
             // If the log's time is still before the end of a shelf, the change has no effect and no event.
             timers.push(now.plus_ms(RETRY_MS));
         }
         Ok(timers.into_iter().min())
     }
+
+    /// Commits steps. One that was taken already has no effect.
+    pub(super) async fn notify(
+        &self,
+        id: &DeviceId,
+        alarm: &Alarm,
+        subjects: &Subjects,
+        calls: Vec<Call>,
+    ) -> Result<(), Error> {
+        let details = subjects.details(&self.cluster, &self.leader, id, alarm)?;
+        let notify = Notify { rule: alarm.rule.clone(), raised: alarm.raised, calls, details };
+        self.cluster.ask(id, Box::new(notify)).await
+    }
+}
+
+/// The group that holds an alarm, while that is open and not acknowledged.
+fn relies_on(alarm: &Alarm) -> Option<&DeviceId> {
+    alarm.held_by().filter(|_| alarm.is_open() && alarm.acknowledged.is_none())
 }

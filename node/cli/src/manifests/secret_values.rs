@@ -65,7 +65,8 @@ pub(super) fn fill(
                 Some(given) if secret.masked(&given) == *value => *value = given,
                 Some(_) => {
                     let variable = variable(id, path);
-                    filled.problems.push(format!("{path}: {variable} must hold this whole URL"));
+                    let wanted = format!("the whole URL of the file, with each {MASK} filled in");
+                    filled.problems.push(format!("{path}: {variable} must hold {wanted}"));
                 }
                 None if secret == Secret::Key && !known.contains_key(path) => {
                     *value = text(key_text(&random_key()));

@@ -1,17 +1,23 @@
 <!-- Which contacts were told of an alarm and when, and which messages are still pending. -->
 <script lang="ts">
-  import type { Alarm } from '../lib/alarm';
+  import { alarm as read, type Alarm } from '../lib/alarm';
+  import { hub } from '../lib/hub.svelte';
+  import { loaded } from '../lib/loaded.svelte';
+  import { session } from '../lib/session.svelte';
   import { counted } from '../lib/text';
-  import { time } from '../lib/time.svelte';
+  import { range, time } from '../lib/time.svelte';
 
   let { alarm }: { alarm: Alarm } = $props();
   const WORDS: Record<string, string> = { unacknowledged: 'not acknowledged in time' };
+  // In a scope, the messages about an alarm's group come only with the alarms of its device.
+  const ofDevice = loaded((signal) => (session.scope && range.isLive && !alarm.cleared && !alarm.told.length ? hub.alarms.listAlarms({ deviceId: alarm.deviceId, moduleId: alarm.moduleId }, { signal }) : undefined));
+  const told = $derived(alarm.told.length ? alarm.told : (ofDevice.value?.alarms.map(read).find(({ key, raised }) => key === alarm.key && raised === alarm.raised)?.told ?? []));
 </script>
 
-{#if alarm.told.length || alarm.pending.length}
+{#if told.length || alarm.pending.length}
   <h3>Who was told</h3>
   <ol aria-label="Who was told">
-    {#each alarm.told as { contact, news, among, time: at = 0 }, i (i)}
+    {#each told as { contact, news, among, time: at = 0 }, i (i)}
       <li><span>{contact} <span class="mid">{WORDS[news] ?? news}{among > 1 ? `, with ${counted(among - 1, 'other alarm')}` : ''}</span></span><time>{time(at, 'exact')}</time></li>
     {/each}
     {#each alarm.pending as contact (contact)}<li><span>{contact} <span class="mid">pending</span></span></li>{/each}

@@ -66,7 +66,9 @@
   // What is chosen stays chosen when new alarms come in above it.
   let kept = $state('');
   const asked = $derived(route.parts.length > 2 ? keyOf(route.parts[1] ?? '', route.get('module'), route.parts[2] ?? '') : '');
-  const chosen = $derived(known.find(({ key }) => key === (asked || kept)));
+  /** A scope hides the alarm of a group, so its link leads to an alarm of the same rule. */
+  const member = $derived(session.scope && route.parts[1]?.startsWith('@') ? listed.find(({ rule }) => rule === route.parts[2]) : undefined);
+  const chosen = $derived(known.find(({ key }) => key === (asked || kept)) ?? member);
   $effect(() => {
     if (!asked && !chosen) kept = (waiting[0] ?? listed[0])?.key ?? '';
   });

@@ -95,6 +95,7 @@ impl Shown {
         let label = match news {
             News::Raised => severity.to_owned(),
             News::Unacknowledged | News::Escalated => format!("{severity}, {}", news.name()),
+            News::Cleared if !reason(notice).is_empty() => format!("cleared, {}", reason(notice)),
             News::Acknowledged | News::Cleared | News::Test => news.name().to_owned(),
         };
         let (id, module) = device.names();
@@ -126,6 +127,9 @@ impl Shown {
 
     fn details(&self, Notice { alarm, .. }: &Notice) -> String {
         let cleared = alarm.cleared.as_ref().map(|note| match one_line(&note.by) {
+            _ if !note.text.is_empty() => {
+                format!("{} ({}: the problem may still exist)", time(note.at), note.text)
+            }
             by if by.is_empty() => time(note.at),
             by => format!("{} by {by}", time(note.at)),
         });
@@ -153,6 +157,11 @@ impl Shown {
     }
 }
 
+/// Why an alarm has ended, if its rule was turned off. Otherwise empty.
+fn reason(notice: &Notice) -> &str {
+    notice.alarm.cleared.as_ref().map_or("", |note| &note.text)
+}
+
 fn status(notice: &Notice) -> &'static str {
     match (notice.alarm.is_open(), notice.is_urgent()) {
         (true, true) => "raised",
@@ -166,10 +175,14 @@ fn digest_title(all: &[&Notice]) -> String {
     let open = all.iter().filter(|it| it.alarm.is_open()).count();
     let (cleared, severity) = (all.len() - open, all[0].alarm.severity.name());
     let again = if all[0].news == News::Unacknowledged { ", unacknowledged" } else { "" };
-    match (open, cleared) {
+    let title = match (open, cleared) {
         (0, _) => format!("[cleared] {cleared} alarms"),
         (_, 0) => format!("[{severity}{again}] {open} alarms"),
         _ => format!("[{severity}{again}] {} alarms: {open} open, {cleared} cleared", all.len()),
+    };
+    match all.iter().filter(|it| !reason(it).is_empty()).count() {
+        0 => title,
+        count => format!("{title} ({count} by a disabled or deleted rule)"),
     }
 }
 
@@ -221,7 +234,7 @@ pub(super) fn cut(text: &str, bytes: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use drover_core::alarm::Severity;
+    use drover_core::alarm::{Note, Severity};
 
     use super::*;
     use crate::contacts::testing::notices;
@@ -240,6 +253,18 @@ mod tests {
              Raised: 2023-11-14 22:13:20 UTC\nWhat to do: Close the door.\nCall Ann."
         );
         assert_eq!(message.text, expected);
+    }
+
+    #[test]
+    fn a_digest_counts_the_alarms_that_ended_with_their_rule() {
+        let mut all = notices(3);
+        for (notice, text) in all.iter_mut().zip(["", "rule deleted", "rule disabled"]) {
+            let note = Note { at: notice.alarm.raised, by: String::new(), text: text.to_owned() };
+            (notice.news, notice.alarm.cleared) = (News::Cleared, Some(note));
+        }
+        let Message { title, text, .. } = Message::of(&all, "");
+        assert_eq!(title, "[cleared] 3 alarms (2 by a disabled or deleted rule)");
+        assert_eq!(text.matches("the problem may still exist").count(), 2, "{text}");
     }
 
     #[test]

@@ -13,6 +13,7 @@ use drover_core::alarm::notices::Notice;
 use drover_core::definitions::{Channel, PASSWORD_IN_URL, Password, Route};
 use drover_core::ids::LogTime;
 use futures::future::BoxFuture;
+use url::Url;
 
 use self::alertmanager::Alertmanager;
 use self::mail::Mail;
@@ -97,11 +98,31 @@ impl Secrets {
         let parts = whole.flat_map(|secret| secret.split([' ', '/', '?', '&', '=']));
         let parts = parts.filter(|part| part.len() >= SECRET_BYTES_MIN);
         let password = Some(password(route)).filter(|password| !password.is_empty());
-        Self(password.into_iter().chain(parts).map(str::to_owned).collect())
+        // The path and the query of a URL escape different characters.
+        let escaped = ["http://host/", "http://host/?"].into_iter().filter_map(|start| {
+            let url = Url::parse(&format!("{start}{}", password?)).ok()?;
+            url.as_str().strip_prefix(start).filter(|it| !it.is_empty()).map(str::to_owned)
+        });
+        Self(escaped.chain(password.into_iter().chain(parts).map(str::to_owned)).collect())
     }
 
     fn conceal(&self, problem: String) -> String {
         self.0.iter().fold(problem, |problem, secret| problem.replace(secret, "<secret>"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{Secrets, testing};
+
+    #[test]
+    fn a_password_is_concealed_as_it_stands_in_a_url() {
+        let route = json!({ "url": "mqtt://hub@erp/plant", "password": "HookSecret/+9 x'{z" });
+        let secrets = Secrets::of(&testing::route(&route));
+        let said = "no /HookSecret/+9%20x'%7Bz, no ?key=HookSecret/+9%20x%27{z";
+        assert_eq!(secrets.conceal(said.to_owned()), "no /<secret>, no ?key=<secret>");
     }
 }
 
