@@ -40,6 +40,9 @@ module.exports = {
 
     say('seen all');
 
+    // A message links to the alarm of the group.
+    await page.at(`/alarms/${encodeURIComponent(drover(given, 'alarms', 'list')[0].deviceId)}/hot`);
+    await page.locator('.split > aside').getByText('n-pump').first().waitFor();
     await page.at('/');
     await page.button('Acknowledge').click();
     await page.answer('^(?!Too hot)\\w');
