@@ -6,6 +6,7 @@
 use std::slice;
 use std::time::Duration;
 
+use drover_core::definitions::Delivery;
 use drover_core::ids::{DeviceId, Offset};
 use drover_core::message::StoredMessage;
 use drover_core::query::budget::OverBudget;
@@ -43,6 +44,8 @@ pub(super) struct Courier<'f> {
     /// The last event has become a dead letter, so the next failure is no surprise.
     is_rejecting: bool,
     has_paused: bool,
+    /// The receiver has accepted an event since the last replay began.
+    has_sent: bool,
 }
 
 impl<'f> Courier<'f> {
@@ -53,6 +56,7 @@ impl<'f> Courier<'f> {
             accepted: None,
             is_rejecting: false,
             has_paused: false,
+            has_sent: false,
         })
     }
 
@@ -159,6 +163,7 @@ impl<'f> Courier<'f> {
         if consumers::position(leader.storage(), leader.shard, &request)?.is_none() {
             return Ok(());
         }
+        self.has_sent = false;
         for offset in self.letters.offsets().clone() {
             let event = at_length(|| self.consumer.read_one(offset))?;
             if let Some(event) = event
@@ -169,7 +174,8 @@ impl<'f> Courier<'f> {
                 self.letters.remove(offset..offset.next()).await;
             }
         }
-        self.consumer.change_state(|state| state.recover(state.delivery));
+        let replayed = self.has_sent.then_some(Delivery::Timely);
+        self.consumer.change_state(|state| state.recover(state.delivery.or(replayed)));
         self.consumer.commit(SavePosition { consumer: request, next: None }).await;
         Ok(())
     }
@@ -180,7 +186,7 @@ impl<'f> Courier<'f> {
         loop {
             let problem = match self.consumer.outlet.take(batch).await {
                 Ok(()) => {
-                    self.is_rejecting = false;
+                    (self.is_rejecting, self.has_sent) = (false, true);
                     return Ok(());
                 }
                 Err(SinkError::Obsolete) => return Ok(()),

@@ -29,7 +29,7 @@ async function routes(page, given) {
   await page.getByRole('alert').filter({ hasText: 'Condition: character 14' }).waitFor();
   await page.getByLabel('Condition').fill('$body.flow > 1');
   await page.button('Create route').click();
-  await page.answer('^erp has sent nothing yet');
+  await page.answer('^erp is waiting for events');
   say('created');
 
   await page.link('Routes').click();

@@ -11,6 +11,8 @@ use drover_tests::receivers::{Mosquitto, Postgres};
 use drover_tests::until;
 use serde_json::json;
 
+use crate::rules::run;
+
 /// Connects a device, and sends these texts, numbered from 0.
 async fn send(nodes: &Nodes, texts: &[&str]) -> Result<Device> {
     let key = nodes.admin(0)?.create_device("pump").await?;
@@ -63,6 +65,11 @@ async fn rejected_events_are_listed_survive_a_restart_and_are_replayed() -> Resu
     for node in 0..3 {
         assert!(until_letters(&nodes, node, 106).await.contains("400 Bad Request"));
     }
+    let is_saved = async || {
+        let route = run(&nodes, 0, "routes get erp").await.ok()?;
+        Some(route[0]["shards"].as_array()?.iter().all(|it| it["nextOffset"] == it["endOffset"]))
+    };
+    until("the position to be saved", is_saved, |is_saved| *is_saved == Some(true)).await;
     (0..3).try_for_each(|node| nodes.kill(node))?;
     (0..3).try_for_each(|node| nodes.restart(node))?;
     nodes.until_ready().await;
@@ -72,6 +79,8 @@ async fn rejected_events_are_listed_survive_a_restart_and_are_replayed() -> Resu
     nodes.drover(0, &["routes", "replay", "erp"]).await?;
     until_letters(&nodes, 0, 1).await;
     assert!(!arrived(&receiver, 107).await.contains(&106));
+    // The new leader has sent nothing but the replay.
+    until("the replay to count as a delivery", list, |list| list.contains(" healthy")).await;
     Ok(())
 }
 

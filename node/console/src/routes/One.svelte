@@ -32,7 +32,7 @@
     if (!found.value || !(now || shards.error)) return found.error ? 'The route could not be loaded.' : '';
     const state = stateOf(found.value.members, now).toLowerCase() || 'in an unknown state';
     const letters = now?.deadLetters ? ` ${counted(now.deadLetters, 'event')} ${verb(now.deadLetters, 'was', 'were')} rejected.` : '';
-    return `${state.startsWith('nothing') ? `${name} has sent nothing yet` : `${name} is ${state}`}.${letters}`;
+    return `${name} is ${state}.${letters}`;
   });
   const attempt = (act: () => Promise<void>) => async () => (error = await act().catch((failure: unknown) => failure));
 

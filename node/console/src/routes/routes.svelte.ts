@@ -41,7 +41,7 @@ export interface Progress {
 }
 
 /** Worst first. */
-const HEALTHS: [Health, string][] = [[Health.DEAD, 'Failing for over an hour'], [Health.UNHEALTHY, 'Failing'], [Health.DEGRADED, 'Catching up'], [Health.HEALTHY, 'Delivering'], [Health.UNKNOWN, 'Nothing sent yet']];
+const HEALTHS: [Health, string][] = [[Health.DEAD, 'Failing for over an hour'], [Health.UNHEALTHY, 'Failing'], [Health.DEGRADED, 'Catching up'], [Health.HEALTHY, 'Delivering'], [Health.UNKNOWN, 'Waiting for events']];
 
 export const routeOf = ({ name, etag, document }: Definition): Route => ({ name, etag, members: JSON.parse(document) as Members });
 export const address = (name: string): string => `/routes/${encodeURIComponent(name)}`;
