@@ -13,6 +13,7 @@ pub(crate) mod meta;
 mod mutant;
 pub mod response;
 pub(crate) mod shard;
+pub(crate) mod source_ends;
 pub(crate) mod stream_tail;
 mod thinning;
 pub mod view;

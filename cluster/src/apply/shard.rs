@@ -16,6 +16,7 @@ use super::audit::AuditLog;
 use super::chunk::{self, ChunkBuilder, Origin};
 use super::held::Feed;
 use super::response::Applied;
+use super::source_ends::SourceEnds;
 use super::stream_tail::Publisher;
 use super::view::ShardView;
 use super::working_set::WorkingSet;
@@ -41,6 +42,7 @@ pub(crate) struct ShardState {
     writes: Vec<Write>,
     reuse: Reuse,
     stream_end: watch::Sender<Offset>,
+    source_ends: SourceEnds,
     tail: Publisher,
     held: Feed,
     audit: AuditLog,
@@ -55,7 +57,14 @@ impl ShardState {
         let (ledger, writes, reuse) = (Ledger::new(&storage, shard), Vec::new(), Reuse::default());
         let held = Feed::default();
         let (audit, audit_end) = AuditLog::new(shard);
-        let view = ShardView { stream_end: end, audit_end, tail: readers, held: held.held() };
+        let source_ends = SourceEnds::default();
+        let view = ShardView {
+            stream_end: end,
+            audit_end,
+            source_ends: source_ends.clone(),
+            tail: readers,
+            held: held.held(),
+        };
         let state = Self {
             shard,
             storage,
@@ -65,6 +74,7 @@ impl ShardState {
             writes,
             reuse,
             stream_end,
+            source_ends,
             tail,
             held,
             audit,
@@ -76,6 +86,7 @@ impl ShardState {
         self.held.clear();
         self.records = WorkingSet::new(Arc::clone(&self.storage), self.shard);
         self.stream = state::stream(&*self.storage, self.shard)?;
+        self.source_ends.load(self.stream.next);
         self.audit.load(&*self.storage)?;
         self.publish();
         Ok(())
@@ -144,6 +155,7 @@ impl ShardState {
             effects.extend(effect);
         }
         if let Some(chunk) = chunk.finish(self.shard, &mut self.writes) {
+            self.source_ends.add(&chunk);
             self.tail.add(chunk, bytes);
         }
         Ok(Applied { outcomes, effects })

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use super::definitions::Definitions;
 use super::held::Held;
+use super::source_ends::SourceEnds;
 use super::stream_tail::Readers;
 
 /// The meta group fills in the first two fields, a group of shards the next two.
@@ -34,6 +35,7 @@ pub struct ShardView {
     pub stream_end: watch::Receiver<Offset>,
     /// The same for the audit log.
     pub(crate) audit_end: watch::Receiver<Offset>,
+    pub(crate) source_ends: SourceEnds,
     pub(crate) tail: Readers,
     pub(crate) held: Held,
 }

@@ -97,7 +97,7 @@ impl Consumer {
         loop {
             courier.tend_dead_letters().await?;
             let permit = self.outlet.batches.acquire().await;
-            let is_few = *end.borrow() <= next.plus(FEW_ITEMS);
+            let is_few = *end.borrow() <= next.plus(FEW_ITEMS) || self.skip(next).is_some();
             let read = || self.read(next, usize::MAX);
             let page = if is_few { read() } else { at_length(read) }?;
             if !has_waited && !page.messages.is_empty() && !page.is_full {
@@ -146,6 +146,12 @@ impl Consumer {
         if reads_audit { self.leader.audit_end() } else { self.leader.stream_end() }
     }
 
+    /// The end of the stream, if no item of its source is on the way there.
+    fn skip(&self, from: Offset) -> Option<Offset> {
+        let end = self.leader.skip(from, Sources::of(self.outlet.route.source));
+        end.filter(|_| !consumers::reads_audit(&self.name))
+    }
+
     /// Items of its source from an offset on, and where to read on.
     fn items(
         &self,
@@ -153,6 +159,9 @@ impl Consumer {
         limit: PageLimit,
     ) -> Result<(Vec<StoredMessage>, Offset), storage::Error> {
         let (store, shard) = (self.leader.storage(), self.leader.shard);
+        if let Some(end) = self.skip(from) {
+            return Ok((Vec::new(), end));
+        }
         if !consumers::reads_audit(&self.name) {
             return stream::read(store, shard, from, limit).map(|page| (page.messages, page.next));
         }

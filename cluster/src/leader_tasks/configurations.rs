@@ -161,6 +161,10 @@ impl Runner {
                 end = *growth.borrow();
                 continue;
             }
+            if let Some(skipped) = worker.leader.skip(next, sources) {
+                next = skipped;
+                continue;
+            }
             let mut changed = BTreeSet::new();
             while next < end && changed.len() < TWINS_AT_ONCE {
                 let page =

@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use drover_core::ids::{Offset, ShardId};
+use drover_core::message::Sources;
 use drover_core::mutants::{Mutation, is_planted};
 use tokio::sync::watch;
 
@@ -69,6 +70,12 @@ impl ShardGroup {
     /// The offset of the stream's next message.
     pub fn stream_end(&self) -> watch::Receiver<Offset> {
         self.0.view.stream_end.clone()
+    }
+
+    /// The end of the stream, if it is known to have no item of these sources from `next` on. It reads nothing from the store.
+    pub(crate) fn skip(&self, next: Offset, sources: Sources) -> Option<Offset> {
+        let end = *self.0.view.stream_end.borrow();
+        (next <= end && !self.0.view.source_ends.may_have(sources, next)).then_some(end)
     }
 
     /// The offset that routes give to the next record of the audit log.

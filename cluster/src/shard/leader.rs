@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use drover_core::change::{Change, StreamChange};
 use drover_core::ids::{Offset, ShardId};
+use drover_core::message::Sources;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -44,6 +45,10 @@ impl ShardLeader {
 
     pub(crate) fn stream_end(&self) -> watch::Receiver<Offset> {
         self.group.stream_end()
+    }
+
+    pub(crate) fn skip(&self, next: Offset, sources: Sources) -> Option<Offset> {
+        self.group.skip(next, sources)
     }
 
     pub(crate) fn audit_end(&self) -> watch::Receiver<Offset> {
