@@ -100,6 +100,11 @@ impl DeviceId {
             (device, Some(_)) => Self(device.into()),
         }
     }
+
+    /// A device, or a module followed by its device.
+    pub fn with_owner(&self) -> impl Iterator<Item = Self> + use<> {
+        [Some(self.clone()), self.is_module().then(|| self.owner())].into_iter().flatten()
+    }
 }
 
 /// The id of a module within its device. The rules are those of device ids.

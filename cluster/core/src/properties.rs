@@ -401,6 +401,7 @@ fn decide() -> impl Strategy<Value = Decide> {
         Verdict::Escalate(Severity::High),
         Verdict::Deescalate,
         Verdict::Clear,
+        Verdict::Withdraw("rule disabled".to_owned()),
     ];
     ("[rs]", 0_u64..2, prop::sample::select(verdicts)).prop_map(|(rule, origin, verdict)| Decide {
         rule,

@@ -69,7 +69,7 @@ impl Cluster {
     ) -> Result<Vec<Told>, Error> {
         let Some(alarm) = self.alarm_of_group(group, rule).await? else { return Ok(Vec::new()) };
         let mut records = Vec::new();
-        for id in [Some(id.clone()), id.is_module().then(|| id.owner())].into_iter().flatten() {
+        for id in id.with_owner() {
             records.push(Records(self.device(&id).await?, Arc::new(self.twin(&id).await?)));
         }
         let is_own = |call: &Call| {

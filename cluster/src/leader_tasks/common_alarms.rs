@@ -23,9 +23,8 @@ use crate::hub::cluster::Cluster;
 use crate::reads::alarms::ListAlarms;
 use crate::sessions::LiveReader;
 
-/// The pause between two rounds. It is at least this many times as long as reading the alarms took, up to [`REST`].
+/// The shortest pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
-const PAUSES: u32 = 4;
 /// The pause while no alarm is held. Live events end it early, but they can be lost.
 const REST: Duration = Duration::from_secs(30);
 const DEVICES_AT_ONCE: u32 = 1_000;
@@ -84,6 +83,11 @@ async fn until_held(live: &mut LiveReader) {
     }
 }
 
+/// The pause after a round over the alarms of groups. Rounds take a fifth of the time, unless they are very short or very long.
+pub(super) fn pause_after(began: Instant) -> Duration {
+    (began.elapsed() * 4).clamp(PAUSE, REST)
+}
+
 /// Does what is missing, and pauses. Returns whether no further round is needed.
 async fn round(cluster: &Cluster, leader: &MetaLeader) -> bool {
     let (began, now) = (Instant::now(), cluster.now());
@@ -98,13 +102,16 @@ async fn round(cluster: &Cluster, leader: &MetaLeader) -> bool {
         }
     }
     let pause = if silent.is_empty() {
-        (began.elapsed() * PAUSES).clamp(PAUSE, REST)
+        pause_after(began)
     } else {
         survey.lacks(|group| cluster.shard_of(group).is_ok_and(|shard| silent.contains(&shard)));
         PAUSE
     };
     // The time is from before the reading: an alarm has waited in vain only if all that came meanwhile were seen.
-    let decisions = common_cause::plan(&survey, &rules(cluster), now);
+    let mut decisions = common_cause::plan(&survey, &rules(cluster), now);
+    for (_, decide) in &mut decisions {
+        decide.downgrade(|level| cluster.shared.check_level(level).is_ok());
+    }
     // If another leader has decided during the reading, its parts may not fit together.
     if !decisions.is_empty() && leader.still_leads().await {
         for some in decisions.chunks(DECISIONS_AT_ONCE) {

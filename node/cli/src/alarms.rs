@@ -198,7 +198,10 @@ fn print(change: &AlarmChange, out: &mut Output<'_>) -> Result<(), Failure> {
     let device = json::name(&alarm.device_id, &alarm.module_id);
     let Alarm { rule, text, response, .. } = alarm;
     let by = match change.step.as_str() {
-        "cleared" => by(alarm.cleared.as_ref()),
+        "cleared" => match &alarm.cleared {
+            Some(note) if !note.text.is_empty() => format!(" ({})", note.text),
+            note => by(note.as_ref()),
+        },
         "acknowledged" => by(alarm.acknowledged.as_ref()),
         "commented" => alarm.comments.last().map(comment).unwrap_or_default(),
         "notifying" => format!(" {}", alarm.pending.join(", ")),

@@ -66,8 +66,11 @@ pub(super) async fn call(
     }
 }
 
-/// A misspelt rule would page nobody. It is no error, because the rule may be created later.
+/// A misspelt rule would call no contact. It is no error, because the rule may be created later.
 async fn warn_of_rules(client: &Client, named: &[String]) {
+    if named.is_empty() {
+        return;
+    }
     let Ok(rules) = definitions::all(client, "rule").await else { return };
     for name in named.iter().filter(|name| !rules.iter().any(|rule| rule.name == **name)) {
         eprintln!("warning: there is no rule {name}: `drover rules list` shows the names");

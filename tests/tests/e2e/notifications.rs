@@ -215,6 +215,59 @@ async fn each_site_of_a_large_group_is_called_until_it_acknowledges_its_own_alar
     Ok(())
 }
 
+#[tokio::test]
+async fn an_alarm_that_ends_without_a_recovery_says_why_even_in_a_late_message() -> Result<()> {
+    needs!("aiosmtpd");
+    let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
+    let mut inbox = server.start().await?;
+    run(&nodes, 0, &format!("{} --every 1", server.contact("shift", "smtp"))).await?;
+    run(&nodes, 0, "notifications put all --to shift").await?;
+    nodes.admin(0)?.create_device("pump").await?;
+    let rule = "rules put silent --when missing(t,'1s') --enable --for deviceId=";
+    run(&nodes, 0, &format!("{rule}'pump'")).await?;
+    mail(&mut inbox, "shift").await?;
+    until_told(&nodes, 0, "pump", &["shift raised"]).await;
+    run(&nodes, 0, "routes pause shift").await?;
+    run(&nodes, 0, "rules disable silent").await?;
+    let open = async || run(&nodes, 0, "alarms list").await;
+    until("the alarm to clear", open, |open| open.as_ref().is_ok_and(Vec::is_empty)).await?;
+    // The rule is on again when the message is sent.
+    run(&nodes, 0, &format!("{rule}'other'")).await?;
+    run(&nodes, 0, "routes resume shift").await?;
+    let subject = mail(&mut inbox, "shift").await?.0;
+    assert!(subject.starts_with("[cleared, rule disabled] pump"), "{subject}");
+
+    run(&nodes, 0, &format!("{rule}'pump'")).await?;
+    mail(&mut inbox, "shift").await?;
+    run(&nodes, 0, &format!("{rule}'other'")).await?;
+    let subject = mail(&mut inbox, "shift").await?.0;
+    assert!(subject.starts_with("[cleared, rule no longer applies] pump"), "{subject}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_deleted_device_calls_no_contact_for_its_group() -> Result<()> {
+    needs!("aiosmtpd");
+    let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
+    let mut inbox = server.start().await?;
+    for name in ["crew", "shift", "boss"] {
+        run(&nodes, 0, &format!("{} --every 1", server.contact(name, "smtp"))).await?;
+    }
+    run(&nodes, 0, "notifications put crew --for deviceId='pump-0' --to crew").await?;
+    silent_site(&nodes, 5, "1h").await?;
+    mail(&mut inbox, "crew").await?;
+    until_told(&nodes, 0, "@site=north", &["crew raised"]).await;
+    run(&nodes, 0, "notifications put all --to shift --then 3s=boss").await?;
+    mail(&mut inbox, "shift").await?;
+    mail(&mut inbox, "boss").await?;
+    // The end of a shelf begins the steps of all notifications again.
+    run(&nodes, 0, "devices delete pump-0").await?;
+    run(&nodes, 0, "alarms shelve @site=north silent --for 3s").await?;
+    mail(&mut inbox, "shift").await?;
+    mail(&mut inbox, "boss").await?;
+    Ok(())
+}
+
 /// An Alertmanager with no state, whose only receiver drops everything.
 fn alertmanager(folder: &TempDir, address: SocketAddr) -> Result<Child> {
     let config = folder.path().join("alertmanager.yml");

@@ -9,6 +9,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::withdrawal;
 use crate::alarm::{Alarm, Common};
 use crate::definitions::{Definition, GroupBy, Rule};
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
@@ -75,7 +76,7 @@ pub fn plan(survey: &Survey, rules: &[Arc<Definition>], now: LogTime) -> Vec<(De
     for ((id, name), group) in &survey.groups {
         let terms = rules.iter().find(|rule| rule.name == *name).and_then(|rule| terms(rule, id));
         let decide = |origin, cause, verdict| Decide { rule: name.clone(), origin, cause, verdict };
-        if let Some((origin, verdict)) = group.verdict(terms, survey, now) {
+        if let Some((origin, verdict)) = group.verdict(terms, rules, survey, now) {
             decisions.push((id.clone(), decide(origin, Offset::default(), verdict)));
             continue;
         }
@@ -97,17 +98,18 @@ pub fn plan(survey: &Survey, rules: &[Arc<Definition>], now: LogTime) -> Vec<(De
 #[derive(Clone, Copy)]
 struct Terms<'a> {
     origin: Etag,
+    is_enabled: bool,
     rule: &'a Rule,
     by: &'a GroupBy,
 }
 
 fn terms<'a>(definition: &'a Definition, group: &DeviceId) -> Option<Terms<'a>> {
-    definition
-        .rule()?
+    let whole = definition.rule()?;
+    whole
         .versions()
         .filter_map(|(rule, _)| {
             let by = rule.group.as_deref().filter(|by| by.names(group))?;
-            Some(Terms { origin: definition.origin, rule, by })
+            Some(Terms { origin: definition.origin, is_enabled: whole.is_enabled, rule, by })
         })
         .last()
 }
@@ -121,6 +123,7 @@ impl Group {
     fn verdict(
         &self,
         terms: Option<Terms<'_>>,
+        rules: &[Arc<Definition>],
         survey: &Survey,
         now: LogTime,
     ) -> Option<(Etag, Verdict)> {
@@ -139,7 +142,9 @@ impl Group {
         }
         let wanted = wanted.filter(|_| terms.is_some()).unwrap_or_else(|| {
             let common = Common { revision, count: 0, devices: Vec::new() };
-            let (text, advice) = (String::new(), String::new());
+            let is_watched = terms.is_some_and(|terms| terms.is_enabled);
+            let reason = if is_watched { "" } else { withdrawal(rules, alarm.origin) };
+            let (text, advice) = (reason.to_owned(), String::new());
             Box::new(Gather { severity: alarm.severity, text, advice, common })
         });
         let is_same = |known: &Common| Common { revision, ..known.clone() } == wanted.common;
@@ -148,7 +153,11 @@ impl Group {
     }
 
     /// `None`: too few devices are concerned.
-    fn wanted(&self, Terms { origin, rule, by }: Terms<'_>, revision: u64) -> Option<Box<Gather>> {
+    fn wanted(
+        &self,
+        Terms { origin, rule, by, .. }: Terms<'_>,
+        revision: u64,
+    ) -> Option<Box<Gather>> {
         let held = self.held.iter().filter(|held| held.origin == origin);
         let mut devices: Vec<_> = held.map(|held| held.device.clone()).collect();
         let count = devices.len() as u64;

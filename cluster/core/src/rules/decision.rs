@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::timeline::Stretch;
 use crate::alarm::Severity;
-use crate::definitions::{PART_BYTES, Rule};
+use crate::definitions::{Definition, PART_BYTES, Rule};
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
 
 /// A decision of a rule on a device.
@@ -37,6 +37,8 @@ pub enum Transition {
     Deescalate,
     /// With the time of the sample, if that is late.
     Clear(Option<LogTime>),
+    /// The rule does not concern the device any more. [`withdrawal`] says why.
+    Withdraw,
     /// The device has caught up, and the late alarm is still active.
     Act(Arc<Rule>),
     /// A backlog behind the present has ended. The caller must replace this by a [`Review`](super::review::Review).
@@ -73,8 +75,18 @@ impl Decision {
             Transition::Escalate(_)
             | Transition::Deescalate
             | Transition::Clear(_)
+            | Transition::Withdraw
             | Transition::Backlog { .. } => 0,
         }
+    }
+}
+
+/// Why the rule with this first etag has stopped watching a device or a group. `rules` are all defined rules.
+pub fn withdrawal(rules: &[Arc<Definition>], origin: Etag) -> &'static str {
+    match rules.iter().find(|it| it.origin == origin).and_then(|it| it.rule()) {
+        None => "rule deleted",
+        Some(rule) if rule.is_enabled => "rule no longer applies",
+        Some(_) => "rule disabled",
     }
 }
 

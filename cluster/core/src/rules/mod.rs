@@ -21,7 +21,7 @@ use std::mem;
 use std::sync::Arc;
 
 use self::decision::Steps;
-pub use self::decision::{Decision, Timing, Transition};
+pub use self::decision::{Decision, Timing, Transition, withdrawal};
 use self::instance::{Arrival, Instance, Progress};
 use self::version::Version;
 use crate::alarm::{Alarm, Alarms};
@@ -335,7 +335,7 @@ impl Engine {
             origin,
             at,
             cause,
-            what: Transition::Clear(None),
+            what: Transition::Withdraw,
         };
         let decisions = left.map(clear).collect();
         watched.instances = instances.into();

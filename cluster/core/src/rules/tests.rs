@@ -99,7 +99,7 @@ fn show(decisions: &[Decision]) -> String {
         Transition::Raise { .. } => '+',
         Transition::Escalate(_) => '!',
         Transition::Deescalate => '~',
-        Transition::Clear(_) => '-',
+        Transition::Clear(_) | Transition::Withdraw => '-',
         Transition::Act(_) | Transition::Backlog { .. } | Transition::Record { .. } => '?',
     };
     let one = |decision: &Decision| format!("{}{}", sign(&decision.what), decision.at.get() / 1000);

@@ -142,7 +142,7 @@ pub struct Note {
     /// Empty: the rule itself.
     #[n(1)]
     pub by: String,
-    /// Of a comment. In a message to a contact, also why the alarm has ended, if its rule was turned off.
+    /// Of a comment. Or why the alarm was cleared, if its condition may still hold.
     #[n(2)]
     pub text: String,
 }
@@ -372,6 +372,13 @@ impl Alarm {
             self.cause = cause;
             Step::Cleared
         })
+    }
+
+    /// Like [`Self::end`], and stores the reason.
+    pub(crate) fn withdraw(&mut self, reason: &str, cause: Offset, at: LogTime) -> Option<Step> {
+        let step = self.end(cause, at)?;
+        reason.clone_into(&mut self.cleared.as_mut()?.text);
+        Some(step)
     }
 
     pub fn is_open(&self) -> bool {

@@ -89,6 +89,9 @@ impl Run {
 
     /// Leaves out the state that some builds of the cluster cannot read. The next leader learns it again.
     pub fn downgrade(&mut self, is_active: impl Fn(FeatureLevel) -> bool) {
+        for (_, decide) in &mut self.decisions {
+            decide.downgrade(&is_active);
+        }
         if is_active(readings::LEVEL) {
             return;
         }

@@ -6,8 +6,9 @@ use drover_core::document::Value;
 use drover_core::ids::{CommandId, DeviceId};
 use drover_core::mailbox::{Ack, Expiry, NewCommand};
 use drover_core::operations::{Decide, Raise, Recorded, Verdict};
-use drover_core::rules::{Decision, Timing, Transition};
+use drover_core::rules::{Decision, Timing, Transition, withdrawal};
 
+use super::Rules;
 use crate::config::CommandSettings;
 use crate::wire::json;
 use crate::wire::message::Content;
@@ -15,12 +16,12 @@ use crate::wire::message::Content;
 /// The application property that names the rule of an automatic command.
 const RULE: &str = "rule";
 
-/// `group`: that of the device, if it holds a new alarm. `is_halted`: no rule may send commands or change twins.
+/// `group`: that of the device, if it holds a new alarm.
 pub(super) fn decide(
     decision: &Decision,
     group: Option<DeviceId>,
     commands: &CommandSettings,
-    is_halted: bool,
+    rules: &Rules,
 ) -> Option<(DeviceId, Decide)> {
     let Decision { device, rule, origin, cause, what, .. } = decision;
     let alarm = |rule: &Rule, text: &str| Raise {
@@ -30,7 +31,7 @@ pub(super) fn decide(
         command: None,
         desired: None,
         at_most: rule.at_most,
-        is_halted,
+        is_halted: rules.is_halted,
         group: group.clone(),
     };
     let with_actions = |rule: &Rule, text: &str| Raise {
@@ -59,6 +60,7 @@ pub(super) fn decide(
         Transition::Deescalate => Verdict::Deescalate,
         Transition::Escalate(severity) => Verdict::Escalate(*severity),
         Transition::Clear(late) => late.map_or(Verdict::Clear, Verdict::ClearLate),
+        Transition::Withdraw => Verdict::Withdraw(withdrawal(&rules.definitions, *origin).into()),
         // Its review has taken its place.
         Transition::Backlog { .. } => return None,
     };
@@ -150,7 +152,9 @@ mod tests {
                 cause: Offset::new(LARGE),
                 what: Transition::Raise { rule, text: String::new(), timing: Timing::Now },
             };
-            let decided = decide(&decision, group, &CommandSettings::default(), true).expect("one");
+            let rules = Rules { is_halted: true, ..Rules::default() };
+            let decided =
+                decide(&decision, group, &CommandSettings::default(), &rules).expect("one");
             let count = (ACTIONS_BYTES_MAX + ACTION_BYTES_AT_ONCE) / decision.action_bytes();
             let bytes = bytes(vec![decided; count], Vec::new());
             assert!(bytes <= Limits::default().entry_bytes_max, "{bytes} bytes with {members:.20}");

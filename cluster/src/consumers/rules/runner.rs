@@ -188,7 +188,7 @@ impl Runner {
         let commands = &self.leader.shared.config.commands;
         let decide = |decision| {
             let group = reading.group_of(decision)?;
-            Ok(actions::decide(decision, group, commands, self.rules.is_halted))
+            Ok(actions::decide(decision, group, commands, &self.rules))
         };
         let decisions = decisions.iter().map(decide).collect::<Result<Vec<_>, storage::Error>>()?;
         let decisions: Vec<_> = decisions.into_iter().flatten().collect();
@@ -203,8 +203,7 @@ impl Runner {
             let (remembered, is_last) = reading.take_unsaved();
             let Due { next, until, .. } = reading.take_due();
             let saved = is_last.then(|| saved.clone());
-            let mut run = Run { next: Some(next), until, remembered, saved, ..run(0) };
-            run.downgrade(|level| self.leader.shared.check_level(level).is_ok());
+            let run = Run { next: Some(next), until, remembered, saved, ..run(0) };
             let is_committed = self.propose_next(reading, run).await;
             if is_last || !is_committed {
                 return is_committed;
@@ -212,7 +211,8 @@ impl Runner {
         }
     }
 
-    async fn propose_next(&self, reading: &mut Reading<'_>, run: Run) -> bool {
+    async fn propose_next(&self, reading: &mut Reading<'_>, mut run: Run) -> bool {
+        run.downgrade(|level| self.leader.shared.check_level(level).is_ok());
         let number = reading.runs;
         reading.runs = number.wrapping_add(1);
         self.propose(Run { number, ..run }).await

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::alarm::Alarm;
 use drover_core::alarm::notices::Call;
+use drover_core::alarm::{Alarm, Alarms};
 use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::{DeviceId, Etag, LogTime};
 use drover_core::message::{Source, Sources};
@@ -25,8 +25,9 @@ use crate::shard::leader::ShardLeader;
 use crate::storage::rules;
 use crate::storage::stream::{self, PageLimit};
 
-const EVENTS: PageLimit =
-    PageLimit { messages: 1_000, bytes: 1024 * 1024, sources: Sources::of(Source::Alarms) };
+/// The alarms of a deleted device end without an event of their own.
+const SOURCES: Sources = Sources::of(Source::Alarms).and(Sources::of(Source::Lifecycle));
+const EVENTS: PageLimit = PageLimit { messages: 1_000, bytes: 1024 * 1024, sources: SOURCES };
 pub(super) const DEVICES_AT_ONCE: usize = 16;
 const RETRY_MS: u64 = 1_000;
 /// How often the condition of a notification is evaluated again for an open alarm, in case the device's tags have changed.
@@ -82,11 +83,15 @@ impl Caller {
         let mut next = *end.borrow();
         let mut timers = self.all_due()?;
         loop {
+            next = self.leader.skip(next, SOURCES).unwrap_or(next);
             let until = *end.borrow();
             while next < until {
                 let page =
                     self.leader.read(|store, shard| stream::read(store, shard, next, EVENTS))?;
-                timers.extend(page.messages.into_iter().map(|it| (it.device, LogTime::default())));
+                let events = page.messages.into_iter();
+                let events =
+                    events.filter(|it| it.source == Source::Alarms || needs.has(&it.device));
+                timers.extend(events.map(|it| (it.device, LogTime::default())));
                 next = if page.next > next { page.next } else { until };
             }
             let now = self.cluster.now();
@@ -124,26 +129,50 @@ impl Caller {
         }
     }
 
-    /// Takes the steps that are due for the alarms of a device. Returns when to review them again.
+    /// Returns when to review the alarms of a device again.
     async fn review(&self, device: &DeviceId, needs: &Needs) -> Result<Option<LogTime>, Error> {
         let alarms = self.leader.read(|store, shard| rules::alarms(store, shard, device))?;
-        let (now, mut timers, mut needed) = (self.cluster.now(), Vec::new(), Vec::new());
-        for (alarm, group) in alarms.values().filter_map(|it| Some((it, relies_on(it)?))) {
-            if alarm.is_shelved(now) {
-                timers.extend(alarm.shelved_until);
-                continue;
-            }
-            let subjects = Subjects::read(&self.cluster, &self.leader, device, alarm).await?;
+        let for_groups = self.note_needs(device, &alarms, needs)?;
+        Ok(self.take_steps(device, &alarms).await?.into_iter().chain(for_groups).min())
+    }
+
+    /// Notes which notifications select the device, for its alarms that groups hold. Returns when that may change.
+    fn note_needs(
+        &self,
+        device: &DeviceId,
+        alarms: &Alarms,
+        needs: &Needs,
+    ) -> Result<Option<LogTime>, Error> {
+        let now = self.cluster.now();
+        let held = alarms.values().filter_map(|it| Some((it, relies_on(it)?)));
+        let (shelved, waiting): (Vec<_>, Vec<_>) = held.partition(|(it, _)| it.is_shelved(now));
+        let mut timers: Vec<_> = shelved.iter().filter_map(|(it, _)| it.shelved_until).collect();
+        let mut needed = Vec::new();
+        if !waiting.is_empty() {
+            let subjects = Subjects::of_device(&self.leader, device)?;
             for (place, definition) in self.notifications.iter().enumerate() {
-                let it = definition.notification();
-                if it.is_some_and(|it| it.reports(&alarm.rule) && it.selects(subjects.rows())) {
-                    let (group, rule) = (group.clone(), alarm.rule.clone());
-                    needed.push(Need { group, rule, notification: place });
-                }
+                let selecting = definition.notification().filter(|it| it.selects(subjects.rows()));
+                let Some(notification) = selecting else { continue };
+                let reported = waiting.iter().filter(|(it, _)| notification.reports(&it.rule));
+                needed.extend(reported.map(|(alarm, group)| Need {
+                    group: (*group).clone(),
+                    rule: alarm.rule.clone(),
+                    notification: place,
+                }));
             }
             timers.push(now.plus_ms(RECHECK_MS));
         }
         needs.set(device, needed);
+        Ok(timers.into_iter().min())
+    }
+
+    /// Takes the steps that are due. Returns when the next one may be.
+    async fn take_steps(
+        &self,
+        device: &DeviceId,
+        alarms: &Alarms,
+    ) -> Result<Option<LogTime>, Error> {
+        let (now, mut timers) = (self.cluster.now(), Vec::new());
         for alarm in alarms.values().filter(|it| it.common().is_none() || !it.is_open()) {
             let mut due = Vec::new();
             for definition in &self.notifications {

@@ -40,14 +40,8 @@ impl Subjects {
         id: &DeviceId,
         alarm: &Alarm,
     ) -> Result<Self, Error> {
-        let mut all = Vec::new();
-        let Some(common) = alarm.common() else {
-            for id in [Some(id.clone()), id.is_module().then(|| id.owner())].iter().flatten() {
-                all.extend(leader.read(|store, shard| Twins::default().read(store, shard, id))?);
-            }
-            return Ok(Self(all));
-        };
-        let mut failure = None;
+        let Some(common) = alarm.common() else { return Self::of_device(leader, id) };
+        let (mut all, mut failure) = (Vec::new(), None);
         for id in &common.devices {
             match tokio::try_join!(cluster.device(id), cluster.twin(id)) {
                 Ok((device, twin)) => all.push(Records(device, Arc::new(twin))),
@@ -57,6 +51,14 @@ impl Subjects {
         }
         // One shard without a leader must not hide the alarm of a whole site.
         failure.filter(|_| all.is_empty()).map_or(Ok(Self(all)), Err)
+    }
+
+    pub(super) fn of_device(leader: &ShardLeader, id: &DeviceId) -> Result<Self, Error> {
+        let mut all = Vec::new();
+        for id in id.with_owner() {
+            all.extend(leader.read(|store, shard| Twins::default().read(store, shard, &id))?);
+        }
+        Ok(Self(all))
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = Row<'_>> {

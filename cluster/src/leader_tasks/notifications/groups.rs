@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::time::Duration;
 
 use drover_core::ids::DeviceId;
 use futures::future::join_all;
@@ -16,11 +15,7 @@ use tracing::debug;
 use super::calls::{Caller, DEVICES_AT_ONCE};
 use super::details::Subjects;
 use crate::error::Error;
-
-/// The pause between two rounds is this many times as long as the last one took, within these limits.
-const PAUSES: u32 = 4;
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+use crate::leader_tasks::common_alarms::pause_after;
 
 /// A notification selects the device of a held alarm that no person has attended to.
 #[derive(Debug)]
@@ -42,6 +37,10 @@ impl Needs {
         } else {
             self.0.lock().insert(device.clone(), needs);
         }
+    }
+
+    pub(super) fn has(&self, device: &DeviceId) -> bool {
+        self.0.lock().contains_key(device)
     }
 
     /// The notifications for each group and rule.
@@ -66,7 +65,7 @@ impl Caller {
                     debug!(%error, "a step of a notification for a group will be taken later");
                 }
             }
-            sleep((began.elapsed() * PAUSES).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            sleep(pause_after(began)).await;
         }
     }
 

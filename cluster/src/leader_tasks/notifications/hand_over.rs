@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use drover_core::alarm::Alarm;
 use drover_core::alarm::notices::{News, Notice, Told};
-use drover_core::definitions::{Definition, Kind, Route};
+use drover_core::definitions::Route;
 use drover_core::event::Event;
 use drover_core::ids::{LogTime, ShardId};
 use drover_core::operations::RecordTold;
@@ -94,22 +94,10 @@ impl ContactSink {
             let alarm = present.unwrap_or_else(|| Arc::unwrap_or_clone(then));
             let news = alarm.news_for(&self.contact);
             let news = news.filter(|it| *it != News::Acknowledged || self.follows_acknowledgements);
-            let mut alarm = Alarm { comments: Vec::new(), ..alarm };
-            self.explain_end(&mut alarm);
+            let alarm = Alarm { comments: Vec::new(), ..alarm };
             notices.extend(news.map(|news| Notice { device: device.clone(), news, alarm }));
         }
         Ok(notices)
-    }
-
-    /// A rule that is turned off clears its alarms. Without the reason, the message would read as a recovery.
-    fn explain_end(&self, alarm: &mut Alarm) {
-        let Some(note) = alarm.cleared.as_mut().filter(|note| note.by.is_empty()) else { return };
-        let found = self.cluster.definition(Kind::Rule, &alarm.rule).ok();
-        match found.as_deref().filter(|it| it.origin == alarm.origin).and_then(Definition::rule) {
-            None => note.text.push_str("rule deleted"),
-            Some(rule) if !rule.is_enabled => note.text.push_str("rule disabled"),
-            Some(_) => {}
-        }
     }
 
     /// Returns the number of urgent alarms in the message.

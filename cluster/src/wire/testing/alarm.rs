@@ -158,6 +158,7 @@ fn late_verdict() -> impl Strategy<Value = Verdict> {
             waits
         )),
         time().prop_map(Verdict::ClearLate),
+        ".{0,3}".prop_map(Verdict::Withdraw),
         raise().prop_map(|raise| Verdict::Act(Box::new(raise))),
         recorded.prop_map(|(severity, text, advice, has_actions, periods)| {
             Verdict::Record(Box::new(Recorded { severity, text, advice, has_actions, periods }))

@@ -27,7 +27,7 @@
     holdAlarm: () => 'Held for grouping',
     updateAlarm: ({ deviceCount }) => (deviceCount ? `Affects ${counted(deviceCount, 'device')}` : 'The backlog has arrived'),
     acknowledgeAlarm: ({ acknowledged }) => `Acknowledged by ${acknowledged?.by || 'an unknown user'}`,
-    clearAlarm: ({ cleared }) => (cleared?.by ? `Cleared by ${cleared.by}` : 'Returned to normal'),
+    clearAlarm: ({ cleared }) => (cleared?.by ? `Cleared by ${cleared.by}` : cleared?.text ? `Cleared: ${cleared.text}` : 'Returned to normal'),
     shelveAlarm: ({ shelvedUntil }) => (shelvedUntil ? `Shelved until ${time(shelvedUntil)}` : 'Unshelved'),
     assignAlarm: ({ assignee }) => (assignee ? `Assigned to ${assignee}` : 'Unassigned'),
     commentAlarm: ({ comments }) => `${comments.at(-1)?.by || 'Unknown user'}: ${comments.at(-1)?.text ?? ''}`,

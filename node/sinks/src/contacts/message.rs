@@ -157,7 +157,7 @@ impl Shown {
     }
 }
 
-/// Why an alarm has ended, if its rule was turned off. Otherwise empty.
+/// Why an alarm has ended, if its condition may still hold. Otherwise empty.
 fn reason(notice: &Notice) -> &str {
     notice.alarm.cleared.as_ref().map_or("", |note| &note.text)
 }
@@ -182,7 +182,7 @@ fn digest_title(all: &[&Notice]) -> String {
     };
     match all.iter().filter(|it| !reason(it).is_empty()).count() {
         0 => title,
-        count => format!("{title} ({count} by a disabled or deleted rule)"),
+        count => format!("{title} ({count} no longer watched)"),
     }
 }
 
@@ -263,7 +263,7 @@ mod tests {
             (notice.news, notice.alarm.cleared) = (News::Cleared, Some(note));
         }
         let Message { title, text, .. } = Message::of(&all, "");
-        assert_eq!(title, "[cleared] 3 alarms (2 by a disabled or deleted rule)");
+        assert_eq!(title, "[cleared] 3 alarms (2 no longer watched)");
         assert_eq!(text.matches("the problem may still exist").count(), 2, "{text}");
     }
 

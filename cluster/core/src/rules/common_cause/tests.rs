@@ -1,11 +1,13 @@
 //! Tests of the planner together with the operations that it plans.
 
 use super::*;
+use crate::access;
 use crate::alarm::{Budget, Handling, Severity};
 use crate::event::Event;
 use crate::ids::GenerationId;
+use crate::level::FeatureLevel;
 use crate::message::Item;
-use crate::operations::{Create, DeviceChange, HandleAlarm, Raise};
+use crate::operations::{Create, DeviceChange, HandleAlarm, Operation as _, Raise};
 use crate::query::fleet::Row;
 use crate::rules::tests::{records, rule};
 use crate::shard::{Records, Stream, apply_device};
@@ -158,9 +160,28 @@ fn a_shard_that_does_not_answer_ends_no_alarm() {
 #[test]
 fn a_common_alarm_ends_with_the_groups_of_its_rule() {
     let ungrouped = vec![rule(&[("when", "x")])];
-    for (rules, then) in [(vec![], ""), (ungrouped, "a raised, b raised, c raised")] {
+    let released = "a raised, b raised, c raised";
+    for (rules, reason, then) in
+        [(vec![], "rule deleted", ""), (ungrouped, "rule no longer applies", released)]
+    {
         let mut site = Site { rules, ..down() };
         assert_eq!([2, 3].map(|second| site.at(second)), ["@site=north cleared 3 devices", then]);
+        let alarms = site.records[&id(NORTH)].alarms.as_ref().expect("loaded");
+        assert_eq!(alarms["warm"].cleared.as_ref().expect("cleared").text, reason);
+    }
+}
+
+#[test]
+fn a_cluster_with_an_older_build_clears_alarms_without_a_reason() {
+    let mut site = Site { rules: Vec::new(), ..down() };
+    site.at(2);
+    let (_, of_group) = site.planned.pop().expect("the end of the alarm");
+    let of_device =
+        Decide { verdict: Verdict::Withdraw("rule deleted".into()), ..of_group.clone() };
+    for mut decide in [of_group, of_device] {
+        assert_eq!(decide.level(), access::LEVEL);
+        decide.downgrade(|level| level < access::LEVEL);
+        assert_eq!(decide.level(), FeatureLevel::FIRST);
     }
 }
 

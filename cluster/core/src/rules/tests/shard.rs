@@ -271,6 +271,7 @@ fn verdict(what: Transition) -> Verdict {
         Transition::Escalate(severity) => Verdict::Escalate(severity),
         Transition::Deescalate => Verdict::Deescalate,
         Transition::Clear(late) => late.map_or(Verdict::Clear, Verdict::ClearLate),
+        Transition::Withdraw => Verdict::Withdraw("rule disabled".to_owned()),
         Transition::Record { rule, periods, .. } => {
             let (severity, text, advice) = (rule.severity, String::new(), String::new());
             Verdict::Record(Box::new(Recorded {

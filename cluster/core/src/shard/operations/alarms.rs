@@ -5,6 +5,7 @@ use std::sync::Arc;
 use minicbor::{Decode, Encode};
 
 use super::{Activity, Facts, Mail, Operation, UpdateTwin};
+use crate::access;
 use crate::alarm::{
     Alarm, Budget, Common, Grouping, Handling, Late, Response, Severity, Spending, Step, forget_old,
 };
@@ -42,7 +43,7 @@ pub enum Verdict {
     /// The alarm was not acknowledged in time.
     #[n(1)]
     Escalate(#[n(0)] Severity),
-    /// The condition has ended, or the rule does not apply any more.
+    /// The condition has ended.
     #[n(2)]
     Clear,
     /// The condition that has raised the alarm is false again, and the one that clears it does not hold yet.
@@ -51,7 +52,7 @@ pub enum Verdict {
     /// The held alarm with this cause is not part of a common one, so people are told of it.
     #[n(4)]
     Release,
-    /// Raises or updates the alarm of a group. Without devices, clears it.
+    /// Raises or updates the alarm of a group. Without devices, clears it, and a text is the reason as in `Withdraw`.
     #[n(5)]
     Gather(#[n(0)] Box<Gather>),
     /// Like `Raise`, at the time of a late sample. If the last field is true, the rule's actions wait for `Act`.
@@ -66,6 +67,9 @@ pub enum Verdict {
     /// Records the alarms of a backlog that came after the present. The cause is the first offset of the backlog.
     #[n(9)]
     Record(#[n(0)] Box<Recorded>),
+    /// Like `Clear`, but the condition may still hold. The text says why the rule does not watch the device any more.
+    #[n(10)]
+    Withdraw(#[n(0)] String),
 }
 
 /// Alarms that have ended before the hub learnt of them.
@@ -138,7 +142,9 @@ impl Operation for Decide {
     type Answer = ();
 
     fn level(&self) -> FeatureLevel {
-        match self.verdict {
+        match &self.verdict {
+            Verdict::Withdraw(_) => access::LEVEL,
+            Verdict::Gather(gather) if gather.has_reason() => access::LEVEL,
             Verdict::Raise(_)
             | Verdict::Escalate(_)
             | Verdict::Clear
@@ -180,7 +186,25 @@ impl Operation for Decide {
 /// An alarm after a change, and the step to announce, if any. `None`: nothing changes.
 type Changed = Option<(Option<Step>, Alarm)>;
 
+impl Gather {
+    fn has_reason(&self) -> bool {
+        self.common.count == 0 && !self.text.is_empty()
+    }
+}
+
 impl Decide {
+    /// Leaves out the reason for an alarm's end, unless all builds of the cluster store it.
+    pub fn downgrade(&mut self, is_active: impl Fn(FeatureLevel) -> bool) {
+        if self.level() != access::LEVEL || is_active(access::LEVEL) {
+            return;
+        }
+        if let Verdict::Gather(gather) = &mut self.verdict {
+            gather.text.clear();
+        } else {
+            self.verdict = Verdict::Clear;
+        }
+    }
+
     fn decide(&self, known: Option<Alarm>, subject: &mut Subject<'_>) -> Changed {
         if let Verdict::Record(recorded) = &self.verdict {
             return self.record(recorded, known, subject);
@@ -193,6 +217,7 @@ impl Decide {
             Verdict::Escalate(severity) => Some(alarm.escalate(*severity)?).filter(|_| !is_held),
             Verdict::Deescalate => Some(alarm.deescalate(subject.at)?).filter(|_| !is_held),
             Verdict::Clear => alarm.end(self.cause, subject.at),
+            Verdict::Withdraw(reason) => alarm.withdraw(reason, self.cause, subject.at),
             // A timer may have raised the alarm after the time of the sample.
             Verdict::ClearLate(at) if *at < alarm.raised => alarm.end(self.cause, subject.at),
             Verdict::ClearLate(at) => alarm.end(self.cause, *at),
@@ -227,7 +252,7 @@ impl Decide {
                 let new = Alarm::new(&self.rule, self.origin, severity, at);
                 (Some(Step::Raised), Alarm { text, advice, ..new })
             }
-            Some(mut known) if common.count == 0 => (known.end(self.cause, at), known),
+            Some(mut known) if common.count == 0 => (known.withdraw(&text, self.cause, at), known),
             Some(known) => (known.is_open().then_some(Step::Updated), Alarm { text, ..known }),
         };
         Some((step, Alarm { grouping: Grouping::Common(common), ..alarm }))
