@@ -93,11 +93,13 @@ impl Consumer {
         let mut catch_up = None;
         let is_contact = self.outlet.route.contact.is_some();
         let note_every = if is_contact { CONTACT_NOTE_EVERY } else { NOTE_EVERY };
+        let sources = Sources::of(self.outlet.route.source);
         let mut courier = Courier::new(self)?;
         loop {
             courier.tend_dead_letters().await?;
             let permit = self.outlet.batches.acquire().await;
-            let is_few = *end.borrow() <= next.plus(FEW_ITEMS) || self.skip(next).is_some();
+            let is_few =
+                *end.borrow() <= next.plus(FEW_ITEMS) || self.skip(next, sources).is_some();
             let read = || self.read(next, usize::MAX);
             let page = if is_few { read() } else { at_length(read) }?;
             if !has_waited && !page.messages.is_empty() && !page.is_full {
@@ -146,10 +148,9 @@ impl Consumer {
         if reads_audit { self.leader.audit_end() } else { self.leader.stream_end() }
     }
 
-    /// The end of the stream, if no item of its source is on the way there.
-    fn skip(&self, from: Offset) -> Option<Offset> {
-        let end = self.leader.skip(from, Sources::of(self.outlet.route.source));
-        end.filter(|_| !consumers::reads_audit(&self.name))
+    /// The end of the stream, if no item of these sources is on the way there.
+    fn skip(&self, from: Offset, sources: Sources) -> Option<Offset> {
+        self.leader.skip(from, sources).filter(|_| !consumers::reads_audit(&self.name))
     }
 
     /// Items of its source from an offset on, and where to read on.
@@ -159,7 +160,7 @@ impl Consumer {
         limit: PageLimit,
     ) -> Result<(Vec<StoredMessage>, Offset), storage::Error> {
         let (store, shard) = (self.leader.storage(), self.leader.shard);
-        if let Some(end) = self.skip(from) {
+        if let Some(end) = self.skip(from, limit.sources) {
             return Ok((Vec::new(), end));
         }
         if !consumers::reads_audit(&self.name) {

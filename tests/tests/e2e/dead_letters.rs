@@ -85,6 +85,20 @@ async fn rejected_events_are_listed_survive_a_restart_and_are_replayed() -> Resu
 }
 
 #[tokio::test]
+async fn a_dead_letter_is_replayed_after_its_route_has_changed_its_source() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    send(&nodes, &["bad", "good"]).await?;
+    let receiver = webhook(&nodes, |body| if body.contains("\"bad") { 400 } else { 200 }).await?;
+    until_letters(&nodes, 0, 1).await;
+    put(&nodes, &["--source", "alarms", "--to", &receiver.url("events")].map(str::to_owned))
+        .await?;
+    receiver.judge_by(|_| 200);
+    run(&nodes, 0, "routes replay erp").await?;
+    assert_eq!(arrived(&receiver, 2).await, [1, 0]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_receiver_that_rejects_everything_misses_nothing() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     send(&nodes, &["bad", "good", "good", "good"]).await?;

@@ -33,6 +33,8 @@ struct Group {
     /// It may have ended.
     alarm: Option<Alarm>,
     held: Vec<Held>,
+    /// When a held alarm was last cleared, and the reason if that was no recovery.
+    last_end: Option<(LogTime, String)>,
 }
 
 #[derive(Debug)]
@@ -47,9 +49,12 @@ impl Survey {
     /// Takes any alarm, and keeps it if it matters.
     pub fn add(&mut self, device: DeviceId, alarm: Alarm) {
         let (origin, raised, cause) = (alarm.origin, alarm.noticed(), alarm.cause);
-        if let Some(group) = alarm.held_by().filter(|_| alarm.is_open()) {
+        if let Some(group) = alarm.held_by() {
             let group = self.groups.entry((group.clone(), alarm.rule.clone())).or_default();
-            group.held.push(Held { device, origin, raised, cause });
+            match alarm.cleared {
+                None => group.held.push(Held { device, origin, raised, cause }),
+                Some(end) => group.last_end = group.last_end.take().max(Some((end.at, end.text))),
+            }
         } else if alarm.common().is_some() {
             let group = self.groups.entry((device, alarm.rule.clone())).or_default();
             group.alarm = Some(alarm);
@@ -98,18 +103,17 @@ pub fn plan(survey: &Survey, rules: &[Arc<Definition>], now: LogTime) -> Vec<(De
 #[derive(Clone, Copy)]
 struct Terms<'a> {
     origin: Etag,
-    is_enabled: bool,
     rule: &'a Rule,
     by: &'a GroupBy,
 }
 
 fn terms<'a>(definition: &'a Definition, group: &DeviceId) -> Option<Terms<'a>> {
-    let whole = definition.rule()?;
-    whole
+    definition
+        .rule()?
         .versions()
         .filter_map(|(rule, _)| {
             let by = rule.group.as_deref().filter(|by| by.names(group))?;
-            Some(Terms { origin: definition.origin, is_enabled: whole.is_enabled, rule, by })
+            Some(Terms { origin: definition.origin, rule, by })
         })
         .last()
 }
@@ -142,8 +146,11 @@ impl Group {
         }
         let wanted = wanted.filter(|_| terms.is_some()).unwrap_or_else(|| {
             let common = Common { revision, count: 0, devices: Vec::new() };
-            let is_watched = terms.is_some_and(|terms| terms.is_enabled);
-            let reason = if is_watched { "" } else { withdrawal(rules, alarm.origin) };
+            let reason = match &self.last_end {
+                _ if terms.is_none() => withdrawal(rules, alarm.origin),
+                Some((at, reason)) if *at >= alarm.raised => reason,
+                Some(_) | None => "",
+            };
             let (text, advice) = (reason.to_owned(), String::new());
             Box::new(Gather { severity: alarm.severity, text, advice, common })
         });
@@ -153,11 +160,7 @@ impl Group {
     }
 
     /// `None`: too few devices are concerned.
-    fn wanted(
-        &self,
-        Terms { origin, rule, by, .. }: Terms<'_>,
-        revision: u64,
-    ) -> Option<Box<Gather>> {
+    fn wanted(&self, Terms { origin, rule, by }: Terms<'_>, revision: u64) -> Option<Box<Gather>> {
         let held = self.held.iter().filter(|held| held.origin == origin);
         let mut devices: Vec<_> = held.map(|held| held.device.clone()).collect();
         let count = devices.len() as u64;

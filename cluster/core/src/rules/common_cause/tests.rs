@@ -77,6 +77,12 @@ impl Site {
         assert!(told.iter().all(|told| told.ends_with("held")), "{told:?}");
     }
 
+    /// Why the alarm of the group has ended.
+    fn reason(&self) -> &str {
+        let alarms = self.records[&id(NORTH)].alarms.as_ref().expect("loaded");
+        &alarms["warm"].cleared.as_ref().expect("cleared").text
+    }
+
     /// One round at this second. All earlier decisions come again, as from former leaders.
     fn at(&mut self, second: u64) -> String {
         self.now = LogTime::new(second * 1000);
@@ -166,8 +172,23 @@ fn a_common_alarm_ends_with_the_groups_of_its_rule() {
     {
         let mut site = Site { rules, ..down() };
         assert_eq!([2, 3].map(|second| site.at(second)), ["@site=north cleared 3 devices", then]);
-        let alarms = site.records[&id(NORTH)].alarms.as_ref().expect("loaded");
-        assert_eq!(alarms["warm"].cleared.as_ref().expect("cleared").text, reason);
+        assert_eq!(site.reason(), reason);
+    }
+}
+
+#[test]
+fn a_common_alarm_ends_for_the_reason_of_its_last_device() {
+    let withdraw = Verdict::Withdraw("retagged".to_owned());
+    for (first, last, reason) in
+        [(Verdict::Clear, withdraw.clone(), "retagged"), (withdraw, Verdict::Clear, "")]
+    {
+        let mut site = down();
+        site.fail("d");
+        site.decide("a", first);
+        site.at(2);
+        site.decide("b", last);
+        assert_eq!(site.at(3), "@site=north cleared 3 devices");
+        assert_eq!(site.reason(), reason);
     }
 }
 
