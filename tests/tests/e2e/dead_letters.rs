@@ -11,8 +11,6 @@ use drover_tests::receivers::{Mosquitto, Postgres};
 use drover_tests::until;
 use serde_json::json;
 
-use crate::rules::run;
-
 /// Connects a device, and sends these texts, numbered from 0.
 async fn send(nodes: &Nodes, texts: &[&str]) -> Result<Device> {
     let key = nodes.admin(0)?.create_device("pump").await?;
@@ -65,11 +63,6 @@ async fn rejected_events_are_listed_survive_a_restart_and_are_replayed() -> Resu
     for node in 0..3 {
         assert!(until_letters(&nodes, node, 106).await.contains("400 Bad Request"));
     }
-    let is_saved = async || {
-        let route = run(&nodes, 0, "routes get erp").await.ok()?;
-        Some(route[0]["shards"].as_array()?.iter().all(|it| it["nextOffset"] == it["endOffset"]))
-    };
-    until("the position to be saved", is_saved, |is_saved| *is_saved == Some(true)).await;
     (0..3).try_for_each(|node| nodes.kill(node))?;
     (0..3).try_for_each(|node| nodes.restart(node))?;
     nodes.until_ready().await;
@@ -79,8 +72,6 @@ async fn rejected_events_are_listed_survive_a_restart_and_are_replayed() -> Resu
     nodes.drover(0, &["routes", "replay", "erp"]).await?;
     until_letters(&nodes, 0, 1).await;
     assert!(!arrived(&receiver, 107).await.contains(&106));
-    // The new leader has sent nothing but the replay.
-    until("the replay to count as a delivery", list, |list| list.contains(" healthy")).await;
     Ok(())
 }
 
@@ -90,11 +81,15 @@ async fn a_dead_letter_is_replayed_after_its_route_has_changed_its_source() -> R
     send(&nodes, &["bad", "good"]).await?;
     let receiver = webhook(&nodes, |body| if body.contains("\"bad") { 400 } else { 200 }).await?;
     until_letters(&nodes, 0, 1).await;
+    let list = async || nodes.drover(0, &["routes", "list"]).await.unwrap_or_default();
+    until("the good event to count", list, |list| list.contains(" healthy")).await;
     put(&nodes, &["--source", "alarms", "--to", &receiver.url("events")].map(str::to_owned))
         .await?;
+    until("the route to begin again", list, |list| list.contains(" unknown")).await;
     receiver.judge_by(|_| 200);
-    run(&nodes, 0, "routes replay erp").await?;
+    nodes.drover(0, &["routes", "replay", "erp"]).await?;
     assert_eq!(arrived(&receiver, 2).await, [1, 0]);
+    until("the replay to count as a delivery", list, |list| list.contains(" healthy")).await;
     Ok(())
 }
 

@@ -150,11 +150,13 @@ async fn mail_waits_for_its_server_goes_to_the_next_contact_and_respects_a_shelf
     run(&nodes, 0, "alarms shelve truck-0 warm --for 1s").await?;
     assert_eq!(mail(&mut inbox, "shift").await?.0, "[high] truck-0: Cargo is warm");
     assert!(mail(&mut inbox, "boss").await?.0.starts_with("[high, unacknowledged] truck-0"));
+    let told = ["shift raised", "shift raised", "boss unacknowledged"];
+    until_told(&nodes, 0, "truck-0", &told).await;
     run(&nodes, 0, "routes pause boss").await?;
     truck.send(r#"{"t":5}"#).await?;
     assert_eq!(mail(&mut inbox, "shift").await?.0, "[cleared] truck-0: Cargo is warm");
-    let told = ["shift raised", "shift raised", "boss unacknowledged", "shift cleared"];
-    until_told(&nodes, 0, "truck-0", &[&told[..], &["boss pending"]].concat()).await;
+    until_told(&nodes, 0, "truck-0", &[&told[..], &["shift cleared", "boss pending"]].concat())
+        .await;
 
     assert!(refusal(&nodes, "contacts test shift").await.contains("No such user"));
     run(&nodes, 0, &shift.replace("se%2Fcret", "wrong")).await?;
