@@ -262,8 +262,8 @@ async fn a_deleted_device_calls_no_contact_for_its_group() -> Result<()> {
     run(&nodes, 0, "notifications put all --to shift --then 3s=boss").await?;
     mail(&mut inbox, "shift").await?;
     mail(&mut inbox, "boss").await?;
-    // The end of a shelf begins the steps of all notifications again.
     run(&nodes, 0, "devices delete pump-0").await?;
+    // The end of a shelf begins the steps of all notifications again.
     run(&nodes, 0, "alarms shelve @site=north silent --for 3s").await?;
     mail(&mut inbox, "shift").await?;
     mail(&mut inbox, "boss").await?;

@@ -87,7 +87,8 @@ impl Run {
         of_states.chain(of_timelines).chain(of_decisions).max().unwrap_or(FeatureLevel::FIRST)
     }
 
-    /// Leaves out the state that some builds of the cluster cannot read. The next leader learns it again.
+    /// Leaves out what some builds of the cluster cannot read: the reasons for the ends of alarms, and state that the next leader
+    /// learns again.
     pub fn downgrade(&mut self, is_active: impl Fn(FeatureLevel) -> bool) {
         for (_, decide) in &mut self.decisions {
             decide.downgrade(&is_active);

@@ -151,14 +151,16 @@ impl Caller {
         if !waiting.is_empty() {
             let subjects = Subjects::of_device(&self.leader, device)?;
             for (place, definition) in self.notifications.iter().enumerate() {
-                let selecting = definition.notification().filter(|it| it.selects(subjects.rows()));
-                let Some(notification) = selecting else { continue };
-                let reported = waiting.iter().filter(|(it, _)| notification.reports(&it.rule));
-                needed.extend(reported.map(|(alarm, group)| Need {
-                    group: (*group).clone(),
-                    rule: alarm.rule.clone(),
-                    notification: place,
-                }));
+                let Some(notification) = definition.notification() else { continue };
+                let mut reported =
+                    waiting.iter().filter(|(it, _)| notification.reports(&it.rule)).peekable();
+                if reported.peek().is_some() && notification.selects(subjects.rows()) {
+                    needed.extend(reported.map(|(alarm, group)| Need {
+                        group: (*group).clone(),
+                        rule: alarm.rule.clone(),
+                        notification: place,
+                    }));
+                }
             }
             timers.push(now.plus_ms(RECHECK_MS));
         }
