@@ -120,6 +120,7 @@ check: build ## formatting, lints, layers, licences; edits nothing
 fix: setup ## format, and apply what clippy can apply
 	cargo fmt --all
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	cd node/console && npm run --silent format
 
 book: ## build the manual into target/book
 	.ci/tool mdbook build docs --dest-dir $(CURDIR)/target/book
