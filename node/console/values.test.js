@@ -4,7 +4,14 @@ import test from 'node:test';
 import { runnerImport } from 'vite';
 
 const load = async (name) => (await runnerImport(`./src/lib/${name}.ts`)).module;
-const [{ drawable, fit, grid }, { digits, display, indented, number }, { difference, notTaken }, { matching }, { increase, latest }, { limits, namesIn }] = await Promise.all(['scale', 'text', 'twin', 'query', 'readings', 'condition'].map(load));
+const [
+  { drawable, fit, grid },
+  { digits, display, indented, number },
+  { difference, notTaken },
+  { matching },
+  { increase, latest },
+  { limits, namesIn },
+] = await Promise.all(['scale', 'text', 'twin', 'query', 'readings', 'condition'].map(load));
 const [{ csv }, { setting, standing }, { soon }] = await Promise.all(['csv', '../boards/control', 'paint'].map(load));
 
 const CASES = 5_000;
@@ -15,18 +22,31 @@ let seed = 1;
 const random = () => (seed = (seed * 48_271) % 2_147_483_647) / 2_147_483_647;
 const pick = (items) => items[Math.floor(random() * items.length)];
 const anyNumber = () => pick([1, -1]) * pick([pick(EDGES), 10 ** (random() * 632 - 324), 10 ** (random() * 20 - 10)]);
-const anyObject = (depth) => Object.fromEntries(KEYS.filter(() => random() < 0.3).map((key) => [key, anyJson(depth - 1)]));
-const anyJson = (depth) => pick([anyNumber, () => pick([null, true, ...KEYS]), ...(depth ? [() => anyObject(depth), () => [anyJson(depth - 1)]] : [])])();
+const anyObject = (depth) =>
+  Object.fromEntries(KEYS.filter(() => random() < 0.3).map((key) => [key, anyJson(depth - 1)]));
+const anyJson = (depth) =>
+  pick([
+    anyNumber,
+    () => pick([null, true, ...KEYS]),
+    ...(depth ? [() => anyObject(depth), () => [anyJson(depth - 1)]] : []),
+  ])();
 
 test('any two readings get an axis that contains them, with a few distinct grid lines', () => {
   for (let i = 0, scale; i < CASES; i++) {
-    const one = anyNumber(), other = pick([anyNumber(), one * (1 + Number.EPSILON), one * (1 + 10 ** (-17 * random()))]);
+    const one = anyNumber(),
+      other = pick([anyNumber(), one * (1 + Number.EPSILON), one * (1 + 10 ** (-17 * random()))]);
     scale = fit(Math.min(one, other), Math.max(one, other), scale, random() < 0.2);
-    const [low, high] = scale, { values, places } = grid(scale, 8), context = `${one} and ${other}: ${values}`;
+    const [low, high] = scale,
+      { values, places } = grid(scale, 8),
+      context = `${one} and ${other}: ${values}`;
     assert.ok(low < high && Number.isFinite(high - low), context);
-    assert.ok([one, other].map(drawable).every((value) => low <= value && value <= high), context);
+    assert.ok(
+      [one, other].map(drawable).every((value) => low <= value && value <= high),
+      context,
+    );
     assert.ok(values.length >= 2 && values.length <= 9 && new Set(values).size === values.length, context);
-    for (const label of [number(one, digits([one, other])), ...values.map((value) => number(value, places))]) assert.match(label, /^[^N]{1,24}$/, context);
+    for (const label of [number(one, digits([one, other])), ...values.map((value) => number(value, places))])
+      assert.match(label, /^[^N]{1,24}$/, context);
   }
 });
 
@@ -42,7 +62,10 @@ test('keys of a twin are not confused with built-in properties', () => {
     const twin = anyObject(3);
     assert.deepEqual([...notTaken({}, twin), ...notTaken(twin, {})], []);
     assert.equal(JSON.stringify(difference({}, twin)), JSON.stringify(twin));
-    assert.deepEqual(Object.entries(difference(twin, {})), Object.keys(twin).map((key) => [key, null]));
+    assert.deepEqual(
+      Object.entries(difference(twin, {})),
+      Object.keys(twin).map((key) => [key, null]),
+    );
   }
 });
 
@@ -50,30 +73,54 @@ test('a message with many or deep values gives little work and little text', () 
   const deep = `${'['.repeat(500)}${Array(1000).fill(1)}${']'.repeat(500)}`;
   assert.equal(indented(deep), deep);
   assert.equal(indented('{"[[[[[[[[[[[[[[[[[\\"":1}').split('\n').length, 3);
-  assert.equal(latest({ readings: [] }, { readings: Array.from({ length: 8000 }, (_, i) => ({ name: `a[${i}]`, offset: 1n })) }).readings.length, 1000);
+  assert.equal(
+    latest({ readings: [] }, { readings: Array.from({ length: 8000 }, (_, i) => ({ name: `a[${i}]`, offset: 1n })) })
+      .readings.length,
+    1000,
+  );
 });
 
 test('every name that the hub lists is found in a condition, with its limit', () => {
-  for (const name of ['t', 'größe', '[[Tank Level]]', '[[line.speed]]', 'a.[[b c]].d', '[[room 1]][2].v', '[[in]]', '[["Temp [C]"]]']) {
+  for (const name of [
+    't',
+    'größe',
+    '[[Tank Level]]',
+    '[[line.speed]]',
+    'a.[[b c]].d',
+    '[[room 1]][2].v',
+    '[[in]]',
+    '[["Temp [C]"]]',
+  ]) {
     const condition = `${name} > 40 for '1m' AND avg(${name}, '5m') < 2 OR [[x y]] = 'z'`;
     assert.deepEqual(namesIn(condition), [name, '[[x y]]']);
-    assert.deepEqual(limits(condition, name, 1).map(({ value }) => value), [40, 2]);
+    assert.deepEqual(
+      limits(condition, name, 1).map(({ value }) => value),
+      [40, 2],
+    );
   }
 });
 
 test('a counter that is reset keeps growing', () => {
-  const buckets = [[10, 10, 14, 14], [15, 1, 20, 3], [2, 2, 2, 2]].map(([first, least, greatest, last]) => ({ first, least, greatest, last }));
+  const buckets = [
+    [10, 10, 14, 14],
+    [15, 1, 20, 3],
+    [2, 2, 2, 2],
+  ].map(([first, least, greatest, last]) => ({ first, least, greatest, last }));
   assert.equal(increase(buckets), 15);
 });
 
 test('no text of a CSV file becomes a formula, a row or a column', () => {
   const texts = ['=1+1', '+a', '-a', '@a', '\t=a', '\r\n=a', 'a;=b', 'a,"=b', '＝a', 'a-b'];
   const cells = [`"'=1+1"`, `"'+a"`, `"'-a"`, `"'@a"`, `"' =a"`, `"'  =a"`, `"a;'=b"`, `"a,'""=b"`, `"'＝a"`, '"a-b"'];
-  assert.equal(csv([texts, [-1.5, Infinity, undefined, new Date(0)]]), `\ufeff${cells}\r\n-1.5,,,1970-01-01T00:00:00.000Z\r\n`);
+  assert.equal(
+    csv([texts, [-1.5, Infinity, undefined, new Date(0)]]),
+    `\ufeff${cells}\r\n-1.5,,,1970-01-01T00:00:00.000Z\r\n`,
+  );
 });
 
 test('a chart that throws does not stop the others', () => {
-  const frames = [], drawn = [];
+  const frames = [],
+    drawn = [];
   globalThis.requestAnimationFrame = (frame) => frames.push(frame);
   soon(() => assert.fail('broken'));
   soon(() => drawn.push('other'));
@@ -84,8 +131,22 @@ test('a chart that throws does not stop the others', () => {
 
 test('a control is confirmed only by an answer to the present desired value', () => {
   const desired = { properties: setting('fan.speed', 5), metadata: '{"fan":{"speed":{"$lastUpdatedVersion":7}}}' };
-  const state = (answer) => standing({ desired, reported: { properties: JSON.stringify({ actual: answer }) } }, ['fan.speed', 'actual']).state;
-  const acknowledged = [[200, 7], [202, 7], [400, 7], [400, 6]].map(([ac, av]) => ({ value: 5, ac, av }));
-  assert.deepEqual([5, '5', undefined, ...acknowledged].map(state), ['confirmed', 'pending', 'pending', 'confirmed', 'pending', 'refused', 'pending']);
+  const state = (answer) =>
+    standing({ desired, reported: { properties: JSON.stringify({ actual: answer }) } }, ['fan.speed', 'actual']).state;
+  const acknowledged = [
+    [200, 7],
+    [202, 7],
+    [400, 7],
+    [400, 6],
+  ].map(([ac, av]) => ({ value: 5, ac, av }));
+  assert.deepEqual([5, '5', undefined, ...acknowledged].map(state), [
+    'confirmed',
+    'pending',
+    'pending',
+    'confirmed',
+    'pending',
+    'refused',
+    'pending',
+  ]);
   assert.equal(standing({}, ['constructor', 'constructor']).state, 'unset');
 });

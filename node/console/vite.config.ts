@@ -9,7 +9,10 @@ const target = process.env.DROVER ?? 'https://localhost:8443';
 const hub = { target, secure: false, changeOrigin: true, headers: { origin: target } };
 
 export default defineConfig(({ command }) => ({
-  plugins: [svelte({ preprocess: vitePreprocess() }), { name: 'compress', apply: 'build', writeBundle: ({ dir = 'dist' }) => compress(dir) }],
+  plugins: [
+    svelte({ preprocess: vitePreprocess() }),
+    { name: 'compress', apply: 'build', writeBundle: ({ dir = 'dist' }) => compress(dir) },
+  ],
   base: command === 'build' ? '/console/' : '/',
   build: {
     target: 'es2022',

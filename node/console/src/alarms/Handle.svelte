@@ -10,7 +10,13 @@
 
   let { alarm }: { alarm: Alarm } = $props();
   type Form = '' | 'shelve' | 'assign' | 'note' | 'clear';
-  const LENGTHS: [string, number][] = [['30 minutes', 30 * MINUTE], ['2 hours', 2 * HOUR], ['8 hours', 8 * HOUR], ['a day', DAY], ['7 days', 7 * DAY]];
+  const LENGTHS: [string, number][] = [
+    ['30 minutes', 30 * MINUTE],
+    ['2 hours', 2 * HOUR],
+    ['8 hours', 8 * HOUR],
+    ['a day', DAY],
+    ['7 days', 7 * DAY],
+  ];
   let open = $state<Form>('');
   let length = $state(2 * HOUR);
   let text = $state('');
@@ -44,14 +50,25 @@
     else if (open === 'note') void handle({ case: 'comment', value: text.trim() });
     else if (open === 'clear') void handle({ case: 'clear', value: true });
   }
-  $effect(() => keys.add({ key: 'a', does: 'acknowledge the selected alarm', press: () => isOpen && !alarm.acknowledged && session.may('service-operate') && void acknowledge() }));
+  $effect(() =>
+    keys.add({
+      key: 'a',
+      does: 'acknowledge the selected alarm',
+      press: () => isOpen && !alarm.acknowledged && session.may('service-operate') && void acknowledge(),
+    }),
+  );
 </script>
 
 <div class="row acts">
   {#if isOpen && !alarm.acknowledged}<Act needs="service-operate" go press={acknowledge}>Acknowledge</Act>{/if}
   {#if isOpen}
-    {#if alarm.escalatedFrom}<Act needs="service-operate" press={() => handle({ case: 'deescalate', value: true })}>De-escalate</Act>{/if}
-    {#if isShelved(alarm, clock.now)}<Act needs="service-operate" press={() => handle({ case: 'shelveUntil', value: stamp(0) })}>Unshelve</Act>
+    {#if alarm.escalatedFrom}<Act needs="service-operate" press={() => handle({ case: 'deescalate', value: true })}
+        >De-escalate</Act
+      >{/if}
+    {#if isShelved(alarm, clock.now)}<Act
+        needs="service-operate"
+        press={() => handle({ case: 'shelveUntil', value: stamp(0) })}>Unshelve</Act
+      >
     {:else}<Act needs="service-operate" press={() => show('shelve')}>Shelve</Act>{/if}
     <Act needs="service-operate" press={() => show('assign')}>Assign</Act>
   {/if}
@@ -63,24 +80,52 @@
   <form class="panel" onsubmit={submit}>
     <!-- svelte-ignore a11y_autofocus: the person has just asked for these fields -->
     {#if open === 'shelve'}
-      <label class="field">Shelve for <select bind:value={length} autofocus>{#each LENGTHS as [label, each] (each)}<option value={each}>{label}, until {time(clock.now + each)}</option>{/each}</select></label>
+      <label class="field"
+        >Shelve for <select bind:value={length} autofocus
+          >{#each LENGTHS as [label, each] (each)}<option value={each}>{label}, until {time(clock.now + each)}</option
+            >{/each}</select
+        ></label
+      >
     {:else if open === 'assign'}
-      <label class="field">Assignee <input bind:value={text} maxlength="1000" placeholder="Unassigned" autofocus></label>
+      <label class="field"
+        >Assignee <input bind:value={text} maxlength="1000" placeholder="Unassigned" autofocus /></label
+      >
     {:else if open === 'note'}
-      <label class="field">Note <textarea rows="3" bind:value={text} maxlength="1000" required autofocus></textarea></label>
+      <label class="field"
+        >Note <textarea rows="3" bind:value={text} maxlength="1000" required autofocus></textarea></label
+      >
     {:else}
       <p>This clears the alarm. The rule raises it again only after its condition has ended.</p>
     {/if}
-    {#if !session.role}<label class="field">Your name, for the history <input value={session.person} maxlength="200" placeholder={session.name} onchange={(event) => session.call(event.currentTarget.value)}></label>{/if}
+    {#if !session.role}<label class="field"
+        >Your name, for the history <input
+          value={session.person}
+          maxlength="200"
+          placeholder={session.name}
+          onchange={(event) => session.call(event.currentTarget.value)}
+        /></label
+      >{/if}
     <div class="row">
-      <button class="btn go">{{ shelve: 'Shelve alarm', assign: 'Assign alarm', note: 'Add', clear: 'Clear alarm' }[open]}</button>
+      <button class="btn go"
+        >{{ shelve: 'Shelve alarm', assign: 'Assign alarm', note: 'Add', clear: 'Clear alarm' }[open]}</button
+      >
       <button type="button" class="btn" onclick={() => (open = '')}>Close</button>
     </div>
   </form>
 {/if}
 
 <style>
-  .acts { flex-wrap: wrap; margin-top: 18px; }
-  .note { margin-top: 12px; }
-  form { display: grid; gap: 12px; margin-top: 12px; padding: 12px; }
+  .acts {
+    flex-wrap: wrap;
+    margin-top: 18px;
+  }
+  .note {
+    margin-top: 12px;
+  }
+  form {
+    display: grid;
+    gap: 12px;
+    margin-top: 12px;
+    padding: 12px;
+  }
 </style>

@@ -16,13 +16,43 @@
 </span>
 
 <style>
-  .life { position: relative; display: block; height: 100%; background: var(--ticks); }
-  .p1 { --fill: var(--s1); --edge: var(--t1); }
-  .p2 { --fill: var(--s2); --edge: var(--t2); }
-  .p3 { --fill: var(--s3); --edge: var(--t3); }
-  .p4 { --fill: var(--s4); --edge: var(--t4); }
-  i { position: absolute; top: calc(50% - 5px); height: 10px; min-width: 4px; background: var(--fill); }
-  .rest { background: none; border: 1.5px solid var(--edge); }
-  :global(.solid) .life { background: none; }
-  :global(.solid) i { background: #fff; }
+  .life {
+    position: relative;
+    display: block;
+    height: 100%;
+    background: var(--ticks);
+  }
+  .p1 {
+    --fill: var(--s1);
+    --edge: var(--t1);
+  }
+  .p2 {
+    --fill: var(--s2);
+    --edge: var(--t2);
+  }
+  .p3 {
+    --fill: var(--s3);
+    --edge: var(--t3);
+  }
+  .p4 {
+    --fill: var(--s4);
+    --edge: var(--t4);
+  }
+  i {
+    position: absolute;
+    top: calc(50% - 5px);
+    height: 10px;
+    min-width: 4px;
+    background: var(--fill);
+  }
+  .rest {
+    background: none;
+    border: 1.5px solid var(--edge);
+  }
+  :global(.solid) .life {
+    background: none;
+  }
+  :global(.solid) i {
+    background: #fff;
+  }
 </style>

@@ -10,22 +10,48 @@
   let { alarm }: { alarm: Alarm } = $props();
   const WORDS: Record<string, string> = { unacknowledged: 'not acknowledged in time' };
   // In a scope, the messages about an alarm's group come only with the alarms of its device.
-  const ofDevice = loaded((signal) => (session.scope && range.isLive && !alarm.cleared && !alarm.told.length ? hub.alarms.listAlarms({ deviceId: alarm.deviceId, moduleId: alarm.moduleId }, { signal }) : undefined));
-  const told = $derived(alarm.told.length ? alarm.told : (ofDevice.value?.alarms.map(read).find(({ key, raised }) => key === alarm.key && raised === alarm.raised)?.told ?? []));
+  const ofDevice = loaded((signal) =>
+    session.scope && range.isLive && !alarm.cleared && !alarm.told.length
+      ? hub.alarms.listAlarms({ deviceId: alarm.deviceId, moduleId: alarm.moduleId }, { signal })
+      : undefined,
+  );
+  const told = $derived(
+    alarm.told.length
+      ? alarm.told
+      : (ofDevice.value?.alarms.map(read).find(({ key, raised }) => key === alarm.key && raised === alarm.raised)
+          ?.told ?? []),
+  );
 </script>
 
 {#if told.length || alarm.pending.length}
   <h3>Who was told</h3>
   <ol aria-label="Who was told">
-    {#each told as { contact, news, among, time: at = 0 }, i (i)}
-      <li><span>{contact} <span class="mid">{WORDS[news] ?? news}{among > 1 ? `, with ${counted(among - 1, 'other alarm')}` : ''}</span></span><time>{time(at, 'exact')}</time></li>
+    {#each told as { contact, news, among, at = 0 }, i (i)}
+      <li>
+        <span
+          >{contact}
+          <span class="mid">{WORDS[news] ?? news}{among > 1 ? `, with ${counted(among - 1, 'other alarm')}` : ''}</span
+          ></span
+        ><time>{time(at, 'exact')}</time>
+      </li>
     {/each}
     {#each alarm.pending as contact (contact)}<li><span>{contact} <span class="mid">pending</span></span></li>{/each}
   </ol>
 {/if}
 
 <style>
-  h3 { font-size: 13px; font-weight: 600; margin: 18px 0 4px; }
-  li { display: grid; grid-template-columns: minmax(0, 1fr) auto; gap: 6px; padding: 1px 0; }
-  time { color: var(--ink3); }
+  h3 {
+    font-size: 13px;
+    font-weight: 600;
+    margin: 18px 0 4px;
+  }
+  li {
+    display: grid;
+    grid-template-columns: minmax(0, 1fr) auto;
+    gap: 6px;
+    padding: 1px 0;
+  }
+  time {
+    color: var(--ink3);
+  }
 </style>

@@ -25,33 +25,67 @@
     escalateAlarm: ({ severity }) => `Escalated to ${SEVERITIES[severity]}: not acknowledged in time`,
     deescalateAlarm: ({ severity }) => `De-escalated to ${SEVERITIES[severity]}`,
     holdAlarm: () => 'Held for grouping',
-    updateAlarm: ({ deviceCount }) => (deviceCount ? `Affects ${counted(deviceCount, 'device')}` : 'The backlog has arrived'),
+    updateAlarm: ({ deviceCount }) =>
+      deviceCount ? `Affects ${counted(deviceCount, 'device')}` : 'The backlog has arrived',
     acknowledgeAlarm: ({ acknowledged }) => `Acknowledged by ${acknowledged?.by || 'an unknown user'}`,
-    clearAlarm: ({ cleared }) => (cleared?.by ? `Cleared by ${cleared.by}` : cleared?.text ? `Cleared: ${cleared.text}` : 'Returned to normal'),
+    clearAlarm: ({ cleared }) =>
+      cleared?.by ? `Cleared by ${cleared.by}` : cleared?.text ? `Cleared: ${cleared.text}` : 'Returned to normal',
     shelveAlarm: ({ shelvedUntil }) => (shelvedUntil ? `Shelved until ${time(shelvedUntil)}` : 'Unshelved'),
     assignAlarm: ({ assignee }) => (assignee ? `Assigned to ${assignee}` : 'Unassigned'),
     commentAlarm: ({ comments }) => `${comments.at(-1)?.by || 'Unknown user'}: ${comments.at(-1)?.text ?? ''}`,
   };
 
-  const measured = new Measured(() => alarm, () => rule);
+  const measured = new Measured(
+    () => alarm,
+    () => rule,
+  );
   const name = $derived(measured.main?.name ?? '');
   let width = $state(0);
   /** Some time before it was raised until it ended. */
   const near = $derived.by((): Times => {
-    const end = alarm.cleared?.time, age = (end ?? untrack(() => range.end)) - alarm.raised, span = Math.ceil(Math.max(20 * MINUTE, 1.5 * age) / MINUTE) * MINUTE;
-    if (end !== undefined || !range.isLive) return { span, end: Math.min((end ?? range.end) + span / 6, range.at || untrack(() => clock.now)), isLive: false };
-    return { span, isLive: true, get end() { return clock.now; } };
+    const end = alarm.cleared?.time,
+      age = (end ?? untrack(() => range.end)) - alarm.raised,
+      span = Math.ceil(Math.max(20 * MINUTE, 1.5 * age) / MINUTE) * MINUTE;
+    if (end !== undefined || !range.isLive)
+      return {
+        span,
+        end: Math.min((end ?? range.end) + span / 6, range.at || untrack(() => clock.now)),
+        isLive: false,
+      };
+    return {
+      span,
+      isLive: true,
+      get end() {
+        return clock.now;
+      },
+    };
   });
   const source = $derived(name ? { device: alarm.deviceId, module: alarm.moduleId, name } : undefined);
-  const series = new Series(() => source, () => Math.max(100, Math.round(width / 1.5)), () => near);
+  const series = new Series(
+    () => source,
+    () => Math.max(100, Math.round(width / 1.5)),
+    () => near,
+  );
   $effect(() => (near.isLive && source ? series.follow(source) : undefined));
 
   // Everything that happened to alarms of this rule and device, since it was raised or the beginning of the range.
   const history = loaded(async (signal) => {
-    const { deviceId, moduleId } = alarm, from = Math.min(alarm.raised - SECOND, untrack(() => Math.max(range.start, range.end - 7 * DAY)));
+    const { deviceId, moduleId } = alarm,
+      from = Math.min(
+        alarm.raised - SECOND,
+        untrack(() => Math.max(range.start, range.end - 7 * DAY)),
+      );
     const steps: Step[] = [];
-    for (let pageToken = ''; steps.length < EVENTS_MAX; ) {
-      const request = { deviceId, moduleId, sources: ['alarms'], from: stamp(from), until: stamp(clock.read() + SECOND), pageSize: EVENTS_MAX, pageToken };
+    for (let pageToken = ''; steps.length < EVENTS_MAX;) {
+      const request = {
+        deviceId,
+        moduleId,
+        sources: ['alarms'],
+        from: stamp(from),
+        until: stamp(clock.read() + SECOND),
+        pageSize: EVENTS_MAX,
+        pageToken,
+      };
       const page = await hub.messages.readHistory(request, { signal });
       steps.push(...page.messages.map(step));
       pageToken = page.nextPageToken;
@@ -59,83 +93,216 @@
     }
     return steps.filter((each) => each.alarm.key === keyOf(deviceId, moduleId, alarm.rule));
   });
-  const steps = $derived((history.value ?? []).filter(({ at, kind, alarm: then }) => !/^(raise|notify|notified)Alarm$/.test(kind) && then.raised === alarm.raised && at <= range.end));
-  const before = $derived((history.value ?? []).filter(({ at, kind }) => kind === 'raiseAlarm' && at < alarm.raised).length);
+  const steps = $derived(
+    (history.value ?? []).filter(
+      ({ at, kind, alarm: then }) =>
+        !/^(raise|notify|notified)Alarm$/.test(kind) && then.raised === alarm.raised && at <= range.end,
+    ),
+  );
+  const before = $derived(
+    (history.value ?? []).filter(({ at, kind }) => kind === 'raiseAlarm' && at < alarm.raised).length,
+  );
   const isCommon = $derived(Boolean(rule?.groupBy && alarm.deviceId.startsWith('@')) || alarm.deviceCount > 0);
   const advice = $derived(alarm.advice.split(/\n+/).filter(Boolean));
-  const place = $derived(Object.entries(tags ?? {}).find(([tag]) => /^(area|site|building|location|line)$/i.test(tag))?.[1]);
+  const place = $derived(
+    Object.entries(tags ?? {}).find(([tag]) => /^(area|site|building|location|line)$/i.test(tag))?.[1],
+  );
   const did = $derived.by(() => {
-    const command = rule?.command ? `the command ${short(rule.command, 80)}` : rule?.desired ? 'the new desired properties' : 'its command';
+    const command = rule?.command
+      ? `the command ${short(rule.command, 80)}`
+      : rule?.desired
+        ? 'the new desired properties'
+        : 'its command';
     const answers: Record<string, string> = {
-      '': isCommon ? 'Raised one alarm for the group. See the device logs for details.' : 'None. This rule only raises alarms.', done: `Sent ${command}.`, halted: 'Not sent: automatic commands are stopped.',
+      '': isCommon
+        ? 'Raised one alarm for the group. See the device logs for details.'
+        : 'None. This rule only raises alarms.',
+      done: `Sent ${command}.`,
+      halted: 'Not sent: automatic commands are stopped.',
       'over budget': 'Not sent: the rule reached its rate limit.',
-      waiting: 'Not sent yet: the device is still uploading its backlog.', skipped: 'Not sent: the problem was over when its samples arrived.',
+      waiting: 'Not sent yet: the device is still uploading its backlog.',
+      skipped: 'Not sent: the problem was over when its samples arrived.',
     };
     return answers[alarm.response] ?? `Failed to send ${command}: ${alarm.response}.`;
   });
 </script>
 
 <aside aria-label="Selected alarm">
-  <div class="row top"><Mark severity={alarm.severity} state={stateOf(alarm)} size={18} /><h2 class="grow">{short(title(alarm), 160)}</h2></div>
-  <p class="mid where"><a class="mono" href={isCommon ? undefined : device(alarm.deviceId)}>{short(alarm.deviceId, 60)}{alarm.moduleId && `/${alarm.moduleId}`}</a> &nbsp;{short([nameOf(tags), display(place)].filter(Boolean).join(', '), 120)}</p>
+  <div class="row top">
+    <Mark severity={alarm.severity} state={stateOf(alarm)} size={18} />
+    <h2 class="grow">{short(title(alarm), 160)}</h2>
+  </div>
+  <p class="mid where">
+    <a class="mono" href={isCommon ? undefined : device(alarm.deviceId)}
+      >{short(alarm.deviceId, 60)}{alarm.moduleId && `/${alarm.moduleId}`}</a
+    >
+    &nbsp;{short([nameOf(tags), display(place)].filter(Boolean).join(', '), 120)}
+  </p>
   {#if measured.main}
     {@const { label, value, unit, decimals, counter } = measured.main}
-    <div class="row reading"><span class="grow cut">{label}</span>{#if !alarm.cleared && range.isLive}<span><b class="big">{value}</b> <span class="dim">{unit}</span></span>{/if}</div>
+    <div class="row reading">
+      <span class="grow cut">{label}</span>{#if !alarm.cleared && range.isLive}<span
+          ><b class="big">{value}</b> <span class="dim">{unit}</span></span
+        >{/if}
+    </div>
     <Chart
-      {label} {unit} {decimals} {counter} buckets={series.buckets} every={series.every} keptFrom={series.keptFrom} times={near} height={150} bind:width
+      {label}
+      {unit}
+      {decimals}
+      {counter}
+      buckets={series.buckets}
+      every={series.every}
+      keptFrom={series.keptFrom}
+      times={near}
+      height={150}
+      bind:width
       limits={rule ? limits(rule.when, name, alarm.severity) : []}
     />
   {:else if measured.figures.length && range.isLive}
-    <dl>{#each measured.figures.slice(0, 8) as { name, label, value, unit } (name)}<dt>{label}</dt><dd>{value} <span class="dim">{unit}</span></dd>{/each}</dl>
+    <dl>
+      {#each measured.figures.slice(0, 8) as { name, label, value, unit } (name)}<dt>{label}</dt>
+        <dd>{value} <span class="dim">{unit}</span></dd>{/each}
+    </dl>
   {/if}
 
   <ol class="life" aria-label="Alarm history">
-    <li><Mark severity={alarm.severity} size={12} label={false} /><span>Raised{rule ? `: ${short(reasonOf(rule.when), 120)}` : ''}</span><time>{time(alarm.raised, 'exact')}</time></li>
+    <li>
+      <Mark severity={alarm.severity} size={12} label={false} /><span
+        >Raised{rule ? `: ${short(reasonOf(rule.when), 120)}` : ''}</span
+      ><time>{time(alarm.raised, 'exact')}</time>
+    </li>
     {#each steps as { key, at, kind, alarm: then } (key)}
       <li>
-        {#if kind === 'acknowledgeAlarm' || kind === 'clearAlarm' || kind === 'escalateAlarm'}<Mark severity={then.severity} state={kind === 'escalateAlarm' ? 'new' : stateOf(then)} size={12} label={false} />{:else}<i></i>{/if}
-        <span>{WORDS[kind]?.(then) ?? kind}</span><time>{time((kind === 'clearAlarm' && then.cleared?.time) || at, 'exact')}</time>
+        {#if kind === 'acknowledgeAlarm' || kind === 'clearAlarm' || kind === 'escalateAlarm'}<Mark
+            severity={then.severity}
+            state={kind === 'escalateAlarm' ? 'new' : stateOf(then)}
+            size={12}
+            label={false}
+          />{:else}<i></i>{/if}
+        <span>{WORDS[kind]?.(then) ?? kind}</span><time
+          >{time((kind === 'clearAlarm' && then.cleared?.time) || at, 'exact')}</time
+        >
       </li>
     {/each}
-    {#if !alarm.acknowledged && !alarm.cleared}<li class="dim"><Mark severity={alarm.severity} state="had" size={12} label={false} /><span>Not acknowledged</span></li>{/if}
-    {#if !alarm.cleared}<li class="dim"><Mark severity={alarm.severity} state="back" size={12} label={false} /><span>Not cleared</span></li>{/if}
+    {#if !alarm.acknowledged && !alarm.cleared}<li class="dim">
+        <Mark severity={alarm.severity} state="had" size={12} label={false} /><span>Not acknowledged</span>
+      </li>{/if}
+    {#if !alarm.cleared}<li class="dim">
+        <Mark severity={alarm.severity} state="back" size={12} label={false} /><span>Not cleared</span>
+      </li>{/if}
   </ol>
   {#if alarm.late}<p class="dim again">Late: the samples arrived more than a minute after they were measured.</p>{/if}
-  {#if before}<p class="dim again">Raised {counted(before, 'time')} before, since {time(Math.max(range.start, range.end - 7 * DAY))}.</p>{/if}
+  {#if before}<p class="dim again">
+      Raised {counted(before, 'time')} before, since {time(Math.max(range.start, range.end - 7 * DAY))}.
+    </p>{/if}
 
   {#if alarm.deviceCount}
     <h3>Common cause on {counted(alarm.deviceCount, 'device')}</h3>
-    <p>{#each alarm.devices as id, i (id)}{i ? ', ' : ''}<a class="mono" href={device(id.split('/')[0] ?? id)}>{short(id, 40)}</a>{/each}{alarm.deviceCount > alarm.devices.length ? ', …' : ''}</p>
+    <p>
+      {#each alarm.devices as id, i (id)}{i ? ', ' : ''}<a class="mono" href={device(id.split('/')[0] ?? id)}
+          >{short(id, 40)}</a
+        >{/each}{alarm.deviceCount > alarm.devices.length ? ', …' : ''}
+    </p>
   {/if}
   {#if advice.length}
     <h3>Recommended action</h3>
-    {#if advice.length > 1}<ol class="advice">{#each advice as line, i (i)}<li>{line}</li>{/each}</ol>{:else}<p>{advice[0]}</p>{/if}
+    {#if advice.length > 1}<ol class="advice">
+        {#each advice as line, i (i)}<li>{line}</li>{/each}
+      </ol>{:else}<p>{advice[0]}</p>{/if}
   {/if}
   <Told {alarm} />
-  <h3>Action taken by the {#if rule && !session.scope}<a href="/rules/{encodeURIComponent(alarm.rule)}">rule</a>{:else}rule{/if}</h3>
+  <h3>
+    Action taken by the {#if rule && !session.scope}<a href="/rules/{encodeURIComponent(alarm.rule)}">rule</a
+      >{:else}rule{/if}
+  </h3>
   <p>{did}</p>
   <Handle {alarm} />
 </aside>
 
 <style>
-  aside { border-left: 1px solid var(--line); padding-left: 28px; min-width: 0; overflow-wrap: anywhere; }
-  .top { align-items: flex-start; }
-  .top > :global(svg) { margin-top: 2px; }
-  h2 { font-size: 16px; line-height: 22px; }
-  .where { margin: 4px 0 0; }
-  .where a, h3 a { text-decoration: underline; text-decoration-color: var(--edge); text-underline-offset: 3px; }
-  .reading { margin: 12px 0 2px; align-items: baseline; }
-  dl { display: grid; grid-template-columns: 1fr auto; margin: 12px 0 0; }
-  dt { color: var(--ink2); }
-  dd { margin: 0; text-align: right; }
-  .life { margin-top: 14px; }
-  .life li { display: grid; grid-template-columns: 14px minmax(0, 1fr) auto; gap: 6px; padding: 1px 0; }
-  .life li > :global(svg) { margin-top: 4px; }
-  time { color: var(--ink3); }
-  i { width: 4px; height: 4px; margin: 8px 0 0 4px; border-radius: 2px; background: var(--edge); }
-  .again { margin-top: 4px; padding-left: 20px; }
-  h3 { font-size: 13px; font-weight: 600; margin: 18px 0 4px; }
-  .advice { padding-left: 18px; list-style: decimal; }
-  .advice li { margin-bottom: 4px; }
-  @media (max-width: 1180px) { aside { border: 0; padding: 0; } }
+  aside {
+    border-left: 1px solid var(--line);
+    padding-left: 28px;
+    min-width: 0;
+    overflow-wrap: anywhere;
+  }
+  .top {
+    align-items: flex-start;
+  }
+  .top > :global(svg) {
+    margin-top: 2px;
+  }
+  h2 {
+    font-size: 16px;
+    line-height: 22px;
+  }
+  .where {
+    margin: 4px 0 0;
+  }
+  .where a,
+  h3 a {
+    text-decoration: underline;
+    text-decoration-color: var(--edge);
+    text-underline-offset: 3px;
+  }
+  .reading {
+    margin: 12px 0 2px;
+    align-items: baseline;
+  }
+  dl {
+    display: grid;
+    grid-template-columns: 1fr auto;
+    margin: 12px 0 0;
+  }
+  dt {
+    color: var(--ink2);
+  }
+  dd {
+    margin: 0;
+    text-align: right;
+  }
+  .life {
+    margin-top: 14px;
+  }
+  .life li {
+    display: grid;
+    grid-template-columns: 14px minmax(0, 1fr) auto;
+    gap: 6px;
+    padding: 1px 0;
+  }
+  .life li > :global(svg) {
+    margin-top: 4px;
+  }
+  time {
+    color: var(--ink3);
+  }
+  i {
+    width: 4px;
+    height: 4px;
+    margin: 8px 0 0 4px;
+    border-radius: 2px;
+    background: var(--edge);
+  }
+  .again {
+    margin-top: 4px;
+    padding-left: 20px;
+  }
+  h3 {
+    font-size: 13px;
+    font-weight: 600;
+    margin: 18px 0 4px;
+  }
+  .advice {
+    padding-left: 18px;
+    list-style: decimal;
+  }
+  .advice li {
+    margin-bottom: 4px;
+  }
+  @media (max-width: 1180px) {
+    aside {
+      border: 0;
+      padding: 0;
+    }
+  }
 </style>

@@ -21,8 +21,21 @@ export const CATEGORIES = {
 /** The kinds that keep versions. All readers may see the first ones, and only administrators the others. */
 export const OPEN_KINDS = ['rule', 'board', 'drawing', 'device-type', 'halt'];
 export const KINDS = [
-  ...OPEN_KINDS, 'route', 'notification', 'configuration', 'query', 'codec', 'policy', 'user', 'identity-provider', 'mqtt-user', 'enrollment', 'enrollment-group',
-  'linked-hub', 'issuer', 'signing-key',
+  ...OPEN_KINDS,
+  'route',
+  'notification',
+  'configuration',
+  'query',
+  'codec',
+  'policy',
+  'user',
+  'identity-provider',
+  'mqtt-user',
+  'enrollment',
+  'enrollment-group',
+  'linked-hub',
+  'issuer',
+  'signing-key',
 ];
 
 export const versionsOf = (kind: string, name: string): string => `/versions/${kind}/${encodeURIComponent(name)}`;
@@ -32,9 +45,14 @@ export function pageOfTarget({ category, action, target }: AuditRecord): string 
   const [noun = ''] = action.split('.');
   if (!target || target.endsWith('*') || noun === 'registration') return '';
   if (KINDS.includes(noun)) return versionsOf(noun, target);
-  return noun === 'device' || category === 'operation' || category === 'alarm' ? device(target.split('/')[0] ?? '', 'log') : '';
+  return noun === 'device' || category === 'operation' || category === 'alarm'
+    ? device(target.split('/')[0] ?? '', 'log')
+    : '';
 }
 
 /** The members of a record's detail, as texts. */
 export const details = ({ detail }: AuditRecord): [string, string][] =>
-  Object.entries(JSON.parse(detail) as Record<string, unknown>).map(([key, value]) => [key, value === null ? 'removed' : typeof value === 'string' ? value : JSON.stringify(value)]);
+  Object.entries(JSON.parse(detail) as Record<string, unknown>).map(([key, value]) => [
+    key,
+    value === null ? 'removed' : typeof value === 'string' ? value : JSON.stringify(value),
+  ]);

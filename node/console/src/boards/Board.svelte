@@ -42,7 +42,14 @@
   $effect(() => {
     // Nobody reloads a screen on a wall, so it looks for a new version of its board.
     if (!isWall) return;
-    const timer = setInterval(() => void boards.get(name).then((board) => board.etag === saved.value?.etag || (saved.value = board), () => undefined), MINUTE);
+    const timer = setInterval(
+      () =>
+        void boards.get(name).then(
+          (board) => board.etag === saved.value?.etag || (saved.value = board),
+          () => undefined,
+        ),
+      MINUTE,
+    );
     return () => clearInterval(timer);
   });
 
@@ -70,7 +77,10 @@
 </script>
 
 <Head {answer}>
-  {#snippet detail()}{#if shown && !isWall}<span class="mono">{name}</span>&ensp;has {counted(shown.tiles.length, 'tile')}. {draft ? 'Changes apply when you save.' : `Saved at ${time(shown.changed)}.`}{/if}{/snippet}
+  {#snippet detail()}{#if shown && !isWall}<span class="mono">{name}</span>&ensp;has {counted(
+        shown.tiles.length,
+        'tile',
+      )}. {draft ? 'Changes apply when you save.' : `Saved at ${time(shown.changed)}.`}{/if}{/snippet}
   {#snippet actions()}
     {#if draft}
       <Act needs="service-connect" fleet bare press={() => draft && remove(draft)}>Delete board</Act>
@@ -80,34 +90,65 @@
       <a class="btn bare large" href="{route.path}?{route.query}&wall">Show on a wall</a>
       {#if !session.scope}<a class="btn bare" href="/versions/board/{encodeURIComponent(name)}">Versions</a>{/if}
       <Paste line label="Copy as command" text="drover definitions put board {name} {shell(documentOf(shown))}" />
-      <Act needs="service-connect" fleet press={() => ([draft, edited] = [structuredClone(saved.value), undefined])}>Edit</Act>
-    {:else if isDeleted}<Act needs="service-connect" fleet press={() => saved.value && save({ ...saved.value, etag: ABSENT })}>Undo</Act>{/if}
+      <Act needs="service-connect" fleet press={() => ([draft, edited] = [structuredClone(saved.value), undefined])}
+        >Edit</Act
+      >
+    {:else if isDeleted}<Act
+        needs="service-connect"
+        fleet
+        press={() => saved.value && save({ ...saved.value, etag: ABSENT })}>Undo</Act
+      >{/if}
   {/snippet}
 </Head>
 {#if !isMissing}<Problem error={saved.error} again={() => saved.again()} />{/if}
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 {#if draft}
   <div class="row settings">
-    <label class="field grow">Title <input bind:value={draft.title} maxlength="200"></label>
-    <label class="field">For each device of the type
-      <input class="mono" value={draft.deviceType} onchange={(event) => draft && (draft.deviceType = event.currentTarget.value.trim())} list="types" placeholder="none" spellcheck="false" autocomplete="off">
+    <label class="field grow">Title <input bind:value={draft.title} maxlength="200" /></label>
+    <label class="field"
+      >For each device of the type
+      <input
+        class="mono"
+        value={draft.deviceType}
+        onchange={(event) => draft && (draft.deviceType = event.currentTarget.value.trim())}
+        list="types"
+        placeholder="none"
+        spellcheck="false"
+        autocomplete="off"
+      />
     </label>
-    <datalist id="types">{#each types.value?.types ?? [] as type (type.name)}<option value={type.name}></option>{/each}</datalist>
+    <datalist id="types"
+      >{#each types.value?.types ?? [] as type (type.name)}<option value={type.name}></option>{/each}</datalist
+    >
   </div>
 {/if}
 {#if shown?.deviceType}<Picker deviceType={shown.deviceType} bind:chosen />{/if}
 {#if draft}
-  {#key edited ?? draft.tiles.length}<EditTile {edited} deviceType={draft.deviceType} {chosen} {take} cancel={() => (edited = undefined)} />{/key}
-{:else if shown && !shown.tiles.length}<p class="empty">This board is empty. Choose Edit to add tiles, or Watch on a device page.</p>{/if}
+  {#key edited ?? draft.tiles.length}<EditTile
+      {edited}
+      deviceType={draft.deviceType}
+      {chosen}
+      {take}
+      cancel={() => (edited = undefined)}
+    />{/key}
+{:else if shown && !shown.tiles.length}<p class="empty">
+    This board is empty. Choose Edit to add tiles, or Watch on a device page.
+  </p>{/if}
 {#if shown && (chosen || !shown.deviceType)}<Grid board={shown} {chosen} tools={draft && tools} {move} />{/if}
 
 {#snippet tools(i: number)}
   {@const tile = draft?.tiles[i]}
   {#if tile}
-    <select class="input" aria-label="Width" bind:value={() => widthOf(tile), (width) => (tile.width = width)}>{#each upTo(12) as width (width)}<option value={width}>{width} of 12</option>{/each}</select>
-    <select class="input" aria-label="Height" bind:value={() => rowsOf(tile), (rows) => (tile.height = rows)}>{#each upTo(8) as rows (rows)}<option value={rows}>{counted(rows, 'row')}</option>{/each}</select>
+    <select class="input" aria-label="Width" bind:value={() => widthOf(tile), (width) => (tile.width = width)}
+      >{#each upTo(12) as width (width)}<option value={width}>{width} of 12</option>{/each}</select
+    >
+    <select class="input" aria-label="Height" bind:value={() => rowsOf(tile), (rows) => (tile.height = rows)}
+      >{#each upTo(8) as rows (rows)}<option value={rows}>{counted(rows, 'row')}</option>{/each}</select
+    >
     <span>
-      <button type="button" class="btn bare" aria-pressed={edited === tile} onclick={() => (edited = tile)}>Change</button>
+      <button type="button" class="btn bare" aria-pressed={edited === tile} onclick={() => (edited = tile)}
+        >Change</button
+      >
       <button type="button" class="btn bare" onclick={() => move(i, i - 1)}>Move up</button>
       <button type="button" class="btn bare" onclick={() => move(i, i + 1)}>Move down</button>
       <button type="button" class="btn bare" onclick={() => draft?.tiles.splice(i, 1)}>Remove</button>
@@ -116,9 +157,23 @@
 {/snippet}
 
 <style>
-  .note { margin-bottom: 16px; }
-  .settings { flex-wrap: wrap; gap: 12px; margin-bottom: 16px; }
-  .field { flex-basis: 240px; }
-  select { width: auto; }
-  @media (max-width: 900px) { .large { display: none; } }
+  .note {
+    margin-bottom: 16px;
+  }
+  .settings {
+    flex-wrap: wrap;
+    gap: 12px;
+    margin-bottom: 16px;
+  }
+  .field {
+    flex-basis: 240px;
+  }
+  select {
+    width: auto;
+  }
+  @media (max-width: 900px) {
+    .large {
+      display: none;
+    }
+  }
 </style>

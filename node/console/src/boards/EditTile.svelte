@@ -23,7 +23,18 @@
 
   /** Keeps the members that the other kind has, too. */
   function become(other: Show) {
-    const groups: [Show[], string[]][] = [[['chart', 'figure', 'switch', 'setpoint'], ['device', 'module']], [['chart', 'figure', 'fleet'], ['reading']], [['fleet', 'table', 'alarms', 'map'], ['devices']], [['switch', 'setpoint'], ['property', 'reported']]];
+    const groups: [Show[], string[]][] = [
+      [
+        ['chart', 'figure', 'switch', 'setpoint'],
+        ['device', 'module'],
+      ],
+      [['chart', 'figure', 'fleet'], ['reading']],
+      [['fleet', 'table', 'alarms', 'map'], ['devices']],
+      [
+        ['switch', 'setpoint'],
+        ['property', 'reported'],
+      ],
+    ];
     const kept = ['label', ...groups.flatMap(([kinds, members]) => (kinds.includes(other) ? members : []))];
     tile = { ...blank(other), ...Object.fromEntries(Object.entries(tile).filter(([key]) => kept.includes(key))) };
   }
@@ -38,10 +49,13 @@
 
 <form class="panel" aria-label={edited ? 'Edit tile' : 'New tile'} onsubmit={submit}>
   <div class="fields">
-    <label class="field kind">Shown as
-      <select bind:this={first} bind:value={() => show, become}>{#each Object.entries(KINDS) as [value, { name }] (value)}<option {value}>{name}</option>{/each}</select>
+    <label class="field kind"
+      >Shown as
+      <select bind:this={first} bind:value={() => show, become}
+        >{#each Object.entries(KINDS) as [value, { name }] (value)}<option {value}>{name}</option>{/each}</select
+      >
     </label>
-    <label class="field">Label <input bind:value={tile.label} maxlength="200" placeholder="automatic"></label>
+    <label class="field">Label <input bind:value={tile.label} maxlength="200" placeholder="automatic" /></label>
   </div>
   {#await loading then { Editor, of }}
     {#if of === show}<Editor bind:tile {chosen} {deviceType} where={whereOf(tile, deviceType)} />{/if}
@@ -55,9 +69,26 @@
 </form>
 
 <style>
-  form { display: grid; grid-template-columns: minmax(0, 1fr); gap: 12px; margin-bottom: 28px; }
-  form :global(.fields) { display: flex; flex-wrap: wrap; align-items: end; gap: 12px; }
-  form :global(.fields > .field) { flex: 0 1 220px; min-width: 0; }
-  form :global(.fields > .wide) { flex-basis: 452px; }
-  form :global(.fields > .narrow) { flex-basis: 104px; }
+  form {
+    display: grid;
+    grid-template-columns: minmax(0, 1fr);
+    gap: 12px;
+    margin-bottom: 28px;
+  }
+  form :global(.fields) {
+    display: flex;
+    flex-wrap: wrap;
+    align-items: end;
+    gap: 12px;
+  }
+  form :global(.fields > .field) {
+    flex: 0 1 220px;
+    min-width: 0;
+  }
+  form :global(.fields > .wide) {
+    flex-basis: 452px;
+  }
+  form :global(.fields > .narrow) {
+    flex-basis: 104px;
+  }
 </style>

@@ -16,15 +16,26 @@
   }
   let { board, chosen, tools, move }: Props = $props();
   /** In px. A chart of two rows is 220 px high, below its heading. */
-  const ROW = 112, GAP = 24, HEADING = 28, ROW_LEAST = 88, WIDTH_LEAST = 1_280;
+  const ROW = 112,
+    GAP = 24,
+    HEADING = 28,
+    ROW_LEAST = 88,
+    WIDTH_LEAST = 1_280;
   let box = $state<HTMLElement>();
-  let width = $state(0), screenHeight = $state(0), row = $state(ROW), zoom = $state(1), dragged = $state<number>();
+  let width = $state(0),
+    screenHeight = $state(0),
+    row = $state(ROW),
+    zoom = $state(1),
+    dragged = $state<number>();
 
   $effect(() => {
-    void screenHeight, void board;
-    const main = box?.closest('main'), list = box?.firstElementChild;
-    if (!main || !box || !list || !route.query.has('wall') || tools || width < 900) return void ([row, zoom] = [ROW, 1]);
-    const rows = getComputedStyle(list).gridTemplateRows.split(' ').length, pitch = (main.clientHeight - box.offsetTop - GAP) / rows;
+    (void screenHeight, void board);
+    const main = box?.closest('main'),
+      list = box?.firstElementChild;
+    if (!main || !box || !list || !route.query.has('wall') || tools || width < 900)
+      return void ([row, zoom] = [ROW, 1]);
+    const rows = getComputedStyle(list).gridTemplateRows.split(' ').length,
+      pitch = (main.clientHeight - box.offsetTop - GAP) / rows;
     // A larger screen makes the text larger first. What is left goes to the rows.
     const larger = Math.max(1, Math.min(width / WIDTH_LEAST, pitch / (ROW_LEAST + GAP)));
     [row, zoom] = [Math.max(ROW_LEAST, Math.min(2 * ROW, Math.floor((pitch + GAP / rows) / larger - GAP))), larger];
@@ -42,13 +53,27 @@
   <ul style:--row="{row}px" style:zoom={zoom > 1 ? zoom : undefined}>
     {#each board.tiles as tile, i (tile)}
       <li
-        style:--width={widthOf(tile)} style:--rows={rowsOf(tile)} class:half={tile.show === 'figure'} class:edited={tools} class:dragged={dragged === i}
-        ondragover={(event) => dragged !== undefined && event.preventDefault()} ondrop={(event) => drop(event, i)}
+        style:--width={widthOf(tile)}
+        style:--rows={rowsOf(tile)}
+        class:half={tile.show === 'figure'}
+        class:edited={tools}
+        class:dragged={dragged === i}
+        ondragover={(event) => dragged !== undefined && event.preventDefault()}
+        ondrop={(event) => drop(event, i)}
       >
-        <div class="grow"><Tile {tile} deviceType={board.deviceType} {chosen} height={rowsOf(tile) * (row + GAP) - GAP - HEADING} /></div>
+        <div class="grow">
+          <Tile {tile} deviceType={board.deviceType} {chosen} height={rowsOf(tile) * (row + GAP) - GAP - HEADING} />
+        </div>
         {#if tools}
           <div class="row tools" role="group" aria-label="Tile {i + 1}">
-            <span class="grip" aria-hidden="true" title="Drag onto another tile to move it there" draggable="true" ondragstart={(event) => ((dragged = i), event.dataTransfer?.setData('text/plain', ''))} ondragend={() => (dragged = undefined)}></span>
+            <span
+              class="grip"
+              aria-hidden="true"
+              title="Drag onto another tile to move it there"
+              draggable="true"
+              ondragstart={(event) => ((dragged = i), event.dataTransfer?.setData('text/plain', ''))}
+              ondragend={() => (dragged = undefined)}
+            ></span>
             {@render tools(i)}
           </div>
         {/if}
@@ -58,18 +83,63 @@
 </div>
 
 <style>
-  ul { display: grid; grid-template-columns: repeat(12, minmax(0, 1fr)); grid-auto-rows: minmax(var(--row), auto); gap: 24px 32px; }
-  li { grid-area: span var(--rows) / span var(--width); min-width: 0; display: flex; flex-direction: column; box-shadow: 0 -1px var(--line); }
-  .edited { box-shadow: none; border-radius: 2px; outline: 1px dashed var(--edge); outline-offset: 6px; }
-  .dragged { opacity: 0.4; }
-  .tools { flex-wrap: wrap; gap: 4px; margin-top: 8px; }
-  .grip { width: 15px; height: 20px; margin-right: 4px; background: radial-gradient(var(--edge) 1.2px, #0000 1.6px) 0 0 / 5px 5px; cursor: grab; }
-  :global(.wall main:has(.board) h1) { font-size: max(22px, 1.15vw); line-height: 1.27; }
-  @media (max-width: 1100px) { ul { column-gap: 20px; } }
+  ul {
+    display: grid;
+    grid-template-columns: repeat(12, minmax(0, 1fr));
+    grid-auto-rows: minmax(var(--row), auto);
+    gap: 24px 32px;
+  }
+  li {
+    grid-area: span var(--rows) / span var(--width);
+    min-width: 0;
+    display: flex;
+    flex-direction: column;
+    box-shadow: 0 -1px var(--line);
+  }
+  .edited {
+    box-shadow: none;
+    border-radius: 2px;
+    outline: 1px dashed var(--edge);
+    outline-offset: 6px;
+  }
+  .dragged {
+    opacity: 0.4;
+  }
+  .tools {
+    flex-wrap: wrap;
+    gap: 4px;
+    margin-top: 8px;
+  }
+  .grip {
+    width: 15px;
+    height: 20px;
+    margin-right: 4px;
+    background: radial-gradient(var(--edge) 1.2px, #0000 1.6px) 0 0 / 5px 5px;
+    cursor: grab;
+  }
+  :global(.wall main:has(.board) h1) {
+    font-size: max(22px, 1.15vw);
+    line-height: 1.27;
+  }
+  @media (max-width: 1100px) {
+    ul {
+      column-gap: 20px;
+    }
+  }
   @media (max-width: 900px) {
-    ul { grid-template-columns: repeat(2, minmax(0, 1fr)); grid-auto-rows: auto; gap: 20px 16px; }
-    li { grid-area: auto / span 2; }
-    .half { grid-column: span 1; }
-    .grip { display: none; }
+    ul {
+      grid-template-columns: repeat(2, minmax(0, 1fr));
+      grid-auto-rows: auto;
+      gap: 20px 16px;
+    }
+    li {
+      grid-area: auto / span 2;
+    }
+    .half {
+      grid-column: span 1;
+    }
+    .grip {
+      display: none;
+    }
   }
 </style>

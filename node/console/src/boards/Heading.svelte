@@ -8,11 +8,18 @@
 </script>
 
 <div class="row heading">
-  <h2 class="grow cut">{#if href}<a {href}>{short(text)}</a>{:else}{short(text)}{/if}</h2>
+  <h2 class="grow cut">
+    {#if href}<a {href}>{short(text)}</a>{:else}{short(text)}{/if}
+  </h2>
   {@render children?.()}
 </div>
 
 <style>
-  .heading { min-height: 28px; }
-  a:hover { text-decoration: underline; text-underline-offset: 3px; }
+  .heading {
+    min-height: 28px;
+  }
+  a:hover {
+    text-decoration: underline;
+    text-underline-offset: 3px;
+  }
 </style>

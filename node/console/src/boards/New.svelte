@@ -19,11 +19,13 @@
 </script>
 
 <div class="row">
-  <input class="input" bind:value={title} maxlength="200" placeholder="New board name" aria-label="New board name">
+  <input class="input" bind:value={title} maxlength="200" placeholder="New board name" aria-label="New board name" />
   <Act needs="service-connect" fleet go press={make} off={title.trim() ? '' : 'Enter a name first.'}>Create board</Act>
 </div>
 <Problem {error} />
 
 <style>
-  input { max-width: 260px; }
+  input {
+    max-width: 260px;
+  }
 </style>

@@ -3,7 +3,8 @@
   import { whereOf, type Tile } from '../lib/boards';
   import { componentOf } from './kinds';
 
-  let { tile, deviceType, chosen, height }: { tile: Tile; deviceType: string; chosen: string; height: number } = $props();
+  let { tile, deviceType, chosen, height }: { tile: Tile; deviceType: string; chosen: string; height: number } =
+    $props();
   const loading = $derived(componentOf(tile.show ?? 'chart'));
 </script>
 

@@ -11,7 +11,13 @@
   let { tile }: { tile: Named & { device: string } } = $props();
   const all = loaded(boards.list);
   let error = $state.raw<unknown>();
-  const isIt = (other: Tile) => 'device' in other && 'reading' in other && !('lines' in other) && other.device === tile.device && other.module === tile.module && other.reading === tile.reading;
+  const isIt = (other: Tile) =>
+    'device' in other &&
+    'reading' in other &&
+    !('lines' in other) &&
+    other.device === tile.device &&
+    other.module === tile.module &&
+    other.reading === tile.reading;
   const does = (isOn: boolean) => (isOn ? 'Remove' : 'Add');
 
   async function toggle(board: Board) {
@@ -27,11 +33,23 @@
     {#if !tile.module}
       <li class="row">
         <a class="grow cut" href="/">Overview, in this browser</a>
-        <button type="button" class="btn bare" onclick={() => watched.toggle({ device: tile.device, name: tile.reading })}>{does(watched.has(tile.device, tile.reading))}</button>
+        <button
+          type="button"
+          class="btn bare"
+          onclick={() => watched.toggle({ device: tile.device, name: tile.reading })}
+          >{does(watched.has(tile.device, tile.reading))}</button
+        >
       </li>
     {/if}
     {#each all.value ?? [] as board (board.name)}
-      <li class="row"><a class="grow cut" href={address(board.name)}>{short(board.title || board.name)}</a><Act needs="service-connect" fleet bare press={() => toggle(board)}>{does(board.tiles.some(isIt))}</Act></li>
+      <li class="row">
+        <a class="grow cut" href={address(board.name)}>{short(board.title || board.name)}</a><Act
+          needs="service-connect"
+          fleet
+          bare
+          press={() => toggle(board)}>{does(board.tiles.some(isIt))}</Act
+        >
+      </li>
     {/each}
   </ul>
   <Problem error={error ?? all.error} />
@@ -39,7 +57,16 @@
 </section>
 
 <style>
-  section { max-width: 440px; margin: 8px 0 0 auto; padding-top: 8px; }
-  ul { margin-bottom: 12px; }
-  li { min-height: 36px; border-bottom: 1px solid var(--line); }
+  section {
+    max-width: 440px;
+    margin: 8px 0 0 auto;
+    padding-top: 8px;
+  }
+  ul {
+    margin-bottom: 12px;
+  }
+  li {
+    min-height: 36px;
+    border-bottom: 1px solid var(--line);
+  }
 </style>

@@ -19,14 +19,36 @@ export interface Standing {
 /** `paths`: of the desired and of the reported property. */
 export function standing(twin: { desired?: Section; reported?: Section }, paths: [string, string]): Standing {
   const [path = [], answerPath = []] = paths.map((each) => each.split('.'));
-  const desired = get(parse(twin.desired?.properties), path), answer = get(parse(twin.reported?.properties), answerPath);
-  const [updated, version] = ['$lastUpdated', '$lastUpdatedVersion'].map((key) => get(parse(twin.desired?.metadata), [...path, key]));
+  const desired = get(parse(twin.desired?.properties), path),
+    answer = get(parse(twin.reported?.properties), answerPath);
+  const [updated, version] = ['$lastUpdated', '$lastUpdatedVersion'].map((key) =>
+    get(parse(twin.desired?.metadata), [...path, key]),
+  );
   // IoT Plug and Play acknowledges a writable property with its value, a status code, the desired version and a description.
-  const { value: reported, ac = 200, av, ad }: Partial<Document> = isObject(answer) && typeof answer.ac === 'number' ? answer : { value: answer };
+  const {
+    value: reported,
+    ac = 200,
+    av,
+    ad,
+  }: Partial<Document> = isObject(answer) && typeof answer.ac === 'number' ? answer : { value: answer };
   const status = typeof av === 'number' && typeof version === 'number' && av < version ? 202 : Number(ac);
-  const state = desired === undefined ? 'unset' : status >= 400 ? 'refused' : status !== 202 && same(desired, reported) ? 'confirmed' : 'pending';
-  return { desired, reported, state, since: typeof updated === 'string' ? Date.parse(updated) : undefined, why: typeof ad === 'string' ? ad : `status ${status}` };
+  const state =
+    desired === undefined
+      ? 'unset'
+      : status >= 400
+        ? 'refused'
+        : status !== 202 && same(desired, reported)
+          ? 'confirmed'
+          : 'pending';
+  return {
+    desired,
+    reported,
+    state,
+    since: typeof updated === 'string' ? Date.parse(updated) : undefined,
+    why: typeof ad === 'string' ? ad : `status ${status}`,
+  };
 }
 
 /** A merge patch that sets one property. */
-export const setting = (path: string, value: Json): string => JSON.stringify(path.split('.').reduceRight<Json>((inner, key) => ({ [key]: inner }), value));
+export const setting = (path: string, value: Json): string =>
+  JSON.stringify(path.split('.').reduceRight<Json>((inner, key) => ({ [key]: inner }), value));

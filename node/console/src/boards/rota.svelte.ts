@@ -9,7 +9,8 @@ const REST = 4;
 
 /** When each tile wants to ask again. */
 const due = new Map<Loaded<unknown>, number>();
-let queue: Promise<unknown> = Promise.resolve(), waiting = 0;
+let queue: Promise<unknown> = Promise.resolve(),
+  waiting = 0;
 
 setInterval(() => {
   const [[tile, at] = []] = [...due].sort(([, a], [, b]) => a - b);
@@ -20,9 +21,13 @@ setInterval(() => {
  * Like `loaded`, but the call waits for its turn, and is repeated after `pause` ms. `prepare` reads what the call depends on, and
  * returns the call.
  */
-export function polled<T>(prepare: (signal: AbortSignal) => (() => Promise<T>) | undefined, pause: () => number): Loaded<T> {
+export function polled<T>(
+  prepare: (signal: AbortSignal) => (() => Promise<T>) | undefined,
+  pause: () => number,
+): Loaded<T> {
   const tile: Loaded<T> = loaded((signal) => {
-    const call = prepare(signal), least = pause();
+    const call = prepare(signal),
+      least = pause();
     signal.addEventListener('abort', () => due.delete(tile));
     if (!call) return undefined;
     waiting++;

@@ -7,5 +7,7 @@ import { statement } from '../lib/query';
 export const sampleOf = (where: () => string | undefined): Loaded<string> =>
   loaded((signal) => {
     const condition = where();
-    return condition === undefined ? undefined : ask(statement('TOP 1 deviceId', condition), signal).then(({ rows }) => rows[0]?.deviceId ?? '');
+    return condition === undefined
+      ? undefined
+      : ask(statement('TOP 1 deviceId', condition), signal).then(({ rows }) => rows[0]?.deviceId ?? '');
   });

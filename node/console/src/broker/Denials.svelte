@@ -28,19 +28,34 @@
     <ul>
       {#each found.denials.slice(0, isAll ? undefined : SHOWN) as denial, i (i)}
         <li>
-          <p>{#if denial.deviceId}<a class="mono" href={device(denial.deviceId, 'messages')}>{denial.deviceId}</a>{:else}The user {denial.user}{/if}: {short(denial.reason, 400)}.</p>
-          <p class="dim">{counted(Number(denial.count), 'time')} at node {denial.node}, last at {time(ms(denial.last) ?? 0, 'exact')}, from {denial.address}.</p>
+          <p>
+            {#if denial.deviceId}<a class="mono" href={device(denial.deviceId, 'messages')}>{denial.deviceId}</a
+              >{:else}The user {denial.user}{/if}: {short(denial.reason, 400)}.
+          </p>
+          <p class="dim">
+            {counted(Number(denial.count), 'time')} at node {denial.node}, last at {time(
+              ms(denial.last) ?? 0,
+              'exact',
+            )}, from {denial.address}.
+          </p>
         </li>
       {/each}
     </ul>
     {#if !found.denials.length}<p class="mid">None. A node remembers its denials until it restarts.</p>{/if}
-    {#if found.denials.length > SHOWN}<p><button type="button" class="btn bare" onclick={() => (isAll = !isAll)}>{isAll ? 'Show fewer' : `Show all ${count(found.denials.length)}`}</button></p>{/if}
-    {#if found.silentNodes.length}<p class="note">No answer from node {list(found.silentNodes)}. Denials there are missing.</p>{/if}
+    {#if found.denials.length > SHOWN}<p>
+        <button type="button" class="btn bare" onclick={() => (isAll = !isAll)}
+          >{isAll ? 'Show fewer' : `Show all ${count(found.denials.length)}`}</button
+        >
+      </p>{/if}
+    {#if found.silentNodes.length}<p class="note">
+        No answer from node {list(found.silentNodes)}. Denials there are missing.
+      </p>{/if}
   {/if}
   <p class="mid">Check whether a client may use a topic:</p>
   <form class="row" onsubmit={check}>
-    <label class="field grow">User or device <input class="mono" bind:value={user} required spellcheck="false"></label>
-    <label class="field grow">Topic <input class="mono" bind:value={topic} required spellcheck="false"></label>
+    <label class="field grow">User or device <input class="mono" bind:value={user} required spellcheck="false" /></label
+    >
+    <label class="field grow">Topic <input class="mono" bind:value={topic} required spellcheck="false" /></label>
     <button class="btn">Check</button>
   </form>
   <Problem error={why.error} />
@@ -55,9 +70,25 @@
 </section>
 
 <style>
-  section { display: grid; grid-template-columns: minmax(0, 1fr); gap: 8px; overflow-wrap: anywhere; }
-  li { padding: 6px 0; border-top: 1px solid var(--line); }
-  a { color: var(--accent); text-decoration: underline; text-underline-offset: 3px; }
-  form { align-items: end; }
-  form .btn { min-height: 30px; }
+  section {
+    display: grid;
+    grid-template-columns: minmax(0, 1fr);
+    gap: 8px;
+    overflow-wrap: anywhere;
+  }
+  li {
+    padding: 6px 0;
+    border-top: 1px solid var(--line);
+  }
+  a {
+    color: var(--accent);
+    text-decoration: underline;
+    text-underline-offset: 3px;
+  }
+  form {
+    align-items: end;
+  }
+  form .btn {
+    min-height: 30px;
+  }
 </style>

@@ -20,9 +20,24 @@
 
   let { id }: { id: string } = $props();
   const SHOWN = 100;
-  const prefix = $derived(`${id}~`), where = $derived(`STARTS_WITH(deviceId, ${quoted(prefix)})`);
-  const found = loaded((signal) => (void live.began, ask<Child>(statement('deviceId, connectionState, lastActivityTime, tags.deviceType AS deviceType', where), signal, SHOWN)));
-  $effect(() => live.follow({ devices: { deviceId: `${prefix}*` } }, ({ events }) => events.some(({ deviceId }) => deviceId.startsWith(prefix)) && found.soon()));
+  const prefix = $derived(`${id}~`),
+    where = $derived(`STARTS_WITH(deviceId, ${quoted(prefix)})`);
+  const found = loaded(
+    (signal) => (
+      void live.began,
+      ask<Child>(
+        statement('deviceId, connectionState, lastActivityTime, tags.deviceType AS deviceType', where),
+        signal,
+        SHOWN,
+      )
+    ),
+  );
+  $effect(() =>
+    live.follow(
+      { devices: { deviceId: `${prefix}*` } },
+      ({ events }) => events.some(({ deviceId }) => deviceId.startsWith(prefix)) && found.soon(),
+    ),
+  );
 </script>
 
 <Problem error={found.error} again={() => found.again()} />
@@ -36,16 +51,29 @@
           <tr>
             <td><a class="mono" href={device(deviceId)}>{deviceId.slice(prefix.length)}</a></td>
             <td class="mid">{short(display(deviceType), 64)}</td>
-            <td><span class={isOn ? 'on' : 'off'}></span> {isOn ? 'connected' : connectionState ? 'not connected' : 'unknown'}</td>
-            <td class="num">{#if range.isLive}<Age at={lastActivityTime && lastActivityTime !== NEVER ? Date.parse(lastActivityTime) : undefined} />{/if}</td>
+            <td
+              ><span class={isOn ? 'on' : 'off'}></span>
+              {isOn ? 'connected' : connectionState ? 'not connected' : 'unknown'}</td
+            >
+            <td class="num"
+              >{#if range.isLive}<Age
+                  at={lastActivityTime && lastActivityTime !== NEVER ? Date.parse(lastActivityTime) : undefined}
+                />{/if}</td
+            >
           </tr>
         {/each}
       </tbody>
     </table>
   </div>
-  <p><a class="btn" href="/devices?q={encodeURIComponent(where)}">{found.value.nextPageToken ? 'Show all children' : 'Show them with their readings'}</a></p>
+  <p>
+    <a class="btn" href="/devices?q={encodeURIComponent(where)}"
+      >{found.value.nextPageToken ? 'Show all children' : 'Show them with their readings'}</a
+    >
+  </p>
 {:else if found.value}<p class="empty">No children. The hub creates a child when this gateway first names it.</p>{/if}
 
 <style>
-  p { margin-top: 16px; }
+  p {
+    margin-top: 16px;
+  }
 </style>

@@ -4,7 +4,11 @@
   import { length, SECOND, time } from '../lib/time.svelte';
 
   let { clock, measured }: { clock: DeviceClock; measured: number | undefined } = $props();
-  const SOURCES: Record<string, string> = { 'device-type': 'the member that the device type names', body: 'the message body', 'creation-time': 'the property iothub-creation-time-utc' };
+  const SOURCES: Record<string, string> = {
+    'device-type': 'the member that the device type names',
+    body: 'the message body',
+    'creation-time': 'the property iothub-creation-time-utc',
+  };
 
   const offset = $derived.by(() => {
     if (clock.offsetMs === undefined) return '';
@@ -14,8 +18,14 @@
   });
 </script>
 
-<p class="dim">{#if measured !== undefined}Last measured at {time(measured, 'exact')}.{/if} Times come from {SOURCES[clock.source] ?? 'the hub’s clock'}. {offset}</p>
+<p class="dim">
+  {#if measured !== undefined}Last measured at {time(measured, 'exact')}.{/if} Times come from {SOURCES[clock.source] ??
+    'the hub’s clock'}. {offset}
+</p>
 
 <style>
-  p { margin-top: 4px; font-size: 12px; }
+  p {
+    margin-top: 4px;
+    font-size: 12px;
+  }
 </style>

@@ -13,16 +13,32 @@
   }
 </script>
 
-{#snippet cell(path: string, value: string | undefined)}<td class={value === undefined ? 'dim' : 'mono'}>{short(value === undefined ? 'not set' : say(path, value), 400)}</td>{/snippet}
+{#snippet cell(path: string, value: string | undefined)}<td class={value === undefined ? 'dim' : 'mono'}
+    >{short(value === undefined ? 'not set' : say(path, value), 400)}</td
+  >{/snippet}
 
 {#if all.length}
   <table>
     <thead><tr><th>Property</th><th>{before}</th><th>{after}</th></tr></thead>
-    <tbody>{#each all as each (each.path)}<tr><td class="mono mid">{short(each.path.replace(/^properties\./, ''))}</td>{@render cell(each.path, each.before)}{@render cell(each.path, each.after)}</tr>{/each}</tbody>
+    <tbody
+      >{#each all as each (each.path)}<tr
+          ><td class="mono mid">{short(each.path.replace(/^properties\./, ''))}</td>{@render cell(
+            each.path,
+            each.before,
+          )}{@render cell(each.path, each.after)}</tr
+        >{/each}</tbody
+    >
   </table>
 {/if}
 
 <style>
-  table { table-layout: fixed; }
-  th, td { white-space: normal; overflow-wrap: anywhere; padding-block: 5px; }
+  table {
+    table-layout: fixed;
+  }
+  th,
+  td {
+    white-space: normal;
+    overflow-wrap: anywhere;
+    padding-block: 5px;
+  }
 </style>

@@ -19,7 +19,8 @@
   let { subject, section, twin, close }: Props = $props();
 
   // What comes in while somebody types must not change the text: the state from the beginning counts, and the ETag guards it.
-  const begun = untrack(() => twin), from = untrack(() => parse(section === 'tags' ? twin.tags : twin.desired?.properties));
+  const begun = untrack(() => twin),
+    from = untrack(() => parse(section === 'tags' ? twin.tags : twin.desired?.properties));
   const before = JSON.stringify(from, null, 2);
   let text = $state(before);
   let failure = $state('');
@@ -38,7 +39,12 @@
   async function send() {
     try {
       const patch = JSON.stringify(changed);
-      await hub.twins.patchTwin({ deviceId: subject.id, moduleId: subject.module, [section]: patch, ifMatch: begun.etag });
+      await hub.twins.patchTwin({
+        deviceId: subject.id,
+        moduleId: subject.module,
+        [section]: patch,
+        ifMatch: begun.etag,
+      });
       subject.changed();
       close();
     } catch (error) {
@@ -50,11 +56,18 @@
 <Editor bind:text language="json" label={section === 'tags' ? 'Tags' : 'Desired properties'} />
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 <div class="row">
-  <span class="grow cut mid" role="status">{read.wrong ?? (off ? `${capital(section)}: no changes. Set a value to null to remove it.` : `Changes: ${JSON.stringify(changed)}`)}</span>
+  <span class="grow cut mid" role="status"
+    >{read.wrong ??
+      (off
+        ? `${capital(section)}: no changes. Set a value to null to remove it.`
+        : `Changes: ${JSON.stringify(changed)}`)}</span
+  >
   <button type="button" class="btn" onclick={close}>Close</button>
   <Act needs={section === 'tags' ? 'service-connect' : 'service-operate'} go press={send} {off}>Send</Act>
 </div>
 
 <style>
-  .row { min-height: 44px; }
+  .row {
+    min-height: 44px;
+  }
 </style>

@@ -17,9 +17,12 @@
   const kind = $derived(subject.identity?.authentication?.kind);
   const names = loaded((signal) => hub.cluster.getHub({}, { signal }));
   const host = $derived(names.value?.hostNames[0] ?? location.hostname);
-  const connection = (key: string) => `HostName=${host};DeviceId=${subject.id};${subject.module && `ModuleId=${subject.module};`}SharedAccessKey=${key}`;
+  const connection = (key: string) =>
+    `HostName=${host};DeviceId=${subject.id};${subject.module && `ModuleId=${subject.module};`}SharedAccessKey=${key}`;
   const etag = $derived(subject.identity?.etag);
-  const withKeys = loaded(async (signal) => (void etag, isShown ? (await subject.askIdentity({ signal })).authentication?.kind : undefined));
+  const withKeys = loaded(
+    async (signal) => (void etag, isShown ? (await subject.askIdentity({ signal })).authentication?.kind : undefined),
+  );
   const keys = $derived(withKeys.value?.case === 'sas' ? withKeys.value.value : undefined);
 
   /** New keys end the live connection, so it is asked about once. */
@@ -29,7 +32,11 @@
     asked = '';
     const request = { ifMatch: subject.identity?.etag ?? '', primary, secondary: !primary };
     try {
-      if (subject.module) await hub.modules.rotateModuleKeys({ ...request, deviceId: subject.id, moduleId: subject.module }, { headers: NO_SECRETS });
+      if (subject.module)
+        await hub.modules.rotateModuleKeys(
+          { ...request, deviceId: subject.id, moduleId: subject.module },
+          { headers: NO_SECRETS },
+        );
       else await hub.devices.rotateKeys({ ...request, id: subject.id }, { headers: NO_SECRETS });
       said = `The ${which} key was regenerated.`;
     } catch (error) {
@@ -53,9 +60,16 @@
 </script>
 
 <section>
-  {#if !session.deviceKeys}<p class="note">{session.role ? 'Requires the right to see device keys, which an administrator can give.' : session.lacks('registry-read')} Keys are hidden.</p>
+  {#if !session.deviceKeys}<p class="note">
+      {session.role
+        ? 'Requires the right to see device keys, which an administrator can give.'
+        : session.lacks('registry-read')} Keys are hidden.
+    </p>
   {:else if kind?.case === 'sas'}
-    <p>The device can authenticate with either key. To rotate keys, switch the device to the secondary key, then regenerate the primary key.</p>
+    <p>
+      The device can authenticate with either key. To rotate keys, switch the device to the secondary key, then
+      regenerate the primary key.
+    </p>
     {#each [['primary', keys?.primaryKey], ['secondary', keys?.secondaryKey]] as const as [which, key] (which)}
       <div class="key">
         <b>{which === 'primary' ? 'Primary key' : 'Secondary key'}</b>
@@ -64,21 +78,37 @@
           <Paste line label="Copy key" text={key} />
           <Paste line label="Copy connection string" text={connection(key)} />
         {/if}
-        <Act needs="registry-write" press={() => rotate(which === 'primary')}>{asked === which ? `Confirm: ${subject.identity?.connected ? 'this disconnects the device' : 'the old key stops working'}` : 'Regenerate'}</Act>
+        <Act needs="registry-write" press={() => rotate(which === 'primary')}
+          >{asked === which
+            ? `Confirm: ${subject.identity?.connected ? 'this disconnects the device' : 'the old key stops working'}`
+            : 'Regenerate'}</Act
+        >
       </div>
     {/each}
-    <button type="button" class="btn" onclick={() => (isShown = !isShown)}>{isShown ? 'Hide keys' : 'Show keys'}</button>
+    <button type="button" class="btn" onclick={() => (isShown = !isShown)}>{isShown ? 'Hide keys' : 'Show keys'}</button
+    >
     <Problem error={withKeys.error} />
   {:else if kind?.case === 'selfSigned'}
     <p>The device authenticates with a certificate that has one of these thumbprints.</p>
     <pre>{kind.value.primary}{'\n'}{kind.value.secondary}</pre>
   {:else if kind?.case === 'certificateAuthority'}
-    <p>The device authenticates with a certificate signed by {kind.value.name ? `the authority ${kind.value.name}` : 'any registered authority'}.</p>
+    <p>
+      The device authenticates with a certificate signed by {kind.value.name
+        ? `the authority ${kind.value.name}`
+        : 'any registered authority'}.
+    </p>
   {:else if kind?.case === 'password' || kind?.case === 'token'}
-    <p>The device authenticates with a {kind.case}. The hub stores only its hash.{kind.value.keepFormer ? ` The former ${kind.case} is still valid.` : ''}</p>
+    <p>
+      The device authenticates with a {kind.case}. The hub stores only its hash.{kind.value.keepFormer
+        ? ` The former ${kind.case} is still valid.`
+        : ''}
+    </p>
     <p>To replace it, run <code>drover devices update {subject.id} --{kind.case}</code>.</p>
   {:else if kind?.case === 'shared'}
-    <p>The device shares the password of the MQTT user {kind.value.user}. Any holder of that password can act as this device.</p>
+    <p>
+      The device shares the password of the MQTT user {kind.value.user}. Any holder of that password can act as this
+      device.
+    </p>
   {:else if gatewayOf(subject.id)}<p>The device has no credential: its gateway speaks for it.</p>
   {:else if subject.identity}<p>The device cannot connect: it has no credential.</p>{/if}
   <p role="status">{said}</p>
@@ -86,7 +116,23 @@
 </section>
 
 <style>
-  section { display: grid; gap: 14px; justify-items: start; max-width: 900px; padding-top: 16px; }
-  .key { display: grid; grid-template-columns: 108px minmax(0, 1fr) auto auto auto; gap: 12px; align-items: center; width: 100%; }
-  @media (max-width: 760px) { .key { grid-template-columns: minmax(0, 1fr); } }
+  section {
+    display: grid;
+    gap: 14px;
+    justify-items: start;
+    max-width: 900px;
+    padding-top: 16px;
+  }
+  .key {
+    display: grid;
+    grid-template-columns: 108px minmax(0, 1fr) auto auto auto;
+    gap: 12px;
+    align-items: center;
+    width: 100%;
+  }
+  @media (max-width: 760px) {
+    .key {
+      grid-template-columns: minmax(0, 1fr);
+    }
+  }
 </style>

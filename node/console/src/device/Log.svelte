@@ -12,18 +12,23 @@
   import Refusals from '../parts/Refusals.svelte';
 
   let { subject, sources }: { subject: Subject; sources: string[] } = $props();
-  const PAGE = 1_000, SHOWN = 200;
+  const PAGE = 1_000,
+    SHOWN = 200;
   let fresh = $state.raw<Entry[]>([]);
   const isTelemetry = $derived(sources.length === 1);
 
   /** The newest items before `until`. The hub reads forwards, so the time that is read grows until it has enough. */
-  async function newest(until: number, earliest: number, signal: AbortSignal): Promise<{ items: Entry[]; from: number }> {
+  async function newest(
+    until: number,
+    earliest: number,
+    signal: AbortSignal,
+  ): Promise<{ items: Entry[]; from: number }> {
     const names = { deviceId: subject.id, moduleId: subject.module, sources, pageSize: PAGE };
     for (let length = MINUTE; ; length *= 6) {
       const from = Math.max(earliest, until - length);
       const request = { ...names, from: stamp(from), until: stamp(until) };
       const pages: Message[][] = [];
-      for (let pageToken = ''; pages.length < 8; ) {
+      for (let pageToken = ''; pages.length < 8;) {
         const page = await hub.messages.readHistory({ ...request, pageToken }, { signal });
         pages.push(page.messages);
         pageToken = page.nextPageToken;
@@ -34,12 +39,14 @@
     }
   }
   const asked = loaded((signal) => {
-    const end = range.at || clock.read() + SECOND, { span } = range;
+    const end = range.at || clock.read() + SECOND,
+      { span } = range;
     fresh = [];
     return newest(end, end - span, signal);
   });
   const items = $derived.by(() => {
-    const known = new Set<string>(), live = range.isLive ? [...fresh, ...(isTelemetry ? [] : [...(subject.log ?? [])].reverse())] : [];
+    const known = new Set<string>(),
+      live = range.isLive ? [...fresh, ...(isTelemetry ? [] : [...(subject.log ?? [])].reverse())] : [];
     const all = [...live, ...(asked.value?.items ?? [])].filter(({ key }) => !known.has(key) && known.add(key));
     return all.sort((a, b) => b.at - a.at || Number(b.message.offset - a.message.offset)).slice(0, 2 * SHOWN);
   });
@@ -57,13 +64,20 @@
   {#each items as item (item.key)}<MessageRow {item} />{/each}
   {#if asked.value}
     <p class="dim end">
-      {#if !items.length}{isTelemetry ? 'No messages' : 'No events'} between {time(range.start)} and {time(range.end)}. Choose a longer range above.
-      {:else}Showing {count(items.length)} since {time(items.at(-1)?.at ?? 0, 'exact')}. Move the time range to see earlier entries.{/if}
+      {#if !items.length}{isTelemetry ? 'No messages' : 'No events'} between {time(range.start)} and {time(range.end)}.
+        Choose a longer range above.
+      {:else}Showing {count(items.length)} since {time(items.at(-1)?.at ?? 0, 'exact')}. Move the time range to see
+        earlier entries.{/if}
     </p>
   {/if}
 </div>
 
 <style>
-  .log { margin-top: 12px; }
-  .end { padding: 12px 0; border-top: 1px solid var(--line); }
+  .log {
+    margin-top: 12px;
+  }
+  .end {
+    padding: 12px 0;
+    border-top: 1px solid var(--line);
+  }
 </style>

@@ -21,26 +21,37 @@
     }
     subject.changed();
   }
-  const cancel = (messageId: string) => act(async () => {
-    const { mayHaveBeenDelivered } = await hub.commands.cancelCommand({ ...names, messageId });
-    return mayHaveBeenDelivered ? 'Cancelled, but the device may already have received it.' : 'Cancelled before delivery.';
-  });
-  const purge = () => act(async () => {
-    const { count, mayHaveBeenDelivered } = await hub.commands.purgeCommands(names);
-    return `${counted(count, 'command')} cancelled.${mayHaveBeenDelivered ? ` The device may have received ${mayHaveBeenDelivered} of them.` : ''}`;
-  });
+  const cancel = (messageId: string) =>
+    act(async () => {
+      const { mayHaveBeenDelivered } = await hub.commands.cancelCommand({ ...names, messageId });
+      return mayHaveBeenDelivered
+        ? 'Cancelled, but the device may already have received it.'
+        : 'Cancelled before delivery.';
+    });
+  const purge = () =>
+    act(async () => {
+      const { count, mayHaveBeenDelivered } = await hub.commands.purgeCommands(names);
+      return `${counted(count, 'command')} cancelled.${mayHaveBeenDelivered ? ` The device may have received ${mayHaveBeenDelivered} of them.` : ''}`;
+    });
 </script>
 
 <div class="row head">
-  <p class="grow mid" role="status">{said || (waiting.length ? `${counted(waiting.length, 'command')} pending.` : 'None pending.')}</p>
+  <p class="grow mid" role="status">
+    {said || (waiting.length ? `${counted(waiting.length, 'command')} pending.` : 'None pending.')}
+  </p>
   {#if waiting.length > 1}<Act needs="service-connect" press={purge}>Cancel all {waiting.length}</Act>{/if}
 </div>
 {#each subject.commands ?? [] as command (command.sequence)}
   {#if isWaiting(command)}
-    <CommandRow {command}>{#snippet actions()}<Act needs="service-operate" bare press={() => cancel(command.messageId)}>Cancel</Act>{/snippet}</CommandRow>
+    <CommandRow {command}
+      >{#snippet actions()}<Act needs="service-operate" bare press={() => cancel(command.messageId)}>Cancel</Act
+        >{/snippet}</CommandRow
+    >
   {:else}<CommandRow {command} name={subject.names.get(command.messageId)} />{/if}
 {:else}<p class="empty">No recent commands. Press C to send one.</p>{/each}
 
 <style>
-  .head { min-height: 44px; }
+  .head {
+    min-height: 44px;
+  }
 </style>

@@ -26,17 +26,35 @@
     numbers: Reading[];
   }
   let { subject, reading, numbers }: Props = $props();
-  const SHOWN = 12, COMMANDS = 5;
+  const SHOWN = 12,
+    COMMANDS = 5;
 
   let isWatching = $state(false);
   let width = $state(0);
   const name = $derived(reading?.name ?? '');
   const meaning = $derived(subject.newest.meaning(name));
   const source = $derived(name ? { device: subject.id, module: subject.module, name } : undefined);
-  const series = new Series(() => source, () => Math.max(200, Math.round(width / 1.5)));
+  const series = new Series(
+    () => source,
+    () => Math.max(200, Math.round(width / 1.5)),
+  );
   const until = $derived(range.end);
-  const happened = $derived(lanes(subject.log ?? [], subject.identity?.connected ?? false, ms(subject.identity?.connectionStateUpdated) ?? Infinity, until));
-  const alarmLane = $derived({ name: 'Alarms', marks: lane((subject.log ?? []).filter(({ source }) => source === 'alarms').map(({ message }) => step(message)), subject.alarms, until) });
+  const happened = $derived(
+    lanes(
+      subject.log ?? [],
+      subject.identity?.connected ?? false,
+      ms(subject.identity?.connectionStateUpdated) ?? Infinity,
+      until,
+    ),
+  );
+  const alarmLane = $derived({
+    name: 'Alarms',
+    marks: lane(
+      (subject.log ?? []).filter(({ source }) => source === 'alarms').map(({ message }) => step(message)),
+      subject.alarms,
+      until,
+    ),
+  });
   const limits = new Limits(() => (name && !subject.module ? { device: subject.id, name } : undefined));
   const others = $derived(numbers.filter(({ value }) => numeral(value)));
 
@@ -47,10 +65,19 @@
   <div class="readings">
     {#each others.slice(0, SHOWN) as each (each.name)}
       {@const { label, unit, decimals } = subject.newest.meaning(each.name)}
-      <button type="button" title={each.name} aria-pressed={each.name === name} onclick={() => route.set({ reading: each.name })}>{label}{#if range.isLive}{' '}<b>{written(each.value, { decimals: decimals ?? digits([Number(numeral(each.value))]) })}</b> <span>{unit}</span>{/if}</button>
+      <button
+        type="button"
+        title={each.name}
+        aria-pressed={each.name === name}
+        onclick={() => route.set({ reading: each.name })}
+        >{label}{#if range.isLive}{' '}<b
+            >{written(each.value, { decimals: decimals ?? digits([Number(numeral(each.value))]) })}</b
+          > <span>{unit}</span>{/if}</button
+      >
     {/each}
     {#if others.length > SHOWN}
-      <label><span class="hide">All readings</span>
+      <label
+        ><span class="hide">All readings</span>
         <select class="input" value="" onchange={(event) => route.set({ reading: event.currentTarget.value })}>
           <option value="">{count(others.length - SHOWN)} more</option>
           {#each others.slice(SHOWN) as each (each.name)}<option value={each.name}>{each.name}</option>{/each}
@@ -59,34 +86,98 @@
     {/if}
     <span class="grow"></span>
     {#if reading && !subject.module}
-      {#if session.may('service-connect') && !session.scope}<a class="btn bare" href="/rules?new=1&when={encodeURIComponent(`${name} > ${numberOf(reading.value)}`)}&for={encodeURIComponent(`deviceId = ${quoted(subject.id)}`)}">Create rule</a>{/if}
+      {#if session.may('service-connect') && !session.scope}<a
+          class="btn bare"
+          href="/rules?new=1&when={encodeURIComponent(`${name} > ${numberOf(reading.value)}`)}&for={encodeURIComponent(
+            `deviceId = ${quoted(subject.id)}`,
+          )}">Create rule</a
+        >{/if}
     {/if}
-    <button type="button" class="btn bare" aria-expanded={isWatching} onclick={() => (isWatching = !isWatching)}>Watch</button>
+    <button type="button" class="btn bare" aria-expanded={isWatching} onclick={() => (isWatching = !isWatching)}
+      >Watch</button
+    >
   </div>
   {#if isWatching}<Watch tile={{ device: subject.id, module: subject.module || undefined, reading: name }} />{/if}
 {/if}
 <Problem error={series.error} />
 <div class="chart">
-  <Chart {...meaning} label={meaning.label || 'Readings'} buckets={series.buckets} every={series.every} keptFrom={series.keptFrom} lanes={[alarmLane, ...happened.lanes]} limits={limits.all} away={happened.away} summary height={312} bind:width />
+  <Chart
+    {...meaning}
+    label={meaning.label || 'Readings'}
+    buckets={series.buckets}
+    every={series.every}
+    keptFrom={series.keptFrom}
+    lanes={[alarmLane, ...happened.lanes]}
+    limits={limits.all}
+    away={happened.away}
+    summary
+    height={312}
+    bind:width
+  />
   {#if range.isLive && subject.newest.clock}<Clock clock={subject.newest.clock} measured={ms(reading?.time)} />{/if}
 </div>
 <div class="two">
   {#if subject.twin}<Twin {subject} />{:else}<div></div>{/if}
   <section>
     {#if !subject.module}<Firmware {subject} />{/if}
-    <div class="row head"><h2 class="grow">Commands</h2>{#if subject.commands?.length}<a class="btn bare" href={device(subject.id, 'commands')}>All {count(subject.commands.length)}</a>{/if}</div>
-    {#each subject.commands?.slice(0, COMMANDS) ?? [] as command (command.sequence)}<CommandRow {command} name={subject.names.get(command.messageId)} />{:else}{#if subject.commands}<p class="dim">No recent commands.</p>{/if}{/each}
+    <div class="row head">
+      <h2 class="grow">Commands</h2>
+      {#if subject.commands?.length}<a class="btn bare" href={device(subject.id, 'commands')}
+          >All {count(subject.commands.length)}</a
+        >{/if}
+    </div>
+    {#each subject.commands?.slice(0, COMMANDS) ?? [] as command (command.sequence)}<CommandRow
+        {command}
+        name={subject.names.get(command.messageId)}
+      />{:else}{#if subject.commands}<p class="dim">No recent commands.</p>{/if}{/each}
   </section>
 </div>
 
 <style>
-  .readings { display: flex; flex-wrap: wrap; gap: 4px 6px; align-items: center; margin: 12px 0 0; }
-  .readings > button:not(.btn) { min-height: 26px; padding: 0 9px; border: 1px solid transparent; border-radius: 13px; background: var(--sunk); color: var(--ink2); font-size: 12px; cursor: pointer; }
-  .readings > [aria-pressed="true"]:not(.btn) { background: var(--wash); border-color: var(--accent); color: var(--ink); }
-  .readings b { font-weight: 600; color: var(--ink); }
-  .input { min-height: 26px; }
-  .chart { margin: 12px 0 16px; }
-  .two { display: grid; grid-template-columns: minmax(0, 1fr) 400px; gap: 24px 40px; }
-  .head { margin-bottom: 6px; min-height: 28px; }
-  @media (max-width: 1080px) { .two { grid-template-columns: minmax(0, 1fr); } }
+  .readings {
+    display: flex;
+    flex-wrap: wrap;
+    gap: 4px 6px;
+    align-items: center;
+    margin: 12px 0 0;
+  }
+  .readings > button:not(.btn) {
+    min-height: 26px;
+    padding: 0 9px;
+    border: 1px solid transparent;
+    border-radius: 13px;
+    background: var(--sunk);
+    color: var(--ink2);
+    font-size: 12px;
+    cursor: pointer;
+  }
+  .readings > [aria-pressed='true']:not(.btn) {
+    background: var(--wash);
+    border-color: var(--accent);
+    color: var(--ink);
+  }
+  .readings b {
+    font-weight: 600;
+    color: var(--ink);
+  }
+  .input {
+    min-height: 26px;
+  }
+  .chart {
+    margin: 12px 0 16px;
+  }
+  .two {
+    display: grid;
+    grid-template-columns: minmax(0, 1fr) 400px;
+    gap: 24px 40px;
+  }
+  .head {
+    margin-bottom: 6px;
+    min-height: 28px;
+  }
+  @media (max-width: 1080px) {
+    .two {
+      grid-template-columns: minmax(0, 1fr);
+    }
+  }
 </style>

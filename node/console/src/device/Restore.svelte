@@ -21,10 +21,19 @@
     // The ETag comes first: if the twin changes during the comparison, it does not match any more.
     const { etag } = await hub.twins.getTwin(names, { signal });
     const { differences } = await hub.past.compareDevice({ ...names, until }, { signal });
-    return { request: { ...names, tags: twin?.tags, desired: twin?.desired?.properties, ifMatch: etag }, differences: differences.filter(({ path }) => isRestored(path)) };
+    return {
+      request: { ...names, tags: twin?.tags, desired: twin?.desired?.properties, ifMatch: etag },
+      differences: differences.filter(({ path }) => isRestored(path)),
+    };
   });
   const unknown = $derived(earlier.unknown.filter(isRestored));
-  const off = $derived(unknown.length ? `No longer retained: ${short(list(unknown))}. Choose a later time.` : plan.value?.differences.length ? '' : 'Tags and desired properties have not changed.');
+  const off = $derived(
+    unknown.length
+      ? `No longer retained: ${short(list(unknown))}. Choose a later time.`
+      : plan.value?.differences.length
+        ? ''
+        : 'Tags and desired properties have not changed.',
+  );
 
   async function restore() {
     try {
@@ -32,7 +41,10 @@
       close();
       range.live();
     } catch (error) {
-      failure = codeOf(error) === Code.Aborted ? 'The twin changed in the meantime, so nothing was restored. Review the differences and retry.' : reason(error);
+      failure =
+        codeOf(error) === Code.Aborted
+          ? 'The twin changed in the meantime, so nothing was restored. Review the differences and retry.'
+          : reason(error);
       plan.again();
     }
   }
@@ -45,12 +57,22 @@
   <div class="row">
     <span class="mid">{plan.value ? off || 'Reported properties are not changed.' : ''}</span>
     <button type="button" class="btn" onclick={close}>Close</button>
-    {#if plan.value}<Act needs="service-connect" go past press={restore} {off}>Restore {counted(plan.value.differences.length, 'value')}</Act>{/if}
+    {#if plan.value}<Act needs="service-connect" go past press={restore} {off}
+        >Restore {counted(plan.value.differences.length, 'value')}</Act
+      >{/if}
   </div>
 </section>
 
 <style>
-  section { margin-top: 12px; padding-top: 8px; }
-  .row { flex-wrap: wrap; margin-top: 8px; }
-  span { flex: 1 1 200px; }
+  section {
+    margin-top: 12px;
+    padding-top: 8px;
+  }
+  .row {
+    flex-wrap: wrap;
+    margin-top: 8px;
+  }
+  span {
+    flex: 1 1 200px;
+  }
 </style>

@@ -6,7 +6,11 @@
   import Act from '../parts/Act.svelte';
 
   let { subject, close }: { subject: Subject; close: () => void } = $props();
-  const LIVES: [string, number][] = [['an hour', HOUR], ['10 minutes', 10 * MINUTE], ['a day', DAY]];
+  const LIVES: [string, number][] = [
+    ['an hour', HOUR],
+    ['10 minutes', 10 * MINUTE],
+    ['a day', DAY],
+  ];
   let text = $state('');
   let life = $state(HOUR);
   let key = $state('');
@@ -15,8 +19,12 @@
   async function send() {
     try {
       const { superseded } = await hub.commands.sendCommand({
-        deviceId: subject.id, moduleId: subject.module, body: new TextEncoder().encode(text), supersedeKey: key.trim(),
-        contentType: isJson(text) ? 'application/json' : 'text/plain', contentEncoding: 'utf-8',
+        deviceId: subject.id,
+        moduleId: subject.module,
+        body: new TextEncoder().encode(text),
+        supersedeKey: key.trim(),
+        contentType: isJson(text) ? 'application/json' : 'text/plain',
+        contentEncoding: 'utf-8',
         expiry: { case: 'timeToLive', value: { seconds: BigInt(life / SECOND), nanos: 0 } },
       });
       said = `Command queued${superseded ? `, superseding ${superseded}` : ''}. Track it under Commands.`;
@@ -39,10 +47,25 @@
 
 <section class="panel" aria-label="Send a command">
   <!-- svelte-ignore a11y_autofocus: the person has just asked for this field -->
-  <label class="field">Command (text or JSON) <textarea rows="3" class="mono" spellcheck="false" bind:value={text} placeholder={'{"command": "restart"}'} autofocus></textarea></label>
+  <label class="field"
+    >Command (text or JSON) <textarea
+      rows="3"
+      class="mono"
+      spellcheck="false"
+      bind:value={text}
+      placeholder={'{"command": "restart"}'}
+      autofocus
+    ></textarea></label
+  >
   <div class="row fields">
-    <label class="field">Expires after <select bind:value={life}>{#each LIVES as [label, length] (length)}<option value={length}>{label}</option>{/each}</select></label>
-    <label class="field">Supersedes pending commands with the key <input bind:value={key} maxlength="128" placeholder="none"></label>
+    <label class="field"
+      >Expires after <select bind:value={life}
+        >{#each LIVES as [label, length] (length)}<option value={length}>{label}</option>{/each}</select
+      ></label
+    >
+    <label class="field"
+      >Supersedes pending commands with the key <input bind:value={key} maxlength="128" placeholder="none" /></label
+    >
   </div>
   <div class="row">
     <span class="grow" role="status">{said}</span>
@@ -52,6 +75,13 @@
 </section>
 
 <style>
-  section { display: grid; gap: 12px; margin-bottom: 16px; }
-  .fields { flex-wrap: wrap; gap: 16px; }
+  section {
+    display: grid;
+    gap: 12px;
+    margin-bottom: 16px;
+  }
+  .fields {
+    flex-wrap: wrap;
+    gap: 16px;
+  }
 </style>

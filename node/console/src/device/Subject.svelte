@@ -40,48 +40,84 @@
   const tags = $derived(parse(subject.twin?.tags));
   const name = $derived(nameOf(tags) || (module ? `${module} of ${id}` : id));
   const numbers = $derived(subject.newest.readings.filter(({ value }) => numberOf(value) !== undefined));
-  const main = $derived(numbers.find(({ name }) => name === route.get('reading')) ?? numbers.find(({ value }) => numeral(value)) ?? numbers[0]);
-  const modules = loaded((signal) => (module ? undefined : hub.modules.listModules({ deviceId: id }, { signal, headers: NO_SECRETS })));
+  const main = $derived(
+    numbers.find(({ name }) => name === route.get('reading')) ??
+      numbers.find(({ value }) => numeral(value)) ??
+      numbers[0],
+  );
+  const modules = loaded((signal) =>
+    module ? undefined : hub.modules.listModules({ deviceId: id }, { signal, headers: NO_SECRETS }),
+  );
   const typeName = $derived(!module && typeof tags.deviceType === 'string' ? tags.deviceType : '');
   // The tag may name no type. The page is useful without one.
-  const isGateway = loaded(async (signal) => Boolean(typeName) && (await hub.types.getType({ name: typeName }, { signal, headers: NO_SECRETS }).then(({ document }) => 'children' in parse(document), () => false)));
+  const isGateway = loaded(
+    async (signal) =>
+      Boolean(typeName) &&
+      (await hub.types.getType({ name: typeName }, { signal, headers: NO_SECRETS }).then(
+        ({ document }) => 'children' in parse(document),
+        () => false,
+      )),
+  );
   const gateway = $derived(gatewayOf(id));
-  const waiting = $derived(subject.commands?.filter(({ state }) => state === CommandState.QUEUED || state === CommandState.LOCKED).length ?? 0);
+  const waiting = $derived(
+    subject.commands?.filter(({ state }) => state === CommandState.QUEUED || state === CommandState.LOCKED).length ?? 0,
+  );
 
   // In the past, the answer is that of the chosen time.
   const mainName = $derived(main?.name);
   const earlier = loaded(async (signal) => {
     if (range.isLive || !mainName) return undefined;
-    return (await course({ device: id, module, name: mainName }, range.start, range.end, step(range.span, 50), signal)).buckets.at(-1)?.last;
+    return (
+      await course({ device: id, module, name: mainName }, range.start, range.end, step(range.span, 50), signal)
+    ).buckets.at(-1)?.last;
   });
   /** Imported readings can be older than the device. */
   const isImported = $derived(isMissing(subject.error) && earlier.value !== undefined && !range.isLive);
   const meaning = $derived(subject.newest.meaning(mainName ?? ''));
   const amount = (json: string) => `${written(json, meaning)} ${meaning.unit}`.trim();
-  const then = $derived(earlier.value === undefined ? '' : amount(String(main && !numeral(main.value) ? earlier.value > 0 : earlier.value)));
+  const then = $derived(
+    earlier.value === undefined ? '' : amount(String(main && !numeral(main.value) ? earlier.value > 0 : earlier.value)),
+  );
 
   const answer = $derived.by(() => {
     const { identity } = subject;
     if (isImported) return `${meaning.label} was ${then} at ${short(name, 80)}, before it was registered.`;
-    if (isMissing(subject.error)) return range.at ? `There was no device ${short(id, 60)} at ${time(range.at)}.` : `There is no device ${short(id, 60)}.`;
+    if (isMissing(subject.error))
+      return range.at
+        ? `There was no device ${short(id, 60)} at ${time(range.at)}.`
+        : `There is no device ${short(id, 60)}.`;
     if (!identity) return subject.error ? `${short(id, 60)} could not be loaded.` : '';
     const [worst, another] = subject.alarms;
-    const alarm = worst ? `${short(alarmTitle(worst), 80)}, since ${time(worst.raised)}${another ? `, and ${counted(subject.alarms.length - 1, 'other alarm')}` : ''}.` : '';
+    const alarm = worst
+      ? `${short(alarmTitle(worst), 80)}, since ${time(worst.raised)}${another ? `, and ${counted(subject.alarms.length - 1, 'other alarm')}` : ''}.`
+      : '';
     if (range.at) {
       const place = `at ${short(name, 80)}`;
       return `${then ? `${meaning.label} was ${then} ${place}` : `No reading ${place} in this range`}. ${alarm}`.trim();
     }
     const since = ms(identity.connectionStateUpdated);
     const state =
-      identity.status === DeviceStatus.DISABLED ? 'It is disabled.'
-      : identity.connected ? (main ? '' : 'It is connected, and has sent no reading yet.')
-      : since === undefined ? 'It has never connected.'
-      : `It has been offline since ${time(since)}.`;
-    return main ? `${meaning.label} ${identity.connected ? 'is' : 'was'} ${amount(main.value)} at ${short(name, 80)}. ${state || alarm}`.trim() : `${short(name, 80)}: ${state.charAt(0).toLowerCase()}${state.slice(1)}`;
+      identity.status === DeviceStatus.DISABLED
+        ? 'It is disabled.'
+        : identity.connected
+          ? main
+            ? ''
+            : 'It is connected, and has sent no reading yet.'
+          : since === undefined
+            ? 'It has never connected.'
+            : `It has been offline since ${time(since)}.`;
+    return main
+      ? `${meaning.label} ${identity.connected ? 'is' : 'was'} ${amount(main.value)} at ${short(name, 80)}. ${state || alarm}`.trim()
+      : `${short(name, 80)}: ${state.charAt(0).toLowerCase()}${state.slice(1)}`;
   });
   const heard = $derived(subject.lastHeard ?? ms(subject.identity?.lastActivity));
   const parts = $derived([
-    ['', range.isLive ? 'Now' : 'Then', ''], ['messages', 'Messages', ''], ['commands', 'Commands', waiting ? `${waiting} pending` : ''], ['log', 'Log', ''], ['compare', 'Compare', ''], ['keys', 'Keys', ''],
+    ['', range.isLive ? 'Now' : 'Then', ''],
+    ['messages', 'Messages', ''],
+    ['commands', 'Commands', waiting ? `${waiting} pending` : ''],
+    ['log', 'Log', ''],
+    ['compare', 'Compare', ''],
+    ['keys', 'Keys', ''],
     ...(isGateway.value ? [['children', 'Children', '']] : []),
     ...(module ? [] : [['modules', 'Modules', String((range.isLive && modules.value?.modules.length) || '')]]),
   ]);
@@ -105,17 +141,26 @@
   {#snippet detail()}
     {#if subject.identity}
       <span class="mono">{short(module ? `${id}/${module}` : id, 130)}</span>&nbsp;
-      {#if !range.isLive}{subject.earlier?.connected === undefined ? 'as it was' : subject.earlier.connected ? 'was connected' : 'was not connected'} at {time(range.end, 'exact')}
-      {:else if subject.identity.connected}has been connected to node {subject.identity.connectedNode.split('.')[0]} since {time(ms(subject.identity.connectionStateUpdated) ?? 0)}{:else}is not connected{/if}{#if heard !== undefined && range.isLive}{' '}and was last seen <Age at={heard} ago />{/if}
+      {#if !range.isLive}{subject.earlier?.connected === undefined
+          ? 'as it was'
+          : subject.earlier.connected
+            ? 'was connected'
+            : 'was not connected'} at {time(range.end, 'exact')}
+      {:else if subject.identity.connected}has been connected to node {subject.identity.connectedNode.split('.')[0]} since
+        {time(ms(subject.identity.connectionStateUpdated) ?? 0)}{:else}is not connected{/if}{#if heard !== undefined && range.isLive}{' '}and
+        was last seen <Age at={heard} ago />{/if}
       {#if gateway}<a class="btn bare" href={device(gateway, 'children')}>Gateway {short(gateway, 30)}</a>{/if}
       {#if typeName}<OfType deviceType={typeName} device={id} />{/if}
     {:else if isMissing(subject.error) && range.isLive}
-      It may have been deleted. <a class="btn bare" href="/devices?q={encodeURIComponent(id)}">Search for similar ids</a>
+      It may have been deleted. <a class="btn bare" href="/devices?q={encodeURIComponent(id)}">Search for similar ids</a
+      >
     {/if}
   {/snippet}
   {#snippet actions()}
     {#if subject.identity}
-      {#if !module}<Act needs="registry-write" press={toggle}>{subject.identity.status === DeviceStatus.DISABLED ? 'Enable' : 'Disable'}</Act>{/if}
+      {#if !module}<Act needs="registry-write" press={toggle}
+          >{subject.identity.status === DeviceStatus.DISABLED ? 'Enable' : 'Disable'}</Act
+        >{/if}
       <Act needs="service-operate" press={() => (open = open === 'call' ? '' : 'call')}>Call method</Act>
       <Act needs="service-operate" go press={() => (open = open === 'send' ? '' : 'send')}>Send command</Act>
     {/if}
@@ -125,24 +170,36 @@
 {#if isImported}<Now {subject} reading={main} {numbers} />
 {:else if !isMissing(subject.error)}
   <Problem error={subject.error} />
-  {#if open === 'send'}<Send {subject} close={() => (open = '')} />{:else if open === 'call'}<Call {subject} close={() => (open = '')} />{/if}
+  {#if open === 'send'}<Send {subject} close={() => (open = '')} />{:else if open === 'call'}<Call
+      {subject}
+      close={() => (open = '')}
+    />{/if}
   <nav class="tabs" aria-label="Device sections">
     {#each parts as [path, label, note] (path)}
-      <a href={device(id, path) + query} aria-current={path === part ? 'page' : undefined}>{label}{#if note}<span>{note}</span>{/if}</a>
+      <a href={device(id, path) + query} aria-current={path === part ? 'page' : undefined}
+        >{label}{#if note}<span>{note}</span>{/if}</a
+      >
     {/each}
   </nav>
   {#if part === ''}<Now {subject} reading={main} {numbers} />
   {:else if part === 'messages'}<Log {subject} sources={['telemetry']} />
   {:else if part === 'commands'}<Mailbox {subject} />
-  {:else if part === 'log'}<Log {subject} sources={['telemetry', 'twin-changes', 'lifecycle', 'connections', 'commands', 'alarms', 'firmware']} />
+  {:else if part === 'log'}<Log
+      {subject}
+      sources={['telemetry', 'twin-changes', 'lifecycle', 'connections', 'commands', 'alarms', 'firmware']}
+    />
   {:else if part === 'compare'}<Compare {subject} />
   {:else if part === 'keys'}<Keys {subject} />
   {:else if part === 'children'}<Children {id} />
   {:else if part === 'modules'}<Modules {id} modules={modules.value?.modules} changed={() => modules.again()} />{/if}
 {/if}
 {#if range.at && part === 'keys'}<p class="note past">These are the current keys. The hub keeps no key history.</p>
-{:else if subject.earlier?.unknown.length}<p class="note past">No longer retained: {short(subject.earlier.unknown.join(', '))}.</p>{/if}
+{:else if subject.earlier?.unknown.length}<p class="note past">
+    No longer retained: {short(subject.earlier.unknown.join(', '))}.
+  </p>{/if}
 
 <style>
-  .past { margin-top: 20px; }
+  .past {
+    margin-top: 20px;
+  }
 </style>

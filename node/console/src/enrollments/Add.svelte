@@ -10,18 +10,40 @@
   let { done }: { done: (made?: Definition) => void } = $props();
 
   const keys = () => ({ type: 'symmetricKey' });
-  const x509 = (member: string) => (certificate: string) => ({ type: 'x509', x509: { [member]: { primary: { certificate } } } });
+  const x509 = (member: string) => (certificate: string) => ({
+    type: 'x509',
+    x509: { [member]: { primary: { certificate } } },
+  });
   const WAYS = {
     'A group, by derived keys': { kind: GROUP, asks: '', attest: keys },
-    'A group, by certificates of an authority': { kind: GROUP, asks: 'Root or intermediate certificate, as PEM', attest: x509('signingCertificates') },
-    'A group, by a claim certificate': { kind: GROUP, asks: 'Claim certificate, as PEM', attest: x509('clientCertificates') },
+    'A group, by certificates of an authority': {
+      kind: GROUP,
+      asks: 'Root or intermediate certificate, as PEM',
+      attest: x509('signingCertificates'),
+    },
+    'A group, by a claim certificate': {
+      kind: GROUP,
+      asks: 'Claim certificate, as PEM',
+      attest: x509('clientCertificates'),
+    },
     'One device, by a key': { kind: SINGLE, asks: '', attest: keys },
     'One device, by its certificate': { kind: SINGLE, asks: 'Certificate, as PEM', attest: x509('clientCertificates') },
-    'One device, by its TPM': { kind: SINGLE, asks: 'Endorsement key, as base64', attest: (endorsementKey: string) => ({ type: 'tpm', tpm: { endorsementKey } }) },
+    'One device, by its TPM': {
+      kind: SINGLE,
+      asks: 'Endorsement key, as base64',
+      attest: (endorsementKey: string) => ({ type: 'tpm', tpm: { endorsementKey } }),
+    },
   };
   const choices = loaded(async (signal) => {
-    const names = async (kind: string) => (await hub.definitions.listDefinitions({ kind }, { signal, headers: NO_SECRETS })).definitions.map(({ name }) => name);
-    const [{ hostNames }, linked, issuers] = await Promise.all([hub.cluster.getHub({}, { signal }), names('linked-hub'), names('issuer')]);
+    const names = async (kind: string) =>
+      (await hub.definitions.listDefinitions({ kind }, { signal, headers: NO_SECRETS })).definitions.map(
+        ({ name }) => name,
+      );
+    const [{ hostNames }, linked, issuers] = await Promise.all([
+      hub.cluster.getHub({}, { signal }),
+      names('linked-hub'),
+      names('issuer'),
+    ]);
     return { hubs: [...new Set([...hostNames.slice(0, 1), ...linked])], issuers };
   });
   let way = $state<keyof typeof WAYS>('A group, by derived keys');
@@ -44,7 +66,14 @@
         reprovisionPolicy: AGAIN[again],
         initialTwin: { tags: JSON.parse(form.tags || '{}'), properties: { desired: JSON.parse(form.desired || '{}') } },
       });
-      done(await hub.definitions.putDefinition({ kind, name: kind === SINGLE ? name.toLowerCase() : name, document, ifMatch: ABSENT }));
+      done(
+        await hub.definitions.putDefinition({
+          kind,
+          name: kind === SINGLE ? name.toLowerCase() : name,
+          document,
+          ifMatch: ABSENT,
+        }),
+      );
     } catch (error) {
       said = error instanceof SyntaxError ? 'Write tags and desired properties as JSON objects.' : reason(error);
     }
@@ -53,24 +82,62 @@
 
 <Problem error={choices.error} again={() => choices.again()} />
 <section class="panel" aria-label="Add an enrollment">
-  <label class="field">Enrollment type <select bind:value={way}>{#each Object.keys(WAYS) as name (name)}<option>{name}</option>{/each}</select></label>
-  <label class="field">{kind === GROUP ? 'Group name' : 'Registration id'} <input bind:value={form.name} maxlength="128" spellcheck="false"></label>
-  {#if asks}<label class="field wide">{asks} <textarea bind:value={form.pasted} rows="5" spellcheck="false"></textarea></label>{/if}
-  <label class="field">Initial tags <input bind:value={form.tags} spellcheck="false" placeholder={'{"site": "north"}'}></label>
-  <label class="field">Initial desired properties <input bind:value={form.desired} spellcheck="false" placeholder={'{"interval": 10}'}></label>
-  <label class="field">A device that registers again <select bind:value={again}>{#each Object.keys(AGAIN) as name (name)}<option>{name}</option>{/each}</select></label>
-  <label class="field">Allocation webhook (optional) <input bind:value={form.webhook} type="url" spellcheck="false" placeholder="https://"></label>
+  <label class="field"
+    >Enrollment type <select bind:value={way}
+      >{#each Object.keys(WAYS) as name (name)}<option>{name}</option>{/each}</select
+    ></label
+  >
+  <label class="field"
+    >{kind === GROUP ? 'Group name' : 'Registration id'}
+    <input bind:value={form.name} maxlength="128" spellcheck="false" /></label
+  >
+  {#if asks}<label class="field wide"
+      >{asks} <textarea bind:value={form.pasted} rows="5" spellcheck="false"></textarea></label
+    >{/if}
+  <label class="field"
+    >Initial tags <input bind:value={form.tags} spellcheck="false" placeholder={'{"site": "north"}'} /></label
+  >
+  <label class="field"
+    >Initial desired properties <input
+      bind:value={form.desired}
+      spellcheck="false"
+      placeholder={'{"interval": 10}'}
+    /></label
+  >
+  <label class="field"
+    >A device that registers again <select bind:value={again}
+      >{#each Object.keys(AGAIN) as name (name)}<option>{name}</option>{/each}</select
+    ></label
+  >
+  <label class="field"
+    >Allocation webhook (optional) <input
+      bind:value={form.webhook}
+      type="url"
+      spellcheck="false"
+      placeholder="https://"
+    /></label
+  >
   {#if choices.value?.issuers.length}
-    <label class="field">Issuer that signs certificate requests
-      <select bind:value={form.issuer}><option value="">none</option>{#each choices.value.issuers as name (name)}<option>{name}</option>{/each}</select></label>
+    <label class="field"
+      >Issuer that signs certificate requests
+      <select bind:value={form.issuer}
+        ><option value="">none</option>{#each choices.value.issuers as name (name)}<option>{name}</option
+          >{/each}</select
+      ></label
+    >
   {/if}
   {#if choices.value && choices.value.hubs.length > 1}
     <fieldset>
       <legend>Assign only to these hubs</legend>
-      {#each choices.value.hubs as name (name)}<label class="row"><input type="checkbox" value={name} bind:group={hubs}> {name}</label>{/each}
+      {#each choices.value.hubs as name (name)}<label class="row"
+          ><input type="checkbox" value={name} bind:group={hubs} /> {name}</label
+        >{/each}
     </fieldset>
   {/if}
-  <p class="mid wide">Link other hubs with <code>drover linked-hubs put</code>. Add an issuer for claim certificates with <code>drover issuers put</code>.</p>
+  <p class="mid wide">
+    Link other hubs with <code>drover linked-hubs put</code>. Add an issuer for claim certificates with
+    <code>drover issuers put</code>.
+  </p>
   {#if said}<p class="note wide" role="alert">{said}</p>{/if}
   <div class="row wide">
     <Act needs="cluster-admin" go press={add} off={form.name.trim() ? '' : 'Enter a name.'}>Add</Act>
@@ -79,9 +146,30 @@
 </section>
 
 <style>
-  section { display: grid; grid-template-columns: repeat(auto-fit, minmax(min(300px, 100%), 1fr)); align-items: start; gap: 14px; max-width: 820px; margin-bottom: 16px; }
-  .wide { grid-column: 1 / -1; }
-  select { min-width: 0; }
-  fieldset { border: 0; padding: 0; display: grid; gap: 4px; }
-  legend { font-size: 12px; color: var(--ink2); margin-bottom: 4px; padding: 0; }
+  section {
+    display: grid;
+    grid-template-columns: repeat(auto-fit, minmax(min(300px, 100%), 1fr));
+    align-items: start;
+    gap: 14px;
+    max-width: 820px;
+    margin-bottom: 16px;
+  }
+  .wide {
+    grid-column: 1 / -1;
+  }
+  select {
+    min-width: 0;
+  }
+  fieldset {
+    border: 0;
+    padding: 0;
+    display: grid;
+    gap: 4px;
+  }
+  legend {
+    font-size: 12px;
+    color: var(--ink2);
+    margin-bottom: 4px;
+    padding: 0;
+  }
 </style>

@@ -29,26 +29,80 @@
   }
   let { answer, campaign, changed, children }: Props = $props();
   const { APPROVE, NEXT, PAUSE, RESUME, RETRY, CANCEL, ROLLBACK } = CampaignControl;
-  let asking = $state(''), error = $state.raw<unknown>();
+  let asking = $state(''),
+    error = $state.raw<unknown>();
 
   const allowed = $derived.by((): Action[] => {
     if (!campaign) return [];
-    const { name, status, phase, phases, version, total, counts, approved, plan, hasEnded, isWithdrawing, reason } = campaign;
-    const control = (control: CampaignControl, devices = 0) => async () => changed((await hub.campaigns.controlCampaign({ name, control, devices, by: session.person })).definition);
+    const { name, status, phase, phases, version, total, counts, approved, plan, hasEnded, isWithdrawing, reason } =
+      campaign;
+    const control =
+      (control: CampaignControl, devices = 0) =>
+      async () =>
+        changed((await hub.campaigns.controlCampaign({ name, control, devices, by: session.person })).definition);
     const remove = () => hub.campaigns.deleteCampaign({ name }).then(() => route.go('/firmware'));
-    const isGoing = !hasEnded && !isWithdrawing, isPaused = status === 'paused', size = devices(total) + counts.newcomers;
-    const updated = counted(total.succeeded - counts.rollbacks.succeeded, 'updated device'), next = phases[phase];
+    const isGoing = !hasEnded && !isWithdrawing,
+      isPaused = status === 'paused',
+      size = devices(total) + counts.newcomers;
+    const updated = counted(total.succeeded - counts.rollbacks.succeeded, 'updated device'),
+      next = phases[phase];
     const stops = total.open ? ` It asks ${counted(total.open, 'device')} under way to stop.` : '';
     const all: Action[] = [
-      { label: 'Delete', isAllowed: hasEnded, run: remove, asks: ['Deleting removes its counts and decisions. Devices keep the version that they run.', 'Confirm deletion'] },
-      { label: 'Cancel', isAllowed: isGoing || status === 'rolling-back', run: control(CANCEL), asks: [`Cancelling leaves ${version} on ${updated}.${stops}`, 'Cancel the campaign'] },
-      { label: 'Roll back', isAllowed: status !== 'rolling-back' && total.succeeded + total.open > counts.rollbacks.succeeded, run: control(ROLLBACK), asks: [`This ends the campaign, and restores the previous version on ${updated}.${stops}`, 'Roll back now'] },
-      { label: `Retry ${counted(failures(total), 'device')}`, isAllowed: failures(total) > 0 && (isGoing || status === 'completed'), run: control(RETRY) },
-      { label: 'Next phase', isAllowed: status === 'running' && Boolean(next), run: control(NEXT), asks: [`Phase ${phase} has not passed yet. This offers ${version} to ${counted(next?.actions.waiting ?? 0, 'more device')} now.`, `Begin phase ${phase + 1}`] },
+      {
+        label: 'Delete',
+        isAllowed: hasEnded,
+        run: remove,
+        asks: [
+          'Deleting removes its counts and decisions. Devices keep the version that they run.',
+          'Confirm deletion',
+        ],
+      },
+      {
+        label: 'Cancel',
+        isAllowed: isGoing || status === 'rolling-back',
+        run: control(CANCEL),
+        asks: [`Cancelling leaves ${version} on ${updated}.${stops}`, 'Cancel the campaign'],
+      },
+      {
+        label: 'Roll back',
+        isAllowed: status !== 'rolling-back' && total.succeeded + total.open > counts.rollbacks.succeeded,
+        run: control(ROLLBACK),
+        asks: [`This ends the campaign, and restores the previous version on ${updated}.${stops}`, 'Roll back now'],
+      },
+      {
+        label: `Retry ${counted(failures(total), 'device')}`,
+        isAllowed: failures(total) > 0 && (isGoing || status === 'completed'),
+        run: control(RETRY),
+      },
+      {
+        label: 'Next phase',
+        isAllowed: status === 'running' && Boolean(next),
+        run: control(NEXT),
+        asks: [
+          `Phase ${phase} has not passed yet. This offers ${version} to ${counted(next?.actions.waiting ?? 0, 'more device')} now.`,
+          `Begin phase ${phase + 1}`,
+        ],
+      },
       { label: 'Pause', isAllowed: isGoing && !isPaused, run: control(PAUSE) },
-      { label: 'Resume', isAllowed: isPaused, run: control(RESUME), go: true, asks: reason ? ['Resuming accepts the failures so far, and the gate begins anew.', 'Resume anyway'] : undefined },
-      { label: `Approve phase ${phase + 1}`, isAllowed: status === 'awaiting-approval' && phase > 0, run: control(APPROVE), go: true },
-      { label: `Approve ${counted(size, 'device')}`, isAllowed: isGoing && counts.newcomers > 0 && size > (approved ?? plan.maxDevices ?? size), run: control(APPROVE, size), go: true },
+      {
+        label: 'Resume',
+        isAllowed: isPaused,
+        run: control(RESUME),
+        go: true,
+        asks: reason ? ['Resuming accepts the failures so far, and the gate begins anew.', 'Resume anyway'] : undefined,
+      },
+      {
+        label: `Approve phase ${phase + 1}`,
+        isAllowed: status === 'awaiting-approval' && phase > 0,
+        run: control(APPROVE),
+        go: true,
+      },
+      {
+        label: `Approve ${counted(size, 'device')}`,
+        isAllowed: isGoing && counts.newcomers > 0 && size > (approved ?? plan.maxDevices ?? size),
+        run: control(APPROVE, size),
+        go: true,
+      },
     ];
     return all.filter(({ isAllowed }) => isAllowed);
   });
@@ -60,23 +114,41 @@
   }
 </script>
 
-<div class="head"><Head {answer} detail={children}>
-  {#snippet actions()}
-    {#each allowed as action (action.label)}<Act needs="service-connect" go={action.go} press={() => (action.asks ? (asking = action.label) : perform(action))}>{action.label}</Act>{/each}
-  {/snippet}
-</Head></div>
+<div class="head">
+  <Head {answer} detail={children}>
+    {#snippet actions()}
+      {#each allowed as action (action.label)}<Act
+          needs="service-connect"
+          go={action.go}
+          press={() => (action.asks ? (asking = action.label) : perform(action))}>{action.label}</Act
+        >{/each}
+    {/snippet}
+  </Head>
+</div>
 {#if asked?.asks}
   <div class="note row" role="status">
     <span class="grow">{asked.asks[0]}</span>
-    <Act needs="service-connect" go press={() => perform(asked)}>{asked.asks[1]}</Act><button class="btn" onclick={() => (asking = '')}>Back</button>
+    <Act needs="service-connect" go press={() => perform(asked)}>{asked.asks[1]}</Act><button
+      class="btn"
+      onclick={() => (asking = '')}>Back</button
+    >
   </div>
 {/if}
 <Problem {error} />
 
 <style>
   /* The sentence is long and the buttons are many: they move below it before it gets narrow. */
-  .head :global(header) { flex-wrap: wrap; }
-  .head :global(header > .grow) { flex-basis: 540px; }
-  .note { flex-wrap: wrap; color: var(--ink); }
-  .grow { flex-basis: 240px; }
+  .head :global(header) {
+    flex-wrap: wrap;
+  }
+  .head :global(header > .grow) {
+    flex-basis: 540px;
+  }
+  .note {
+    flex-wrap: wrap;
+    color: var(--ink);
+  }
+  .grow {
+    flex-basis: 240px;
+  }
 </style>

@@ -26,7 +26,8 @@
 
   const page = loaded(async (signal) => {
     const query = `SELECT * FROM devices.jobs WHERE jobId = ${quoted(name)}${status && ` AND status = ${quoted(status)}`}`;
-    const found = job(await hub.jobs.getJob({ name }, { signal })), rows: Row[] = [];
+    const found = job(await hub.jobs.getJob({ name }, { signal })),
+      rows: Row[] = [];
     let pageToken = '';
     do {
       const part = await hub.queries.queryDevices({ query, pageSize: MOST - rows.length, pageToken }, { signal });
@@ -36,7 +37,10 @@
     return { found, rows, hasMore: Boolean(pageToken) };
   });
   const it = $derived(page.value?.found);
-  follow(() => (it ? [it] : []), () => page.again());
+  follow(
+    () => (it ? [it] : []),
+    () => page.again(),
+  );
 
   const answer = $derived.by(() => {
     if (!it) return page.error ? 'The job could not be loaded.' : '';
@@ -45,37 +49,66 @@
     if (!it.devices) return `${name} ${outcome}${it.status === 'completed' ? ': no device matched' : ''}.`;
     return `${name} ${outcome}: ${count(it.succeeded)} of ${counted(it.devices, 'device')} succeeded${it.failed ? `, ${count(it.failed)} failed` : ''}.`;
   });
-  const tabs = $derived(it ? Object.entries({ '': it.devices, failed: it.failed, completed: it.succeeded, running: it.running, [it.plan.end ? 'canceled' : 'pending']: it.pending }) : []);
+  const tabs = $derived(
+    it
+      ? Object.entries({
+          '': it.devices,
+          failed: it.failed,
+          completed: it.succeeded,
+          running: it.running,
+          [it.plan.end ? 'canceled' : 'pending']: it.pending,
+        })
+      : [],
+  );
   const word = (status: string) => (status === 'canceled' ? 'skipped' : status);
-  const result = ({ outcome, error }: Row) => (outcome ? `${outcome.deviceMethodResponse.status} ${JSON.stringify(outcome.deviceMethodResponse.payload)}` : (error?.description ?? ''));
+  const result = ({ outcome, error }: Row) =>
+    outcome
+      ? `${outcome.deviceMethodResponse.status} ${JSON.stringify(outcome.deviceMethodResponse.payload)}`
+      : (error?.description ?? '');
 
   async function cancel() {
-    error = await hub.jobs.cancelJob({ name }).then(() => page.again(), (failure: unknown) => failure);
+    error = await hub.jobs.cancelJob({ name }).then(
+      () => page.again(),
+      (failure: unknown) => failure,
+    );
   }
 </script>
 
 <Head {answer}>
-  {#snippet detail()}{#if it}This job {short(does(it))} for {it.plan.devices === '*' ? 'all devices' : short(it.plan.devices)}.{/if}{/snippet}
-  {#snippet actions()}{#if it?.status === 'scheduled' || it?.status === 'running'}<Act needs="service-connect" press={cancel}>Cancel job</Act>{/if}{/snippet}
+  {#snippet detail()}{#if it}This job {short(does(it))} for {it.plan.devices === '*'
+        ? 'all devices'
+        : short(it.plan.devices)}.{/if}{/snippet}
+  {#snippet actions()}{#if it?.status === 'scheduled' || it?.status === 'running'}<Act
+        needs="service-connect"
+        press={cancel}>Cancel job</Act
+      >{/if}{/snippet}
 </Head>
 <Problem error={page.error} again={() => page.again()} />
 <Problem {error} />
 {#if page.value && it?.devices}
   <div class="tabs">
     {#each tabs as [each, devices] (each)}
-      <button aria-current={each === status || undefined} onclick={() => route.set({ status: each })}>{capital(word(each) || 'all')} <span>{count(devices)}</span></button>
+      <button aria-current={each === status || undefined} onclick={() => route.set({ status: each })}
+        >{capital(word(each) || 'all')} <span>{count(devices)}</span></button
+      >
     {/each}
   </div>
-  <div class="scroll"><table>
-    <thead><tr><th>Device</th><th>State</th><th>Since</th><th>Result</th></tr></thead>
-    <tbody>{#each page.value.rows as row (`${row.deviceId}/${row.moduleId}`)}
-      <tr>
-        <td class="mono"><a href={device(row.deviceId)}>{row.deviceId}{row.moduleId && `/${row.moduleId}`}</a></td>
-        <td>{word(row.status)}</td>
-        <td class="mid">{time(Date.parse(row.lastUpdatedDateTimeUtc))}</td>
-        <td class="mid" class:mono={row.outcome}>{short(result(row), 120)}</td>
-      </tr>
-    {/each}</tbody>
-  </table></div>
-  {#if page.value.hasMore}<p class="note">Showing the first {MOST} devices. To list all, run <code>drover jobs devices {name}</code>.</p>{/if}
+  <div class="scroll">
+    <table>
+      <thead><tr><th>Device</th><th>State</th><th>Since</th><th>Result</th></tr></thead>
+      <tbody
+        >{#each page.value.rows as row (`${row.deviceId}/${row.moduleId}`)}
+          <tr>
+            <td class="mono"><a href={device(row.deviceId)}>{row.deviceId}{row.moduleId && `/${row.moduleId}`}</a></td>
+            <td>{word(row.status)}</td>
+            <td class="mid">{time(Date.parse(row.lastUpdatedDateTimeUtc))}</td>
+            <td class="mid" class:mono={row.outcome}>{short(result(row), 120)}</td>
+          </tr>
+        {/each}</tbody
+      >
+    </table>
+  </div>
+  {#if page.value.hasMore}<p class="note">
+      Showing the first {MOST} devices. To list all, run <code>drover jobs devices {name}</code>.
+    </p>{/if}
 {/if}

@@ -8,14 +8,24 @@
   import Problem from '../parts/Problem.svelte';
   import Target from './Target.svelte';
 
-  let name = $state(''), typed = $state(''), action = $state('desired'), method = $state(''), json = $state(''), start = $state('');
-  let connectSeconds = $state(0), error = $state.raw<unknown>();
+  let name = $state(''),
+    typed = $state(''),
+    action = $state('desired'),
+    method = $state(''),
+    json = $state(''),
+    start = $state('');
+  let connectSeconds = $state(0),
+    error = $state.raw<unknown>();
   const isCall = $derived(action === 'method');
-  const off = $derived(!name ? 'Enter a name.' : !typed.trim() ? 'Enter the target devices.' : isCall && !json ? '' : notJson(json));
+  const off = $derived(
+    !name ? 'Enter a name.' : !typed.trim() ? 'Enter the target devices.' : isCall && !json ? '' : notJson(json),
+  );
 
   async function schedule() {
     const plan = { devices: target(typed), start: start ? new Date(start).toISOString() : undefined };
-    const document = isCall ? JSON.stringify({ ...plan, method, payload: json || 'null', connectSeconds }) : withMember(plan, action, json);
+    const document = isCall
+      ? JSON.stringify({ ...plan, method, payload: json || 'null', connectSeconds })
+      : withMember(plan, action, json);
     try {
       await hub.jobs.scheduleJob({ name, document });
       route.go(`/jobs/${encodeURIComponent(name)}`);
@@ -27,21 +37,47 @@
 
 <Head answer="New job">{#snippet detail()}A job runs once on each device that matches when it starts.{/snippet}</Head>
 <section aria-label="The job">
-  <label class="field">Name <input class="mono" bind:value={name} spellcheck="false"></label>
+  <label class="field">Name <input class="mono" bind:value={name} spellcheck="false" /></label>
   <Target bind:typed />
-  <label class="field">Operation
-    <select bind:value={action}><option value="desired">Set desired properties</option><option value="tags">Set tags</option><option value="method">Call a method</option></select>
+  <label class="field"
+    >Operation
+    <select bind:value={action}
+      ><option value="desired">Set desired properties</option><option value="tags">Set tags</option><option
+        value="method">Call a method</option
+      ></select
+    >
   </label>
   {#if isCall}
-    <label class="field">Method <input class="mono" bind:value={method} spellcheck="false"></label>
-    <label class="field">Seconds to wait for a device that is offline <input type="number" min="0" max="300" bind:value={connectSeconds}></label>
+    <label class="field">Method <input class="mono" bind:value={method} spellcheck="false" /></label>
+    <label class="field"
+      >Seconds to wait for a device that is offline <input
+        type="number"
+        min="0"
+        max="300"
+        bind:value={connectSeconds}
+      /></label
+    >
   {/if}
-  <label class="field">{isCall ? 'Payload' : 'Patch'}, as JSON <textarea rows="4" class="mono" bind:value={json} spellcheck="false"></textarea></label>
-  <label class="field">Start in your local time (leave empty to start now) <input type="datetime-local" bind:value={start}></label>
+  <label class="field"
+    >{isCall ? 'Payload' : 'Patch'}, as JSON
+    <textarea rows="4" class="mono" bind:value={json} spellcheck="false"></textarea></label
+  >
+  <label class="field"
+    >Start in your local time (leave empty to start now) <input type="datetime-local" bind:value={start} /></label
+  >
   <Problem {error} />
-  <div class="row"><Act needs="service-connect" go press={schedule} {off}>{start ? 'Schedule' : 'Start now'}</Act><a class="btn" href="/jobs">Back</a></div>
+  <div class="row">
+    <Act needs="service-connect" go press={schedule} {off}>{start ? 'Schedule' : 'Start now'}</Act><a
+      class="btn"
+      href="/jobs">Back</a
+    >
+  </div>
 </section>
 
 <style>
-  section { display: grid; gap: 12px; max-width: 640px; }
+  section {
+    display: grid;
+    gap: 12px;
+    max-width: 640px;
+  }
 </style>

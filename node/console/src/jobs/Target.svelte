@@ -9,7 +9,8 @@
   let { typed = $bindable(), matches = $bindable() }: { typed: string; matches?: number } = $props();
 
   const matching = loaded(async (signal) => {
-    const text = target(typed), from = /^(?:select\s.*?)?(\bfrom\s.*)/is.exec(text)?.[1];
+    const text = target(typed),
+      from = /^(?:select\s.*?)?(\bfrom\s.*)/is.exec(text)?.[1];
     // While somebody types, only the last text is asked.
     await new Promise((done) => setTimeout(done, 300));
     if (signal.aborted || !text) return 0;
@@ -23,6 +24,16 @@
 </script>
 
 <div>
-  <label class="field">Target devices <input class="mono" bind:value={typed} spellcheck="false" placeholder="area = 'Tank farm', or * for all"></label>
-  <p class="mid" role="status">{#if matching.error}{reason(matching.error)}{:else}{counted(matching.value ?? 0, 'device')} {verb(matching.value ?? 0, 'matches', 'match')} now.{/if}</p>
+  <label class="field"
+    >Target devices <input
+      class="mono"
+      bind:value={typed}
+      spellcheck="false"
+      placeholder="area = 'Tank farm', or * for all"
+    /></label
+  >
+  <p class="mid" role="status">
+    {#if matching.error}{reason(matching.error)}{:else}{counted(matching.value ?? 0, 'device')}
+      {verb(matching.value ?? 0, 'matches', 'match')} now.{/if}
+  </p>
 </div>

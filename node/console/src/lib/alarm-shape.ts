@@ -4,7 +4,9 @@ import { colour } from './theme.svelte';
 
 /** `x` and `y` are its top left corner. */
 export function drawAlarm(context: CanvasRenderingContext2D, alarm: Alarm, x: number, y: number, size: number): void {
-  const { severity } = alarm, isFull = stateOf(alarm) === 'new', shape = new Path2D(SHAPES[severity]);
+  const { severity } = alarm,
+    isFull = stateOf(alarm) === 'new',
+    shape = new Path2D(SHAPES[severity]);
   context.save();
   context.translate(x, y);
   context.scale(size / 18, size / 18);

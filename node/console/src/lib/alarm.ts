@@ -15,7 +15,12 @@ export const SEVERITIES: Record<Severity, string> = { 1: 'critical', 2: 'high', 
 export const ALL_SEVERITIES: Severity[] = [1, 2, 3, 4];
 
 /** Paths in a square of 18. The mark in the first one is there because a device is a square, too. */
-export const SHAPES: Record<Severity, string> = { 1: 'M1 1h16v16H1z', 2: 'M9 .8L17.6 16.4H.4z', 3: 'M9 0l9 9-9 9-9-9z', 4: 'M9 1.2a7.8 7.8 0 100 15.6A7.8 7.8 0 009 1.2z' };
+export const SHAPES: Record<Severity, string> = {
+  1: 'M1 1h16v16H1z',
+  2: 'M9 .8L17.6 16.4H.4z',
+  3: 'M9 0l9 9-9 9-9-9z',
+  4: 'M9 1.2a7.8 7.8 0 100 15.6A7.8 7.8 0 009 1.2z',
+};
 export const BANG = 'M7.8 4h2.4v6.2H7.8zM7.8 11.7h2.4v2.3H7.8z';
 
 export interface Alarm extends Omit<Plain<Listed>, 'severity'> {
@@ -30,18 +35,22 @@ export type State = 'new' | 'had' | 'back';
 
 export const keyOf = (device: string, module: string, rule: string): string => `${device}/${module}/${rule}`;
 
-export const stateOf = ({ acknowledged, cleared }: Alarm): State => (acknowledged || cleared?.by ? 'had' : cleared ? 'back' : 'new');
+export const stateOf = ({ acknowledged, cleared }: Alarm): State =>
+  acknowledged || cleared?.by ? 'had' : cleared ? 'back' : 'new';
 
 export const isShelved = ({ shelvedUntil }: Alarm, now: number): boolean => (shelvedUntil ?? 0) > now;
 
 /** Whether somebody has to look at it now. */
-export const isWaiting = (alarm: Alarm, now: number): boolean => !alarm.cleared && !alarm.acknowledged && !isShelved(alarm, now);
+export const isWaiting = (alarm: Alarm, now: number): boolean =>
+  !alarm.cleared && !alarm.acknowledged && !isShelved(alarm, now);
 
 /** What is wrong, in the words of the rule, or else its name. */
-export const title = ({ text, rule }: Pick<Alarm, 'text' | 'rule'>): string => capital(text || rule.replace(/[-_.]+/g, ' '));
+export const title = ({ text, rule }: Pick<Alarm, 'text' | 'rule'>): string =>
+  capital(text || rule.replace(/[-_.]+/g, ' '));
 
 /** What needs somebody most comes first, then what is newest. */
-export const byUrgency = (one: Alarm, other: Alarm): number => one.severity - other.severity || other.raised - one.raised;
+export const byUrgency = (one: Alarm, other: Alarm): number =>
+  one.severity - other.severity || other.raised - one.raised;
 
 export const address = ({ deviceId, moduleId, rule }: Pick<Alarm, 'deviceId' | 'moduleId' | 'rule'>): string =>
   `/alarms/${encodeURIComponent(deviceId)}/${encodeURIComponent(rule)}${moduleId && `?module=${encodeURIComponent(moduleId)}`}`;
@@ -59,14 +68,21 @@ export function byRule(alarms: Alarm[]): Alarm[][] {
 
 /** More alarms than this in ten minutes are a flood: one person can follow about one. */
 export const FLOOD = 10;
-export const came = (alarms: Alarm[], now: number): number => alarms.filter(({ raised }) => raised > now - 10 * MINUTE).length;
+export const came = (alarms: Alarm[], now: number): number =>
+  alarms.filter(({ raised }) => raised > now - 10 * MINUTE).length;
 
 export function alarm(listed: Listed): Alarm {
   const { deviceId, moduleId, rule, severity, raised } = listed;
-  return { ...plain(listed), key: keyOf(deviceId, moduleId, rule), severity: severityOf(AlarmSeverity[severity]), raised: plain(raised) ?? 0 };
+  return {
+    ...plain(listed),
+    key: keyOf(deviceId, moduleId, rule),
+    severity: severityOf(AlarmSeverity[severity]),
+    raised: plain(raised) ?? 0,
+  };
 }
 
-export const severityOf = (name: string | undefined): Severity => ALL_SEVERITIES.find((each) => SEVERITIES[each] === name?.toLowerCase()) ?? 4;
+export const severityOf = (name: string | undefined): Severity =>
+  ALL_SEVERITIES.find((each) => SEVERITIES[each] === name?.toLowerCase()) ?? 4;
 
 /** What happened to an alarm, and how it was afterwards. */
 export interface Step {
@@ -79,16 +95,28 @@ export interface Step {
 
 /** An item of the stream with the source `alarms`. Its body has the names of the API's `Alarm`, except for those below. */
 export function step(message: Message): Step {
-  const { key, at, kind, document } = entry(message), { deviceId, moduleId } = message;
+  const { key, at, kind, document } = entry(message),
+    { deviceId, moduleId } = message;
   const { raisedTime: raised = null, isActive: active = null, severity, escalatedFrom, ...others } = document;
   const level = (name: unknown) => (typeof name === 'string' ? `ALARM_SEVERITY_${name.toUpperCase()}` : null);
-  const json: JsonObject = { ...others, deviceId, moduleId, raised, active, severity: level(severity), escalatedFrom: level(escalatedFrom) };
+  const json: JsonObject = {
+    ...others,
+    deviceId,
+    moduleId,
+    raised,
+    active,
+    severity: level(severity),
+    escalatedFrom: level(escalatedFrom),
+  };
   return { key, at, kind, alarm: alarm(fromJson(AlarmSchema, json, { ignoreUnknownFields: true })) };
 }
 
 /** When a device had alarms: from the items of its log, and what is known of those that are open. */
 export function lane(steps: Step[], open: Alarm[], until: number): Mark[] {
   const lives = new Map<string, Alarm>();
-  for (const { alarm } of [...steps, ...open.map((alarm) => ({ alarm }))]) lives.set(`${alarm.key} ${alarm.raised}`, alarm);
-  return [...lives.values()].sort((a, b) => b.severity - a.severity).map(({ raised, cleared, severity }) => ({ from: raised, until: cleared?.time ?? until, severity }));
+  for (const { alarm } of [...steps, ...open.map((alarm) => ({ alarm }))])
+    lives.set(`${alarm.key} ${alarm.raised}`, alarm);
+  return [...lives.values()]
+    .sort((a, b) => b.severity - a.severity)
+    .map(({ raised, cleared, severity }) => ({ from: raised, until: cleared?.time ?? until, severity }));
 }

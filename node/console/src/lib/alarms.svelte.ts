@@ -15,7 +15,10 @@ const PAGE = 1_000;
 /** More open alarms than this are not loaded. */
 export const KNOWN_MAX = 10_000;
 
-async function list(request: Pick<MessageInitShape<typeof ListAlarmsRequestSchema>, 'includeCleared' | 'time'>, signal: AbortSignal): Promise<{ found: Alarm[]; isWhole: boolean }> {
+async function list(
+  request: Pick<MessageInitShape<typeof ListAlarmsRequestSchema>, 'includeCleared' | 'time'>,
+  signal: AbortSignal,
+): Promise<{ found: Alarm[]; isWhole: boolean }> {
   const found: Alarm[] = [];
   let pageToken = '';
   do {

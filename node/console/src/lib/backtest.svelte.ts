@@ -24,7 +24,9 @@ export interface Mistake {
   problem: string;
 }
 
-const LONGEST = 30 * SECOND, PAUSE = 400, BRIEF = 5 * MINUTE;
+const LONGEST = 30 * SECOND,
+  PAUSE = 400,
+  BRIEF = 5 * MINUTE;
 
 export class Backtest {
   #draft;
@@ -39,17 +41,31 @@ export class Backtest {
       const rule = present();
       return rule && !isSame(rule, draft()) ? document(rule, true, 100) : '';
     });
-    this.#draft = loaded((signal) => (asked ? test(asked, range.span, range.isLive ? 0 : range.end, signal) : undefined));
+    this.#draft = loaded((signal) =>
+      asked ? test(asked, range.span, range.isLive ? 0 : range.end, signal) : undefined,
+    );
     this.#names = loaded((signal) => (asked ? check(asked, signal) : undefined));
-    this.#present = loaded((signal) => (compared ? test(compared, range.span, range.isLive ? 0 : range.end, signal) : undefined));
+    this.#present = loaded((signal) =>
+      compared ? test(compared, range.span, range.isLive ? 0 : range.end, signal) : undefined,
+    );
   }
 
-  get draft(): Result | undefined { return this.#draft.value; }
-  get present(): Result | undefined { return this.#present.value; }
+  get draft(): Result | undefined {
+    return this.#draft.value;
+  }
+  get present(): Result | undefined {
+    return this.#present.value;
+  }
   /** About names that none of the rule's devices has sent. */
-  get warnings(): string[] { return this.#names.error ? [] : (this.#names.value?.unknownNames.map(({ warning }) => warning) ?? []); }
-  get error(): unknown { return this.#draft.error; }
-  get mistake(): Mistake | undefined { return this.error ? mistake(this.error) : undefined; }
+  get warnings(): string[] {
+    return this.#names.error ? [] : (this.#names.value?.unknownNames.map(({ warning }) => warning) ?? []);
+  }
+  get error(): unknown {
+    return this.#draft.error;
+  }
+  get mistake(): Mistake | undefined {
+    return this.error ? mistake(this.error) : undefined;
+  }
 }
 
 /** While somebody types, only the last text is tested. */
@@ -65,16 +81,27 @@ async function check(document: string, signal: AbortSignal): Promise<CheckRuleRe
 
 async function test(document: string, span: number, end: number, signal: AbortSignal): Promise<Result> {
   await pause(signal);
-  const until = end || clock.read(), begun = performance.now();
-  const result = plain(await hub.alarms.testRule({ name: 'draft', document, since: stamp(until - span) }, { signal, timeoutMs: LONGEST }));
+  const until = end || clock.read(),
+    begun = performance.now();
+  const result = plain(
+    await hub.alarms.testRule({ name: 'draft', document, since: stamp(until - span) }, { signal, timeoutMs: LONGEST }),
+  );
   const alarms = result.alarms.map((each) => ({ raised: 0, ...each })).filter(({ raised }) => raised <= until);
   return { ...result, alarms, alarmCount: end ? alarms.length : result.alarmCount, took: performance.now() - begun };
 }
 
 /** `when: character 14: the text ends where a value should follow`. */
 export function mistake(error: unknown): Mistake | undefined {
-  const [, member, character, problem] = /^([a-z]\w*)(?:\.[\w.]+)?: (?:character (\d+): )?(.*)$/is.exec(ConnectError.from(error).rawMessage) ?? [];
-  return member && problem ? { member, at: character === undefined ? undefined : Number(character) - 1, problem: reason(new ConnectError(problem)) } : undefined;
+  const [, member, character, problem] =
+    /^([a-z]\w*)(?:\.[\w.]+)?: (?:character (\d+): )?(.*)$/is.exec(ConnectError.from(error).rawMessage) ?? [];
+  return member && problem
+    ? {
+        member,
+        at: character === undefined ? undefined : Number(character) - 1,
+        problem: reason(new ConnectError(problem)),
+      }
+    : undefined;
 }
 
-export const brief = ({ alarms }: Result): number => alarms.filter(({ raised, cleared }) => cleared !== undefined && cleared - raised < BRIEF).length;
+export const brief = ({ alarms }: Result): number =>
+  alarms.filter(({ raised, cleared }) => cleared !== undefined && cleared - raised < BRIEF).length;

@@ -32,18 +32,56 @@ interface Control extends Placed, Omit<Named, 'reading'> {
 }
 
 export type Scalar = boolean | number | string;
-export interface ChartTile extends Placed, Named { show?: 'chart'; lines?: Named[] }
-export interface FigureTile extends Placed, Named { show: 'figure' }
-export interface FleetTile extends OfMany { show: 'fleet'; reading: string }
-export interface TableTile extends OfMany { show: 'table'; readings: string[] }
-export interface AlarmsTile extends OfMany { show: 'alarms'; severity?: string }
-export interface SwitchTile extends Control { show: 'switch'; on?: Scalar; off?: Scalar }
-export interface SetpointTile extends Control { show: 'setpoint'; unit?: string; min?: number; max?: number; step?: number }
+export interface ChartTile extends Placed, Named {
+  show?: 'chart';
+  lines?: Named[];
+}
+export interface FigureTile extends Placed, Named {
+  show: 'figure';
+}
+export interface FleetTile extends OfMany {
+  show: 'fleet';
+  reading: string;
+}
+export interface TableTile extends OfMany {
+  show: 'table';
+  readings: string[];
+}
+export interface AlarmsTile extends OfMany {
+  show: 'alarms';
+  severity?: string;
+}
+export interface SwitchTile extends Control {
+  show: 'switch';
+  on?: Scalar;
+  off?: Scalar;
+}
+export interface SetpointTile extends Control {
+  show: 'setpoint';
+  unit?: string;
+  min?: number;
+  max?: number;
+  step?: number;
+}
 /** `x` and `y` are percentages of the drawing, from its top left corner. */
-export interface Point extends Named { label?: string; x: number; y: number }
-export interface DrawingTile extends Placed { show: 'drawing'; drawing: string; points?: Point[] }
-export interface MapTile extends OfMany { show: 'map'; latitude?: string; longitude?: string; tracks?: boolean }
-export type Tile = ChartTile | FigureTile | FleetTile | TableTile | AlarmsTile | SwitchTile | SetpointTile | DrawingTile | MapTile;
+export interface Point extends Named {
+  label?: string;
+  x: number;
+  y: number;
+}
+export interface DrawingTile extends Placed {
+  show: 'drawing';
+  drawing: string;
+  points?: Point[];
+}
+export interface MapTile extends OfMany {
+  show: 'map';
+  latitude?: string;
+  longitude?: string;
+  tracks?: boolean;
+}
+export type Tile =
+  ChartTile | FigureTile | FleetTile | TableTile | AlarmsTile | SwitchTile | SetpointTile | DrawingTile | MapTile;
 
 /** The props of a tile's component. The component is made anew when the tile or the chosen device changes. */
 export interface TileProps<T extends Tile> {
@@ -75,8 +113,10 @@ export interface Board {
 
 const KIND = 'board';
 
-export const address = (name: string, device = ''): string => `/boards/${encodeURIComponent(name)}${device && `?device=${encodeURIComponent(device)}`}`;
-export const documentOf = ({ title, deviceType, tiles }: Board): string => JSON.stringify({ title, deviceType: deviceType || undefined, tiles });
+export const address = (name: string, device = ''): string =>
+  `/boards/${encodeURIComponent(name)}${device && `?device=${encodeURIComponent(device)}`}`;
+export const documentOf = ({ title, deviceType, tiles }: Board): string =>
+  JSON.stringify({ title, deviceType: deviceType || undefined, tiles });
 export const ofType = (deviceType: string): string => (deviceType ? `tags.deviceType = ${quoted(deviceType)}` : '');
 
 /** The condition for the devices of a tile. Without one of its own, a tile has all devices of the board's type. */
@@ -87,8 +127,21 @@ export function whereOf(tile: Tile, deviceType: string): string {
 
 /** A board that is not saved yet. `Night shift` gets the name `night-shift`. */
 export function named(title: string): Board {
-  const name = title.normalize('NFD').replace(/\p{M}/gu, '').toLowerCase().match(/[a-z\d]+/g)?.join('-').slice(0, 64);
-  return { name: name ?? `board-${Date.now().toString(36)}`, etag: ABSENT, changed: 0, title: title.trim(), deviceType: '', tiles: [] };
+  const name = title
+    .normalize('NFD')
+    .replace(/\p{M}/gu, '')
+    .toLowerCase()
+    .match(/[a-z\d]+/g)
+    ?.join('-')
+    .slice(0, 64);
+  return {
+    name: name ?? `board-${Date.now().toString(36)}`,
+    etag: ABSENT,
+    changed: 0,
+    title: title.trim(),
+    deviceType: '',
+    tiles: [],
+  };
 }
 
 function read({ name, etag, changed, document }: Definition): Board {
@@ -98,7 +151,16 @@ function read({ name, etag, changed, document }: Definition): Board {
 
 export const boards = {
   list: async () => (await definitions(KIND)).map(read),
-  get: async (name: string, signal?: AbortSignal) => read(await hub.definitions.getDefinition({ kind: KIND, name }, { signal })),
-  put: async (board: Board) => read(await hub.definitions.putDefinition({ kind: KIND, name: board.name, document: documentOf(board), ifMatch: board.etag })),
+  get: async (name: string, signal?: AbortSignal) =>
+    read(await hub.definitions.getDefinition({ kind: KIND, name }, { signal })),
+  put: async (board: Board) =>
+    read(
+      await hub.definitions.putDefinition({
+        kind: KIND,
+        name: board.name,
+        document: documentOf(board),
+        ifMatch: board.etag,
+      }),
+    ),
   remove: ({ name, etag }: Board) => hub.definitions.deleteDefinition({ kind: KIND, name, ifMatch: etag }),
 };

@@ -28,9 +28,12 @@ export interface Call {
 
 /** Ids of commands that the console has sent together: `b-k3x9q2.17`. */
 const TOGETHER = /^(b-[a-z0-9]+)\.\d+$/;
-const LIMIT = 2_000, PATIENCE = 6 * SECOND, SETTLE = 0.5 * SECOND;
+const LIMIT = 2_000,
+  PATIENCE = 6 * SECOND,
+  SETTLE = 0.5 * SECOND;
 
-export const newCall = (): string => `b-${Math.floor(clock.read()).toString(36)}${Math.floor(Math.random() * 1_296).toString(36)}`;
+export const newCall = (): string =>
+  `b-${Math.floor(clock.read()).toString(36)}${Math.floor(Math.random() * 1_296).toString(36)}`;
 
 export class Calls {
   #entries = $state.raw<Entry[]>([]);
@@ -40,10 +43,18 @@ export class Calls {
   #range = '';
   #settling: ReturnType<typeof setTimeout> | undefined;
   #asked = loaded(async (signal) => {
-    void this.#news, void live.began;
-    const { isLive, span } = range, until = isLive ? clock.read() : range.end, asked = `${isLive ? '' : until} ${span}`;
+    (void this.#news, void live.began);
+    const { isLive, span } = range,
+      until = isLive ? clock.read() : range.end,
+      asked = `${isLive ? '' : until} ${span}`;
     if (asked !== this.#range) [this.#range, this.#streams, this.#entries] = [asked, new Streams(), []];
-    const reading = { sources: ['commands'], from: until - span, until: isLive ? Infinity : until, limit: LIMIT, patience: PATIENCE };
+    const reading = {
+      sources: ['commands'],
+      from: until - span,
+      until: isLive ? Infinity : until,
+      limit: LIMIT,
+      patience: PATIENCE,
+    };
     const { messages, isWhole } = await this.#streams.read(reading, signal);
     this.isWhole = isWhole;
     const known = new Set(this.#entries.map(({ key }) => key));
@@ -53,21 +64,37 @@ export class Calls {
 
   constructor() {
     const { COMMAND_QUEUED, COMMAND_ENDED } = DeviceEventKind;
-    $effect(() => live.follow({ devices: {} }, ({ events }) => {
-      if (!events.some(({ kind }) => kind === COMMAND_QUEUED || kind === COMMAND_ENDED)) return;
-      this.#settling ??= setTimeout(() => ((this.#settling = undefined), this.#news++), SETTLE);
-    }));
+    $effect(() =>
+      live.follow({ devices: {} }, ({ events }) => {
+        if (!events.some(({ kind }) => kind === COMMAND_QUEUED || kind === COMMAND_ENDED)) return;
+        this.#settling ??= setTimeout(() => ((this.#settling = undefined), this.#news++), SETTLE);
+      }),
+    );
   }
 
-  get isRead(): boolean { return this.#asked.value === true; }
-  get error(): unknown { return this.#asked.error; }
+  get isRead(): boolean {
+    return this.#asked.value === true;
+  }
+  get error(): unknown {
+    return this.#asked.error;
+  }
 
   /** Newest first. */
   get all(): Call[] {
     const sent = new Map<string, Sent>();
     for (const { kind, at, document, message } of [...this.#entries].sort((a, b) => a.at - b.at)) {
-      const id = String(document.commandId), key = `${message.deviceId}/${message.moduleId}/${id}`, known = sent.get(key);
-      if (kind === 'queueCommand') sent.set(key, { id, device: message.deviceId, module: message.moduleId, at, name: commandName(document.body), ended: known?.ended });
+      const id = String(document.commandId),
+        key = `${message.deviceId}/${message.moduleId}/${id}`,
+        known = sent.get(key);
+      if (kind === 'queueCommand')
+        sent.set(key, {
+          id,
+          device: message.deviceId,
+          module: message.moduleId,
+          at,
+          name: commandName(document.body),
+          ended: known?.ended,
+        });
       else if (known) known.ended = { at, how: String(document.statusCode) };
     }
     const calls = new Map<string, Sent[]>();
@@ -80,7 +107,16 @@ export class Calls {
 }
 
 function summary(id: string, commands: Sent[]): Call {
-  const completed = commands.filter(({ ended }) => ended?.how === 'Success').length, waiting = commands.filter(({ ended }) => !ended).length;
+  const completed = commands.filter(({ ended }) => ended?.how === 'Success').length,
+    waiting = commands.filter(({ ended }) => !ended).length;
   const [first] = commands;
-  return { id, name: first?.name ?? '', at: first?.at ?? 0, commands, completed, waiting, failed: commands.length - completed - waiting };
+  return {
+    id,
+    name: first?.name ?? '',
+    at: first?.at ?? 0,
+    commands,
+    completed,
+    waiting,
+    failed: commands.length - completed - waiting,
+  };
 }

@@ -8,7 +8,10 @@ import { SECOND } from './time.svelte';
 import { versionOf } from './update';
 
 /** Numbers of devices. All but `soaked` exclude each other. */
-export type Actions = Record<'waiting' | 'open' | 'succeeded' | 'soaked' | 'failed' | 'lost' | 'cancelled' | 'skipped', number>;
+export type Actions = Record<
+  'waiting' | 'open' | 'succeeded' | 'soaked' | 'failed' | 'lost' | 'cancelled' | 'skipped',
+  number
+>;
 
 export interface Share {
   affected: number;
@@ -39,27 +42,45 @@ interface Document {
     phaseStart: string;
     approved?: number;
     reason?: string;
-    counts: { phases: Actions[]; rollbacks: Actions; newcomers: number; current: number; incompatible: number; example?: string };
+    counts: {
+      phases: Actions[];
+      rollbacks: Actions;
+      newcomers: number;
+      current: number;
+      incompatible: number;
+      example?: string;
+    };
     gate: Comparison[];
     log: { time: string; status: string; phase: number; text: string }[];
   };
 }
 
 /** The hub's defaults. */
-export const PHASES = ['1%', '10%', '100%'], SOAK_SECONDS = 3_600;
+export const PHASES = ['1%', '10%', '100%'],
+  SOAK_SECONDS = 3_600;
 const NONE: Actions = { waiting: 0, open: 0, succeeded: 0, soaked: 0, failed: 0, lost: 0, cancelled: 0, skipped: 0 };
 
 export const sum = (all: Actions[]): Actions =>
-  Object.fromEntries(Object.keys(NONE).map((key) => [key, all.reduce((total, each) => total + each[key as keyof Actions], 0)])) as Actions;
+  Object.fromEntries(
+    Object.keys(NONE).map((key) => [key, all.reduce((total, each) => total + each[key as keyof Actions], 0)]),
+  ) as Actions;
 export const failures = ({ failed, lost }: Actions): number => failed + lost;
-export const offered = (actions: Actions): number => actions.open + actions.succeeded + failures(actions) + actions.cancelled;
+export const offered = (actions: Actions): number =>
+  actions.open + actions.succeeded + failures(actions) + actions.cancelled;
 export const devices = (actions: Actions): number => offered(actions) + actions.waiting + actions.skipped;
 
 function parse({ name, etag, document }: Definition) {
   const { state, ...plan } = JSON.parse(document) as Document;
-  const phases = (plan.phases?.length ? plan.phases : PHASES).map((size, i) => ({ size: String(size), actions: state.counts.phases[i] ?? NONE }));
+  const phases = (plan.phases?.length ? plan.phases : PHASES).map((size, i) => ({
+    size: String(size),
+    actions: state.counts.phases[i] ?? NONE,
+  }));
   return {
-    ...state, name, etag, plan, phases,
+    ...state,
+    name,
+    etag,
+    plan,
+    phases,
     start: Date.parse(state.start),
     version: versionOf(plan.firmware),
     total: sum(state.counts.phases),
@@ -83,7 +104,9 @@ export class Campaigns {
   #changed = new SvelteMap<string, Definition>();
   /** The newest first. A response and the stream may overtake each other, so the higher etag counts. */
   readonly all = $derived.by(() => {
-    const known = [...(this.read.value ?? []), ...this.#changed.values()].sort((a, b) => Number(a.etag) - Number(b.etag));
+    const known = [...(this.read.value ?? []), ...this.#changed.values()].sort(
+      (a, b) => Number(a.etag) - Number(b.etag),
+    );
     return [...new Map(known.map((each) => [each.name, each])).values()].map(parse).sort((a, b) => b.start - a.start);
   });
 
@@ -93,23 +116,29 @@ export class Campaigns {
   }
 
   take(definition: Definition | undefined): void {
-    if (definition && Number(definition.etag) > Number(this.#changed.get(definition.name)?.etag ?? 0)) this.#changed.set(definition.name, definition);
+    if (definition && Number(definition.etag) > Number(this.#changed.get(definition.name)?.etag ?? 0))
+      this.#changed.set(definition.name, definition);
   }
 }
 
 /** Repeats a query over the fleet after `watched` has changed: at most every two seconds, and less often if the query is slow. */
 export function requery(query: Loaded<{ took: number }>, watched: () => string): void {
-  const now = $derived(watched()), isLoaded = $derived(query.value !== undefined);
-  let seen = '', timer: ReturnType<typeof setTimeout> | undefined;
+  const now = $derived(watched()),
+    isLoaded = $derived(query.value !== undefined);
+  let seen = '',
+    timer: ReturnType<typeof setTimeout> | undefined;
   $effect(() => {
     // Read first: the effect must keep depending on both.
     const [current, isReady] = [now, isLoaded];
     seen ||= current;
     if (current === seen || !isReady || timer) return;
-    timer = setTimeout(() => {
-      [seen, timer] = [now, undefined];
-      query.again();
-    }, Math.max(2 * SECOND, 10 * (query.value?.took ?? 0)));
+    timer = setTimeout(
+      () => {
+        [seen, timer] = [now, undefined];
+        query.again();
+      },
+      Math.max(2 * SECOND, 10 * (query.value?.took ?? 0)),
+    );
   });
   $effect(() => () => clearTimeout(timer));
 }

@@ -11,7 +11,8 @@ import { codeOf } from './transport.svelte';
 /** Above this, a square stands for several devices. */
 export const DRAWN_MAX = 5_000;
 /** The first page only has to tell which tag divides the fleet. */
-const SAMPLE = 400, PAGE = 1_000;
+const SAMPLE = 400,
+  PAGE = 1_000;
 /** The page waits no longer for the sample, in ms. */
 const HEAD_START_MAX = 250;
 const COLUMNS = 'deviceId, connectionState, lastActivityTime, tags, cloudToDeviceMessageCount AS commands';
@@ -45,7 +46,8 @@ type Counted = Row & { commands?: number };
 type Group = { name?: unknown; connectionState?: string; wasActive?: boolean; n: number; commands?: number };
 
 /** Squares that stand for several devices. */
-const SOME_CONNECTED: Row = { deviceId: '', connectionState: 'Connected' }, NONE_CONNECTED: Row = { deviceId: '' };
+const SOME_CONNECTED: Row = { deviceId: '', connectionState: 'Connected' },
+  NONE_CONNECTED: Row = { deviceId: '' };
 
 export const areaOf = ({ tags }: Row, tag: string): string => display(tags?.[tag] ?? '');
 
@@ -53,14 +55,16 @@ export const areaOf = ({ tags }: Row, tag: string): string => display(tags?.[tag
 let early: { at: number; result: Promise<Census> } | undefined;
 
 /** Begins the first count, and returns when the hub has its long query. So the hub counts while the browser builds the page. */
-export const headStart = (): Promise<void> => new Promise((asked) => {
-  early = { at: range.at, result: count(new AbortController().signal, () => setTimeout(asked)) };
-  early.result.catch(() => asked());
-  setTimeout(asked, HEAD_START_MAX);
-});
+export const headStart = (): Promise<void> =>
+  new Promise((asked) => {
+    early = { at: range.at, result: count(new AbortController().signal, () => setTimeout(asked)) };
+    early.result.catch(() => asked());
+    setTimeout(asked, HEAD_START_MAX);
+  });
 
 export function census(signal: AbortSignal): Promise<Census> {
-  const { at } = range, begun = early?.at === at ? early.result : undefined;
+  const { at } = range,
+    begun = early?.at === at ? early.result : undefined;
   early = undefined;
   return begun ?? count(signal);
 }
@@ -68,31 +72,58 @@ export function census(signal: AbortSignal): Promise<Census> {
 async function count(signal: AbortSignal, sampled?: () => void): Promise<Census> {
   const { at } = range;
   let page = await ask<Counted>(statement(COLUMNS, ''), signal, SAMPLE);
-  const { rows } = page, tag = groupings(rows)[0] ?? '';
+  const { rows } = page,
+    tag = groupings(rows)[0] ?? '';
   sampled?.();
   const parts = page.nextPageToken ? await countAtHub(tag, signal) : rows.map((row) => countOne(row, tag));
-  const all = sum(parts), isLarge = all.total > DRAWN_MAX;
+  const all = sum(parts),
+    isLarge = all.total > DRAWN_MAX;
   while (!isLarge && page.nextPageToken) {
     page = await ask<Counted>(statement(COLUMNS, ''), signal, PAGE, page.nextPageToken);
     rows.push(...page.rows);
   }
   const names = [...new Set(parts.map(({ name }) => name))].sort((a, b) => Number(!a) - Number(!b) || (a < b ? -1 : 1));
   return {
-    ...all, at, tag, per: isLarge ? 25 * Math.ceil(all.total / (25 * DRAWN_MAX)) : 1,
+    ...all,
+    at,
+    tag,
+    per: isLarge ? 25 * Math.ceil(all.total / (25 * DRAWN_MAX)) : 1,
     areas: names.map((name) => ({ ...sum(parts.filter((part) => part.name === name)), name })),
-    rows: [...new Map(rows.map((row) => [row.deviceId, row])).values()].sort((a, b) => (a.deviceId < b.deviceId ? -1 : 1)),
+    rows: [...new Map(rows.map((row) => [row.deviceId, row])).values()].sort((a, b) =>
+      a.deviceId < b.deviceId ? -1 : 1,
+    ),
   };
 }
 
-const countOne = (row: Counted, tag: string): Area =>
-  ({ name: areaOf(row, tag), total: 1, connected: Number(row.connectionState === 'Connected'), offline: Number(isOffline(row)), commands: row.commands ?? 0 });
+const countOne = (row: Counted, tag: string): Area => ({
+  name: areaOf(row, tag),
+  total: 1,
+  connected: Number(row.connectionState === 'Connected'),
+  offline: Number(isOffline(row)),
+  commands: row.commands ?? 0,
+});
 
 async function countAtHub(tag: string, signal: AbortSignal): Promise<Area[]> {
-  const path = `tags.${segment(tag)}`, isLive = !range.at;
+  const path = `tags.${segment(tag)}`,
+    isLive = !range.at;
   const groups = async (by: string, where = '') =>
-    (await ask<Group>(statement(`${tag && `${path} AS name, `}${by}, COUNT() AS n, SUM(cloudToDeviceMessageCount) AS commands`, where, `GROUP BY ${tag && `${path}, `}${by}`), signal)).rows;
-  const partOf = ({ name = '', connectionState, wasActive, n, commands = 0 }: Group): Area =>
-    ({ name: display(name), total: n, connected: connectionState === 'Connected' ? n : 0, offline: connectionState !== 'Connected' && wasActive ? n : 0, commands });
+    (
+      await ask<Group>(
+        statement(
+          `${tag && `${path} AS name, `}${by}, COUNT() AS n, SUM(cloudToDeviceMessageCount) AS commands`,
+          where,
+          `GROUP BY ${tag && `${path}, `}${by}`,
+        ),
+        signal,
+      )
+    ).rows;
+  const partOf = ({ name = '', connectionState, wasActive, n, commands = 0 }: Group): Area => ({
+    name: display(name),
+    total: n,
+    connected: connectionState === 'Connected' ? n : 0,
+    offline: connectionState !== 'Connected' && wasActive ? n : 0,
+    commands,
+  });
   try {
     if (isLive) return (await groups('connectionState, wasActive')).map(partOf);
   } catch (error) {
@@ -100,11 +131,15 @@ async function countAtHub(tag: string, signal: AbortSignal): Promise<Area[]> {
   }
   // The past does not know `wasActive`, and neither does a node below feature level 7. They need a second scan.
   const [all, away] = await Promise.all([groups('connectionState'), groups('connectionState', OFFLINE)]);
-  return [...all.map(partOf), ...away.map(({ name = '', n }) => ({ name: display(name), total: 0, connected: 0, offline: n, commands: 0 }))];
+  return [
+    ...all.map(partOf),
+    ...away.map(({ name = '', n }) => ({ name: display(name), total: 0, connected: 0, offline: n, commands: 0 })),
+  ];
 }
 
 /** A page of the offline devices of a large fleet. Finding them takes another scan, which the counts do not wait for. */
-export const offlineRows = async (signal: AbortSignal): Promise<Row[]> => (await ask(statement(COLUMNS, OFFLINE), signal, PAGE)).rows;
+export const offlineRows = async (signal: AbortSignal): Promise<Row[]> =>
+  (await ask(statement(COLUMNS, OFFLINE), signal, PAGE)).rows;
 
 function sum(parts: Counts[]): Counts {
   const of = (key: keyof Counts) => parts.reduce((all, part) => all + part[key], 0);
@@ -118,8 +153,12 @@ function sum(parts: Counts[]): Counts {
 export function squares({ rows, tag, per }: Census, area: Area, alarmed: Row[]): Row[] {
   const isHere = (row: Row) => areaOf(row, tag) === area.name;
   if (per === 1) return rows.filter(isHere);
-  const all = Array.from({ length: Math.ceil(area.total / per) }, (_, i) => (i * per < area.connected ? SOME_CONNECTED : NONE_CONNECTED));
-  const hash = (id: string) => [...id].reduce((sum, character) => Math.imul(sum ^ character.charCodeAt(0), 16_777_619) >>> 0, 2_166_136_261);
-  for (const row of [...alarmed, ...rows.filter(isOffline)].filter(isHere).reverse()) all[hash(row.deviceId) % all.length] = row;
+  const all = Array.from({ length: Math.ceil(area.total / per) }, (_, i) =>
+    i * per < area.connected ? SOME_CONNECTED : NONE_CONNECTED,
+  );
+  const hash = (id: string) =>
+    [...id].reduce((sum, character) => Math.imul(sum ^ character.charCodeAt(0), 16_777_619) >>> 0, 2_166_136_261);
+  for (const row of [...alarmed, ...rows.filter(isOffline)].filter(isHere).reverse())
+    all[hash(row.deviceId) % all.length] = row;
   return all;
 }

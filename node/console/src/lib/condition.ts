@@ -6,31 +6,55 @@ const QUOTED = String.raw`\[\[(?:"(?:[^"\\]|\\.)*"|(?!")(?:(?!\]\]).)*)\]\]`;
 /** As the hub lists names: `temperature`, `größe`, `[[Tank Level]]`, `cells[3].voltage`. */
 const NAME = String.raw`(?:${QUOTED}|[\p{L}_$][\p{L}\p{N}_$-]*)(?:\.(?:[\p{L}\p{N}_$-]+|${QUOTED})|\[\d+\])*`;
 /** A comparison of a reading with a number: `temperature > 8 for '5m'`, `avg(pressure, '1m') <= 2.5`. */
-const COMPARISON = new RegExp(String.raw`(?:\b(?:avg|min|max)\s*\(\s*)?(${NAME})(?:\s*,\s*'\w+'\s*\))?\s*([<>])=?\s*(-?\d+(?:\.\d+)?)(?:\s+for\s+'(\w+)')?`, 'giu');
+const COMPARISON = new RegExp(
+  String.raw`(?:\b(?:avg|min|max)\s*\(\s*)?(${NAME})(?:\s*,\s*'\w+'\s*\))?\s*([<>])=?\s*(-?\d+(?:\.\d+)?)(?:\s+for\s+'(\w+)')?`,
+  'giu',
+);
 const NAMES = new RegExp(String.raw`'(?:[^'\\]|\\.)*'|${NAME}`, 'gu');
 const WORDS = new Set(['and', 'or', 'not', 'in', 'nin', 'true', 'false', 'null', 'undefined']);
 
 /** A name as the hub lists it: without quotes that it does not need. */
-export const listed = (name: string): string => name.replace(/\[\[([\p{L}_][\p{L}\p{N}_$-]*)\]\]/gu, (quoted, key: string) => (WORDS.has(key.toLowerCase()) ? quoted : key));
+export const listed = (name: string): string =>
+  name.replace(/\[\[([\p{L}_][\p{L}\p{N}_$-]*)\]\]/gu, (quoted, key: string) =>
+    WORDS.has(key.toLowerCase()) ? quoted : key,
+  );
 
 /** The names of the message that a condition looks at, in order. */
 export function namesIn(condition: string): string[] {
-  const names = [...condition.matchAll(NAMES)].filter(({ 0: token, index }) => !/^['$]/.test(token) && !WORDS.has(token.toLowerCase()) && !/^\s*[(']/.test(condition.slice(index + token.length)));
+  const names = [...condition.matchAll(NAMES)].filter(
+    ({ 0: token, index }) =>
+      !/^['$]/.test(token) &&
+      !WORDS.has(token.toLowerCase()) &&
+      !/^\s*[(']/.test(condition.slice(index + token.length)),
+  );
   return [...new Set(names.map(([name]) => listed(name)))];
 }
 
 /** `above 8 for 5 min`. */
-const say = (sign: string, value: string, hold: string | undefined): string => `${sign === '>' ? 'above' : 'below'} ${value}${hold ? ` for ${spoken(hold)}` : ''}`;
+const say = (sign: string, value: string, hold: string | undefined): string =>
+  `${sign === '>' ? 'above' : 'below'} ${value}${hold ? ` for ${spoken(hold)}` : ''}`;
 
 const UNITS: Record<string, string> = { s: 's', m: 'min', h: 'h', d: 'days' };
 
 /** `5m` as people read it. */
-export const spoken = (length: string): string => length.replace(/^(\d+)([smhd])$/, (_, count: string, unit: string) => `${count} ${unit === 'd' && count === '1' ? 'day' : UNITS[unit]}`);
+export const spoken = (length: string): string =>
+  length.replace(
+    /^(\d+)([smhd])$/,
+    (_, count: string, unit: string) => `${count} ${unit === 'd' && count === '1' ? 'day' : UNITS[unit]}`,
+  );
 
 export function limits(condition: string, reading: string, severity: Severity, isEnd = false): Limit[] {
   return [...condition.matchAll(COMPARISON)].flatMap(([, name, sign = '', value = '', hold]) => {
     if (listed(name ?? '') !== reading) return [];
-    return [{ value: Number(value), above: sign === '>', severity, isEnd, label: `${isEnd ? 'clears ' : ''}${say(sign, value, hold)}` }];
+    return [
+      {
+        value: Number(value),
+        above: sign === '>',
+        severity,
+        isEnd,
+        label: `${isEnd ? 'clears ' : ''}${say(sign, value, hold)}`,
+      },
+    ];
   });
 }
 

@@ -6,7 +6,11 @@ export type Cell = string | number | Date | undefined;
 const FORMULA = /(^|[;,])(?=[\s"]*[=+\-@＝＋－＠])/g;
 
 function cell(value: Cell): string {
-  if (typeof value === 'string') return `"${value.replace(/\p{Cc}/gu, ' ').replace(FORMULA, "$1'").replaceAll('"', '""')}"`;
+  if (typeof value === 'string')
+    return `"${value
+      .replace(/\p{Cc}/gu, ' ')
+      .replace(FORMULA, "$1'")
+      .replaceAll('"', '""')}"`;
   return value instanceof Date ? value.toISOString() : Number.isFinite(value) ? String(value) : '';
 }
 
@@ -16,7 +20,12 @@ export const csv = (rows: Cell[][]): string => `\ufeff${rows.map((row) => `${row
 /** Saves a file in the browser. */
 export function download(name: string, rows: Cell[][]): void {
   const href = URL.createObjectURL(new Blob([csv(rows)], { type: 'text/csv' }));
-  const stem = name.toLowerCase().match(/[\p{L}\p{N}]+/gu)?.join('-').slice(0, 64) ?? 'chart';
+  const stem =
+    name
+      .toLowerCase()
+      .match(/[\p{L}\p{N}]+/gu)
+      ?.join('-')
+      .slice(0, 64) ?? 'chart';
   Object.assign(document.createElement('a'), { href, download: `${stem}.csv` }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }

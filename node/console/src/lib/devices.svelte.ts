@@ -18,9 +18,20 @@ export class Devices {
     this.#search = search;
     const wanted = $derived(JSON.stringify([...new Set(ids())].sort()));
     this.#found = loaded(async (signal) => {
-      const all = JSON.parse(wanted) as string[], where = condition(search()), found = new Map<string, Tags>();
+      const all = JSON.parse(wanted) as string[],
+        where = condition(search()),
+        found = new Map<string, Tags>();
       for (let first = 0; first < all.length; first += CHUNK) {
-        const query = statement('deviceId, tags', both(`deviceId IN [${all.slice(first, first + CHUNK).map(quoted).join(', ')}]`, where));
+        const query = statement(
+          'deviceId, tags',
+          both(
+            `deviceId IN [${all
+              .slice(first, first + CHUNK)
+              .map(quoted)
+              .join(', ')}]`,
+            where,
+          ),
+        );
         const { rows } = await ask(query, signal, CHUNK);
         for (const { deviceId, tags } of rows) found.set(deviceId, tags ?? {});
       }
@@ -32,8 +43,14 @@ export class Devices {
     });
   }
 
-  get error(): unknown { return this.#found.error; }
-  tags(device: string): Tags | undefined { return this.#tags.get(device); }
+  get error(): unknown {
+    return this.#found.error;
+  }
+  tags(device: string): Tags | undefined {
+    return this.#tags.get(device);
+  }
   /** Whether the device matches the search. Without a search, all do. */
-  has(device: string): boolean { return !this.#search() || Boolean(this.#found.value?.has(device)); }
+  has(device: string): boolean {
+    return !this.#search() || Boolean(this.#found.value?.has(device));
+  }
 }

@@ -32,7 +32,9 @@ export function proof(definition: Definition): string {
 
 export function destination(definition: Definition): string {
   const { allocationPolicy, iotHubs, iotHubHostName } = read(definition);
-  return allocationPolicy === 'custom' ? 'the hub that a webhook chooses' : iotHubs?.join(' or ') || iotHubHostName || 'the default hub';
+  return allocationPolicy === 'custom'
+    ? 'the hub that a webhook chooses'
+    : iotHubs?.join(' or ') || iotHubHostName || 'the default hub';
 }
 
 export function again(definition: Definition): keyof typeof AGAIN {
@@ -45,5 +47,9 @@ export function again(definition: Definition): keyof typeof AGAIN {
 export async function derivedKey(groupKey: string, registrationId: string): Promise<string> {
   const bytes = Uint8Array.from(atob(groupKey), (character) => character.charCodeAt(0));
   const key = await crypto.subtle.importKey('raw', bytes, { name: 'HMAC', hash: 'SHA-256' }, false, ['sign']);
-  return btoa(String.fromCharCode(...new Uint8Array(await crypto.subtle.sign('HMAC', key, new TextEncoder().encode(registrationId)))));
+  return btoa(
+    String.fromCharCode(
+      ...new Uint8Array(await crypto.subtle.sign('HMAC', key, new TextEncoder().encode(registrationId))),
+    ),
+  );
 }

@@ -19,13 +19,28 @@ export interface Entry {
 
 const LABEL_MAX = 40;
 const ENDINGS: Record<string, string> = {
-  Success: 'was completed', Expired: 'expired before it was delivered', DeliveryCountExceeded: 'exceeded its delivery limit',
-  Rejected: 'was rejected by the device', Purged: 'was purged', Cancelled: 'was cancelled', Superseded: 'was superseded',
+  Success: 'was completed',
+  Expired: 'expired before it was delivered',
+  DeliveryCountExceeded: 'exceeded its delivery limit',
+  Rejected: 'was rejected by the device',
+  Purged: 'was purged',
+  Cancelled: 'was cancelled',
+  Superseded: 'was superseded',
 };
 
 const ALARMS: Record<string, string> = {
-  raiseAlarm: 'raised', escalateAlarm: 'escalated', clearAlarm: 'cleared', acknowledgeAlarm: 'acknowledged', shelveAlarm: 'shelved', assignAlarm: 'assigned', commentAlarm: 'commented on',
-  deescalateAlarm: 'de-escalated', holdAlarm: 'held', updateAlarm: 'updated', notifyAlarm: 'queued for its contacts', notifiedAlarm: 'sent to a contact',
+  raiseAlarm: 'raised',
+  escalateAlarm: 'escalated',
+  clearAlarm: 'cleared',
+  acknowledgeAlarm: 'acknowledged',
+  shelveAlarm: 'shelved',
+  assignAlarm: 'assigned',
+  commentAlarm: 'commented on',
+  deescalateAlarm: 'de-escalated',
+  holdAlarm: 'held',
+  updateAlarm: 'updated',
+  notifyAlarm: 'queued for its contacts',
+  notifiedAlarm: 'sent to a contact',
 };
 
 export function entry(message: Message): Entry {
@@ -33,7 +48,15 @@ export function entry(message: Message): Entry {
   const isEvent = message.source !== 'telemetry' && message.source !== 'publications';
   const document = isEvent ? parse(message) : {};
   const text = isEvent ? say(kind, document) : body(message.body);
-  return { key: `${message.shard}:${message.offset}`, at: ms(message.enqueued) ?? 0, source: message.source, kind, text, document, message };
+  return {
+    key: `${message.shard}:${message.offset}`,
+    at: ms(message.enqueued) ?? 0,
+    source: message.source,
+    kind,
+    text,
+    document,
+    message,
+  };
 }
 
 function parse(message: Message): Document {
@@ -52,12 +75,19 @@ function say(kind: string, document: Document): string {
   if (/Disconnected$/.test(kind)) return 'disconnected';
   if (/^create/.test(kind)) return 'was registered';
   if (/^delete/.test(kind)) return 'was deleted';
-  if (/^update\w+Identity$/.test(kind)) return `is ${String(document.status)}${document.statusReason ? `: ${show(document.statusReason)}` : ''}`;
+  if (/^update\w+Identity$/.test(kind))
+    return `is ${String(document.status)}${document.statusReason ? `: ${show(document.statusReason)}` : ''}`;
   if (kind === 'queueCommand') return `the command ${commandName(document.body)} was queued`;
-  if (/Alarm$/.test(kind)) return `the alarm ${short(show(document.text ?? document.rule), 160)} was ${ALARMS[kind] ?? 'changed'}`;
-  if (kind === 'endCommand') return `the command ${short(id, LABEL_MAX)} ${ENDINGS[String(document.statusCode)] ?? 'has ended'}`;
+  if (/Alarm$/.test(kind))
+    return `the alarm ${short(show(document.text ?? document.rule), 160)} was ${ALARMS[kind] ?? 'changed'}`;
+  if (kind === 'endCommand')
+    return `the command ${short(id, LABEL_MAX)} ${ENDINGS[String(document.statusCode)] ?? 'has ended'}`;
   const { tags, desired, reported } = sections(document);
-  const said = [desired && `desired ${leaves(desired)}`, reported && `reported ${leaves(reported)}`, tags && `tags ${leaves(tags)}`];
+  const said = [
+    desired && `desired ${leaves(desired)}`,
+    reported && `reported ${leaves(reported)}`,
+    tags && `tags ${leaves(tags)}`,
+  ];
   return said.filter(Boolean).join(', ') || kind;
 }
 
@@ -65,14 +95,21 @@ function say(kind: string, document: Document): string {
 export function sections(document: Document): { tags?: Document; desired?: Document; reported?: Document } {
   const { tags, properties } = document;
   const part = (value: Json | undefined) => (isObject(value) ? value : undefined);
-  return { tags: part(tags), desired: isObject(properties) ? part(properties.desired) : undefined, reported: isObject(properties) ? part(properties.reported) : undefined };
+  return {
+    tags: part(tags),
+    desired: isObject(properties) ? part(properties.desired) : undefined,
+    reported: isObject(properties) ? part(properties.reported) : undefined,
+  };
 }
 
 /** `heatTrace.mode auto, bright 40` */
 function leaves(document: Document, most = 4): string {
   const found: string[] = [];
   const visit = (value: Json | undefined, path: string) => {
-    if (isObject(value)) Object.entries(value).forEach(([key, member]) => key.startsWith('$') || visit(member, path ? `${path}.${key}` : key));
+    if (isObject(value))
+      Object.entries(value).forEach(
+        ([key, member]) => key.startsWith('$') || visit(member, path ? `${path}.${key}` : key),
+      );
     else found.push(value === null ? `no ${path}` : `${path} ${display(value)}`);
   };
   visit(document, '');
@@ -92,7 +129,9 @@ export function commandName(content: Json | undefined): string {
 function plain(text: string): string {
   if (!/^(?:[\w+/]{4})+(?:[\w+/]{2}==|[\w+/]{3}=)?$/.test(text)) return text;
   try {
-    const decoded = new TextDecoder('utf-8', { fatal: true }).decode(Uint8Array.from(atob(text), (character) => character.charCodeAt(0)));
+    const decoded = new TextDecoder('utf-8', { fatal: true }).decode(
+      Uint8Array.from(atob(text), (character) => character.charCodeAt(0)),
+    );
     return /^[^\p{Cc}]+$/u.test(decoded) ? decoded : text;
   } catch {
     return text;
@@ -110,7 +149,12 @@ export const commandText = (content: Uint8Array | undefined): string => {
 };
 
 /** The lanes of a chart, and when the device was not connected. */
-export function lanes(entries: Entry[], isConnected: boolean, since: number, until: number): { lanes: Lane[]; away: Mark[] } {
+export function lanes(
+  entries: Entry[],
+  isConnected: boolean,
+  since: number,
+  until: number,
+): { lanes: Lane[]; away: Mark[] } {
   const marks = (wanted: (entry: Entry) => string | undefined): Mark[] =>
     entries.flatMap((each) => {
       const label = wanted(each);
@@ -125,7 +169,12 @@ export function lanes(entries: Entry[], isConnected: boolean, since: number, unt
     return desired && !isOffer ? leaves(desired, 2) : undefined;
   });
   const { connected, away } = connection(entries, isConnected, since, until);
-  const found: Lane[] = [{ name: 'Commands', marks: commands }, { name: 'Twin', marks: twin }, ...(firmware.length ? [{ name: 'Firmware', marks: firmware }] : []), { name: 'Connection', marks: connected }];
+  const found: Lane[] = [
+    { name: 'Commands', marks: commands },
+    { name: 'Twin', marks: twin },
+    ...(firmware.length ? [{ name: 'Firmware', marks: firmware }] : []),
+    { name: 'Connection', marks: connected },
+  ];
   return { lanes: found, away };
 }
 
@@ -134,25 +183,34 @@ function updates(entries: Entry[], until: number): Mark[] {
   const marks: Mark[] = [];
   let open: Mark | undefined;
   for (const { at, document } of entries.filter(({ source }) => source === 'firmware')) {
-    const { state = '', firmware, rollback }: UpdateEvent = document, version = short(versionOf(firmware), LABEL_MAX);
+    const { state = '', firmware, rollback }: UpdateEvent = document,
+      version = short(versionOf(firmware), LABEL_MAX);
     if (OPEN.includes(state)) {
       if (!open) marks.push((open = { from: at, until }));
       continue;
     }
     if (open) open.until = at;
     if (state === 'succeeded') marks.push({ from: at, label: rollback ? `back to ${version}` : version });
-    else if (open || FAILED.includes(state)) marks.push({ from: at, label: `${version} ${state === 'waiting' ? 'withdrawn' : state}` });
+    else if (open || FAILED.includes(state))
+      marks.push({ from: at, label: `${version} ${state === 'waiting' ? 'withdrawn' : state}` });
     open = undefined;
   }
   return marks;
 }
 
 /** Before its first event, a device was what that event ended. Without events, it is known only `since` its state last changed. */
-function connection(entries: Entry[], isConnected: boolean, since: number, until: number): { connected: Mark[]; away: Mark[] } {
+function connection(
+  entries: Entry[],
+  isConnected: boolean,
+  since: number,
+  until: number,
+): { connected: Mark[]; away: Mark[] } {
   const changes = entries.filter(({ source }) => source === 'connections');
-  const connected: Mark[] = [], away: Mark[] = [];
+  const connected: Mark[] = [],
+    away: Mark[] = [];
   if (!changes.length && since > until) return { connected, away };
-  let from = changes.length ? 0 : since, isOn = changes[0] ? /Disconnected$/.test(changes[0].kind) : isConnected;
+  let from = changes.length ? 0 : since,
+    isOn = changes[0] ? /Disconnected$/.test(changes[0].kind) : isConnected;
   for (const { at, kind } of changes) {
     const next = !/Disconnected$/.test(kind);
     if (next === isOn) continue;

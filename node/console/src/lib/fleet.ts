@@ -17,7 +17,8 @@ export interface Row {
 /** The last activity of a device that has never been active. */
 export const NEVER = '0001-01-01T00:00:00Z';
 export const OFFLINE = `connectionState = 'Disconnected' AND IS_DEFINED(lastActivityTime) AND lastActivityTime != '${NEVER}'`;
-export const isOffline = ({ connectionState, lastActivityTime }: Row): boolean => connectionState === 'Disconnected' && (lastActivityTime ?? NEVER) !== NEVER;
+export const isOffline = ({ connectionState, lastActivityTime }: Row): boolean =>
+  connectionState === 'Disconnected' && (lastActivityTime ?? NEVER) !== NEVER;
 
 /** Tags that name a device, best first. */
 const NAMES = ['name', 'displayName', 'title', 'description', 'label'];
@@ -36,14 +37,21 @@ export function groupings(rows: Row[]): string[] {
   const values = new Map<string, Map<string, number>>();
   for (const { tags } of rows) {
     for (const [tag, value] of Object.entries(tags ?? {})) {
-      if (NAMES.includes(tag) || (typeof value !== 'string' && typeof value !== 'number' && typeof value !== 'boolean')) continue;
+      if (NAMES.includes(tag) || (typeof value !== 'string' && typeof value !== 'number' && typeof value !== 'boolean'))
+        continue;
       const seen = values.get(tag) ?? new Map<string, number>();
       seen.set(String(value), (seen.get(String(value)) ?? 0) + 1);
       values.set(tag, seen);
     }
   }
-  const sized = [...values].map(([tag, seen]) => ({ tag, groups: seen.size, devices: [...seen.values()].reduce((a, b) => a + b, 0) }));
-  const useful = sized.filter(({ groups, devices }) => groups > 1 && groups <= GROUPS_MAX && groups < devices && devices > rows.length / 3);
+  const sized = [...values].map(([tag, seen]) => ({
+    tag,
+    groups: seen.size,
+    devices: [...seen.values()].reduce((a, b) => a + b, 0),
+  }));
+  const useful = sized.filter(
+    ({ groups, devices }) => groups > 1 && groups <= GROUPS_MAX && groups < devices && devices > rows.length / 3,
+  );
   const rank = ({ tag, devices }: (typeof useful)[number]) => devices + (PLACES.test(tag) ? rows.length : 0);
   return useful.sort((a, b) => rank(b) - rank(a)).map(({ tag }) => tag);
 }

@@ -20,7 +20,10 @@ export interface Glance {
   notTaken: number;
 }
 
-const AT_ONCE = 3, KEPT = 1_000, FRESH = 10 * SECOND, POINTS = 48;
+const AT_ONCE = 3,
+  KEPT = 1_000,
+  FRESH = 10 * SECOND,
+  POINTS = 48;
 
 export class Glances {
   all = $state.raw(new Map<string, Partial<Glance> & { asked: number }>());
@@ -32,11 +35,17 @@ export class Glances {
 
   /** `seen`: the ids of the rows. One is asked for again only after its device has sent something. */
   constructor(seen: () => string[]) {
-    $effect(() => (range.at ? undefined : live.follow({ senders: true }, ({ senders }) => {
-      for (const id of seen()) if (senders.includes(id)) this.heard.set(id, clock.read());
-    })));
+    $effect(() =>
+      range.at
+        ? undefined
+        : live.follow({ senders: true }, ({ senders }) => {
+            for (const id of seen()) if (senders.includes(id)) this.heard.set(id, clock.read());
+          }),
+    );
     $effect(() => {
-      const ids = seen(), shown = `${range.at} ${range.span} ${live.opened}`, { now } = clock;
+      const ids = seen(),
+        shown = `${range.at} ${range.span} ${live.opened}`,
+        { now } = clock;
       untrack(() => this.#want(ids, shown, now));
     });
     $effect(() => () => (this.#waiting = []));
@@ -55,7 +64,8 @@ export class Glances {
   async #next(): Promise<void> {
     this.#asking++;
     for (let id = this.#waiting.shift(); id !== undefined; id = this.#waiting.shift()) {
-      const shown = this.#range, asked = clock.read();
+      const shown = this.#range,
+        asked = clock.read();
       this.#keep(id, this.all.get(id) ?? {}, asked);
       try {
         const found = await glance(id);
@@ -74,14 +84,28 @@ export class Glances {
 }
 
 async function glance(deviceId: string): Promise<Partial<Glance>> {
-  const { moment: time } = range, until = range.at || clock.read(), from = until - range.span;
-  const asked = time ? hub.past.getDeviceThen({ deviceId, time }).then(({ twin }) => twin) : hub.twins.getTwin({ deviceId });
+  const { moment: time } = range,
+    until = range.at || clock.read(),
+    from = until - range.span;
+  const asked = time
+    ? hub.past.getDeviceThen({ deviceId, time }).then(({ twin }) => twin)
+    : hub.twins.getTwin({ deviceId });
   const [{ readings }, twin] = await Promise.all([hub.readings.getNewestReadings({ deviceId }), asked]);
   const behind = notTaken(parse(twin?.desired?.properties), parse(twin?.reported?.properties)).length;
   const first = readings.find(({ value }) => numeral(value));
   if (!first) return { notTaken: behind };
-  const [{ buckets }, meanings] = await Promise.all([course({ device: deviceId, name: first.name }, from, until, step(until - from, POINTS)), meaningsOf(twin?.tags)]);
+  const [{ buckets }, meanings] = await Promise.all([
+    course({ device: deviceId, name: first.name }, from, until, step(until - from, POINTS)),
+    meaningsOf(twin?.tags),
+  ]);
   const { label, unit, decimals } = meaningOf(first.name, valuesOf(readings), meanings);
-  const values = [...buckets.map(({ last }) => last), ...(time ? [] : [Number(numeral(first.value))])], last = values.at(-1);
-  return { label, value: last === undefined ? undefined : number(last, decimals ?? digits(values)), unit, course: buckets, notTaken: behind };
+  const values = [...buckets.map(({ last }) => last), ...(time ? [] : [Number(numeral(first.value))])],
+    last = values.at(-1);
+  return {
+    label,
+    value: last === undefined ? undefined : number(last, decimals ?? digits(values)),
+    unit,
+    course: buckets,
+    notTaken: behind,
+  };
 }

@@ -15,12 +15,23 @@ import { transport } from './transport.svelte';
 
 export * from './transport.svelte';
 
-type Unary<C> = { [Name in keyof C as C[Name] extends (...given: never[]) => Promise<unknown> ? Name : never]: C[Name] };
+type Unary<C> = {
+  [Name in keyof C as C[Name] extends (...given: never[]) => Promise<unknown> ? Name : never]: C[Name];
+};
 
 /** The unary methods of a service whose schema is loaded at the first call. Parsing all schemas would delay the first page. */
 function later<S extends DescService>(load: () => Promise<S>): Unary<Client<S>> {
-  const call = async (name: string, given: unknown[]) => (createClient(await load(), transport) as Record<string, (...given: unknown[]) => unknown>)[name]?.(...given);
-  return new Proxy({}, { get: (_, name: string) => (...given: unknown[]) => call(name, given) }) as Unary<Client<S>>;
+  const call = async (name: string, given: unknown[]) =>
+    (createClient(await load(), transport) as Record<string, (...given: unknown[]) => unknown>)[name]?.(...given);
+  return new Proxy(
+    {},
+    {
+      get:
+        (_, name: string) =>
+        (...given: unknown[]) =>
+          call(name, given),
+    },
+  ) as Unary<Client<S>>;
 }
 
 export const hub = {
@@ -52,13 +63,21 @@ export const hub = {
  * Sends many commands in one call and yields the results as they come. The method takes a stream of requests; a browser can send only one,
  * which is enough for a list that is complete.
  */
-export async function* sendMany(commands: MessageInitShape<typeof SendCommandsRequestSchema>['commands']): AsyncGenerator<SendCommandsResult> {
+export async function* sendMany(
+  commands: MessageInitShape<typeof SendCommandsRequestSchema>['commands'],
+): AsyncGenerator<SendCommandsResult> {
   const { Commands } = await import('../gen/drover/admin/v1/commands_pb');
   const method = { ...Commands.method.sendCommands, methodKind: 'server_streaming' as const };
   const request = (async function* () {
     yield { commands };
   })();
-  const { message } = await transport.stream(method as unknown as typeof Commands.method.sendCommands, undefined, undefined, undefined, request);
+  const { message } = await transport.stream(
+    method as unknown as typeof Commands.method.sendCommands,
+    undefined,
+    undefined,
+    undefined,
+    request,
+  );
   for await (const { results } of message) yield* results;
 }
 

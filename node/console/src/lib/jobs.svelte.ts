@@ -24,13 +24,17 @@ export const state = ({ status }: Job): string => (status === 'failed' ? 'timed 
 
 export function does({ plan: { method, payload, tags, desired } }: Job): string {
   if (method) return `calls ${method}${payload && payload !== 'null' ? ` with ${payload}` : ''}`;
-  return [desired && `sets ${JSON.stringify(desired)}`, tags && `tags ${JSON.stringify(tags)}`].filter(Boolean).join(', ');
+  return [desired && `sets ${JSON.stringify(desired)}`, tags && `tags ${JSON.stringify(tags)}`]
+    .filter(Boolean)
+    .join(', ');
 }
 
 /** Calls `again` each second while a job runs, and when the next one starts. */
 export function follow(jobs: () => Job[], again: () => void): void {
   $effect(() => {
-    const waits = jobs().filter(({ plan }) => !plan.end).map(({ status, start }) => (status === 'scheduled' ? start - clock.read() : 0));
+    const waits = jobs()
+      .filter(({ plan }) => !plan.end)
+      .map(({ status, start }) => (status === 'scheduled' ? start - clock.read() : 0));
     if (!waits.length) return;
     const timer = setTimeout(again, Math.max(SECOND, Math.min(DAY, ...waits)));
     return () => clearTimeout(timer);
@@ -38,7 +42,8 @@ export function follow(jobs: () => Job[], again: () => void): void {
 }
 
 /** The target for what somebody typed: a search, `*`, or `FROM devices.modules WHERE …`. */
-export const target = (typed: string): string => (/^\s*(\*\s*$|(from|select)\s)/i.test(typed) ? typed.trim() : condition(typed));
+export const target = (typed: string): string =>
+  /^\s*(\*\s*$|(from|select)\s)/i.test(typed) ? typed.trim() : condition(typed);
 
 /** Why a text cannot be sent as JSON; empty if it can. */
 export function notJson(text: string): string {
@@ -51,4 +56,5 @@ export function notJson(text: string): string {
 }
 
 /** A document with one more member, which is JSON as it was typed: its numbers keep their digits. */
-export const withMember = (members: object, name: string, json: string): string => `{"${name}":${json},${JSON.stringify(members).slice(1)}`;
+export const withMember = (members: object, name: string, json: string): string =>
+  `{"${name}":${json},${JSON.stringify(members).slice(1)}`;

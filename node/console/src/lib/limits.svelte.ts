@@ -19,14 +19,30 @@ export class Limits {
     this.#found = loaded(async (signal) => {
       const of = JSON.parse(asked) as Source | null;
       // A rule that is tried on a part of the devices may not concern this one.
-      const found = (rules.all ?? []).filter(({ isOn, share, source, when }) => of && isOn && share === 100 && source === 'telemetry' && namesIn(when).includes(of.name)).slice(0, MOST);
-      const concerns = await Promise.all(found.map(async ({ devices }) => {
-        const { rows } = devices ? await hub.queries.queryDevices({ query: statement('deviceId', both(`deviceId = ${quoted(of?.device ?? '')}`, devices)) }, { signal }) : { rows: [''] };
-        return rows.length > 0;
-      }));
-      return found.filter((_, i) => concerns[i]).flatMap(({ when, severity }) => limits(when, of?.name ?? '', severity));
+      const found = (rules.all ?? [])
+        .filter(
+          ({ isOn, share, source, when }) =>
+            of && isOn && share === 100 && source === 'telemetry' && namesIn(when).includes(of.name),
+        )
+        .slice(0, MOST);
+      const concerns = await Promise.all(
+        found.map(async ({ devices }) => {
+          const { rows } = devices
+            ? await hub.queries.queryDevices(
+                { query: statement('deviceId', both(`deviceId = ${quoted(of?.device ?? '')}`, devices)) },
+                { signal },
+              )
+            : { rows: [''] };
+          return rows.length > 0;
+        }),
+      );
+      return found
+        .filter((_, i) => concerns[i])
+        .flatMap(({ when, severity }) => limits(when, of?.name ?? '', severity));
     });
   }
 
-  get all(): Limit[] { return this.#found.value ?? []; }
+  get all(): Limit[] {
+    return this.#found.value ?? [];
+  }
 }

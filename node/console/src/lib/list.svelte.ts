@@ -10,7 +10,8 @@ import { both, quoted, statement } from './query';
 import { clock, range } from './time.svelte';
 
 const PAGE = 200;
-const COLUMNS = 'deviceId, connectionState, lastActivityTime, tags, firmware.version AS running, properties.reported.firmware';
+const COLUMNS =
+  'deviceId, connectionState, lastActivityTime, tags, firmware.version AS running, properties.reported.firmware';
 /** Devices with alarms that come first. So many long ids fit into a query. */
 const URGENT_MAX = 40;
 const byName = new Intl.Collator('en', { numeric: true }).compare;
@@ -49,36 +50,58 @@ export class List {
       if (isReady) untrack(() => this.read());
       return () => this.#stop.abort();
     });
-    $effect(() => live.follow({ devices: {} }, ({ events }) => {
-      for (const { kind, deviceId, moduleId } of events) {
-        if (range.at || moduleId || kind === DeviceEventKind.COMMAND_QUEUED || kind === DeviceEventKind.COMMAND_ENDED) continue;
-        const state = { [DeviceEventKind.CONNECTED]: 'Connected', [DeviceEventKind.DISCONNECTED]: 'Disconnected' }[kind as number];
-        if (state) this.#update(deviceId, state);
-        if (kind !== DeviceEventKind.TWIN_CHANGED && !this.changed.has(deviceId)) this.changed = new Set([...this.changed, deviceId]);
-      }
-      // An empty list has no row that could move under the pointer.
-      if (this.count === 0 && !this.#where && this.changed.size) this.read();
-    }));
+    $effect(() =>
+      live.follow({ devices: {} }, ({ events }) => {
+        for (const { kind, deviceId, moduleId } of events) {
+          if (range.at || moduleId || kind === DeviceEventKind.COMMAND_QUEUED || kind === DeviceEventKind.COMMAND_ENDED)
+            continue;
+          const state = { [DeviceEventKind.CONNECTED]: 'Connected', [DeviceEventKind.DISCONNECTED]: 'Disconnected' }[
+            kind as number
+          ];
+          if (state) this.#update(deviceId, state);
+          if (kind !== DeviceEventKind.TWIN_CHANGED && !this.changed.has(deviceId))
+            this.changed = new Set([...this.changed, deviceId]);
+        }
+        // An empty list has no row that could move under the pointer.
+        if (this.count === 0 && !this.#where && this.changed.size) this.read();
+      }),
+    );
   }
 
   /** Reads the list anew. The rows that are there stay until the new ones have come. */
   read(): void {
     this.#stop.abort();
     this.#stop = new AbortController();
-    const urgent = [...new Set(this.#alarms.all.map(({ deviceId }) => deviceId))].slice(0, URGENT_MAX), ids = urgent.map(quoted).join(', ');
+    const urgent = [...new Set(this.#alarms.all.map(({ deviceId }) => deviceId))].slice(0, URGENT_MAX),
+      ids = urgent.map(quoted).join(', ');
     const others = [OFFLINE, `NOT (${OFFLINE})`].map((part) => both(part, ids && `deviceId NIN [${ids}]`));
     [this.#parts, this.#token, this.#isReading] = [ids ? [`deviceId IN [${ids}]`, ...others] : others, '', true];
     void this.#begin(urgent, this.#stop.signal);
   }
 
   async #begin(urgent: string[], signal: AbortSignal): Promise<void> {
-    const begun = performance.now(), where = this.#where;
+    const begun = performance.now(),
+      where = this.#where;
     const rank = ({ deviceId }: Row) => (urgent.includes(deviceId) ? urgent.indexOf(deviceId) : URGENT_MAX);
     try {
-      const [count, offline, total, rows] = await Promise.all([countOf(where, signal), countOf(both(where, OFFLINE), signal), where ? countOf('', signal) : 0, this.#page(signal)]);
+      const [count, offline, total, rows] = await Promise.all([
+        countOf(where, signal),
+        countOf(both(where, OFFLINE), signal),
+        where ? countOf('', signal) : 0,
+        this.#page(signal),
+      ]);
       rows.sort((a, b) => rank(a) - rank(b));
       this.#isReading = false;
-      Object.assign(this, { count, offline, total: total || count, rows, error: undefined, changed: new Set(), took: performance.now() - begun, at: clock.read() });
+      Object.assign(this, {
+        count,
+        offline,
+        total: total || count,
+        rows,
+        error: undefined,
+        changed: new Set(),
+        took: performance.now() - begun,
+        at: clock.read(),
+      });
     } catch (error) {
       if (!signal.aborted) this.error = error;
     }
@@ -114,6 +137,9 @@ export class List {
   /** A row shows its new state at once, but stays where it is. */
   #update(deviceId: string, connectionState: string): void {
     const lastActivityTime = new Date(clock.read()).toISOString();
-    if (this.rows.some((row) => row.deviceId === deviceId)) this.rows = this.rows.map((row) => (row.deviceId === deviceId ? { ...row, connectionState, lastActivityTime } : row));
+    if (this.rows.some((row) => row.deviceId === deviceId))
+      this.rows = this.rows.map((row) =>
+        row.deviceId === deviceId ? { ...row, connectionState, lastActivityTime } : row,
+      );
   }
 }

@@ -47,7 +47,11 @@ class Live {
   }
 
   /** Follows the readings of a sender. `lost` is called if the stream has left some out. */
-  readings({ device: deviceId, module: moduleId = '' }: Sender, take: (sent: SentReadings) => void, lost: () => void): () => void {
+  readings(
+    { device: deviceId, module: moduleId = '' }: Sender,
+    take: (sent: SentReadings) => void,
+    lost: () => void,
+  ): () => void {
     return this.follow({ readings: [{ deviceId, moduleId }] }, ({ readings, missed }) => {
       const sent = readings.find((each) => each.deviceId === deviceId && each.moduleId === moduleId);
       if (sent) take(sent);
@@ -110,9 +114,14 @@ class Live {
   #request(): Wanted {
     const all = [...this.#wanted.values()].map(({ wants }) => wants);
     const filters = (kind: 'messages' | 'readings') => {
-      const distinct = new Map(all.flatMap((wants) => wants[kind] ?? []).map((filter) => [JSON.stringify(filter), filter]));
+      const distinct = new Map(
+        all.flatMap((wants) => wants[kind] ?? []).map((filter) => [JSON.stringify(filter), filter]),
+      );
       // Sorted, so that the same filters in another order keep the stream.
-      return [...distinct].slice(0, FILTERS_MAX).sort(([a], [b]) => (a < b ? -1 : 1)).map(([, filter]) => filter);
+      return [...distinct]
+        .slice(0, FILTERS_MAX)
+        .sort(([a], [b]) => (a < b ? -1 : 1))
+        .map(([, filter]) => filter);
     };
     return {
       messages: filters('messages'),
@@ -122,7 +131,9 @@ class Live {
       alarms: all.some(({ alarms }) => alarms),
       campaigns: all.some(({ campaigns }) => campaigns),
       query: all.find(({ query }) => query)?.query,
-      devices: all.map(({ devices }) => devices).reduce((one, other) => (one && other ? {} : (one ?? other)), undefined),
+      devices: all
+        .map(({ devices }) => devices)
+        .reduce((one, other) => (one && other ? {} : (one ?? other)), undefined),
     };
   }
 }

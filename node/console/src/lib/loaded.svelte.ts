@@ -7,7 +7,8 @@ import { clock, SECOND } from './time.svelte';
 
 /** These pass by themselves, such as while a shard elects a leader. */
 const PASSING = [Code.Unavailable, Code.DeadlineExceeded];
-const PAUSE = 3 * SECOND, SOON = 2 * SECOND;
+const PAUSE = 3 * SECOND,
+  SOON = 2 * SECOND;
 
 /** Calls `again` after a pause, if the error is one that passes. */
 export function retry(error: unknown, signal: AbortSignal, again: () => unknown): void {
@@ -36,11 +37,13 @@ export class Loaded<T> {
       };
       const asked = ask(stop.signal);
       this.#pending = asked && stop.signal;
-      asked?.finally(() => stop.signal.aborted || (this.#pending = undefined)).then(take, (error: unknown) => {
-        if (stop.signal.aborted) return;
-        this.error = error;
-        retry(error, stop.signal, () => this.again());
-      });
+      asked
+        ?.finally(() => stop.signal.aborted || (this.#pending = undefined))
+        .then(take, (error: unknown) => {
+          if (stop.signal.aborted) return;
+          this.error = error;
+          retry(error, stop.signal, () => this.again());
+        });
       return () => stop.abort();
     });
   }

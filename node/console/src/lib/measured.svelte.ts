@@ -22,15 +22,18 @@ export class Measured {
 
   /** All numbers of the device. */
   get figures(): Figure[] {
-    return this.#newest.readings.filter(({ value }) => numeral(value)).map(({ name, value }) => {
-      const meaning = this.#newest.meaning(name);
-      return { ...meaning, name, value: written(value, meaning) };
-    });
+    return this.#newest.readings
+      .filter(({ value }) => numeral(value))
+      .map(({ name, value }) => {
+        const meaning = this.#newest.meaning(name);
+        return { ...meaning, name, value: written(value, meaning) };
+      });
   }
 
   /** The reading that the rule looks at. If the rule is gone, it is known only if there is a single one. */
   get main(): Figure | undefined {
-    const rule = this.#rule(), { figures } = this;
+    const rule = this.#rule(),
+      { figures } = this;
     if (!rule) return figures.length === 1 ? figures[0] : undefined;
     return namesIn(rule.when).flatMap((name) => figures.find((figure) => figure.name === name) ?? [])[0];
   }

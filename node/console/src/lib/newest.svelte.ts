@@ -20,8 +20,18 @@ export async function meaningsOf(tags: string | undefined): Promise<Meanings | u
   if (typeof name !== 'string') return undefined;
   // Many devices of a page have the same type.
   if ((types.get(name)?.asked ?? 0) < clock.read() - MINUTE) {
-    const read = ({ document }: { document: string }): Meanings => new Map(Object.entries((JSON.parse(document) as { readings?: Record<string, Partial<Meaning>> }).readings ?? {}).map(([name, meaning]) => [listed(name), meaning]));
-    types.set(name, { asked: clock.read(), meanings: hub.definitions.getDefinition({ kind: 'device-type', name }, { headers: NO_SECRETS }).then(read, () => undefined) });
+    const read = ({ document }: { document: string }): Meanings =>
+      new Map(
+        Object.entries((JSON.parse(document) as { readings?: Record<string, Partial<Meaning>> }).readings ?? {}).map(
+          ([name, meaning]) => [listed(name), meaning],
+        ),
+      );
+    types.set(name, {
+      asked: clock.read(),
+      meanings: hub.definitions
+        .getDefinition({ kind: 'device-type', name }, { headers: NO_SECRETS })
+        .then(read, () => undefined),
+    });
   }
   return await types.get(name)?.meanings;
 }
@@ -32,26 +42,48 @@ export class Newest {
   #tagged: Loaded<{ name?: string; meanings?: Meanings; isUnknown?: boolean }>;
   /** What the stream has brought. An answer may be older. */
   #fresh = $state.raw(NONE);
-  #latest = $derived.by(() => latest(this.#asked.value?.of === this.#sender() ? (this.#asked.value ?? NONE) : NONE, this.#fresh));
+  #latest = $derived.by(() =>
+    latest(this.#asked.value?.of === this.#sender() ? (this.#asked.value ?? NONE) : NONE, this.#fresh),
+  );
   values: Map<string, Value> = $derived(valuesOf(this.#latest.readings));
 
   constructor(sender: () => Sender | undefined) {
     // Only other ids ask again, not another object with the same ones.
-    const device = $derived(sender()?.device), module = $derived(sender()?.module ?? ''), of = $derived(device ? { device, module } : undefined);
+    const device = $derived(sender()?.device),
+      module = $derived(sender()?.module ?? ''),
+      of = $derived(device ? { device, module } : undefined);
     const ids = ({ device, module }: Sender) => ({ deviceId: device, moduleId: module });
     this.#sender = () => of;
     this.#asked = loaded((signal) => {
       const asked = of;
-      return asked && hub.readings.getNewestReadings(ids(asked), { signal }).then(({ readings, clock }) => ({ readings, clock, of: asked }));
+      return (
+        asked &&
+        hub.readings
+          .getNewestReadings(ids(asked), { signal })
+          .then(({ readings, clock }) => ({ readings, clock, of: asked }))
+      );
     });
-    this.#tagged = loaded((signal) => of && hub.twins.getTwin(ids(of), { signal }).then(async ({ tags }) => ({ name: nameOf(parse(tags)), meanings: await meaningsOf(tags) }), (error: unknown) => ({ isUnknown: codeOf(error) === Code.NotFound })));
+    this.#tagged = loaded(
+      (signal) =>
+        of &&
+        hub.twins.getTwin(ids(of), { signal }).then(
+          async ({ tags }) => ({ name: nameOf(parse(tags)), meanings: await meaningsOf(tags) }),
+          (error: unknown) => ({ isUnknown: codeOf(error) === Code.NotFound }),
+        ),
+    );
   }
 
   /** Sorted by name. */
-  get readings(): Reading[] { return this.#latest.readings; }
-  get clock(): Latest['clock'] { return this.#latest.clock; }
+  get readings(): Reading[] {
+    return this.#latest.readings;
+  }
+  get clock(): Latest['clock'] {
+    return this.#latest.clock;
+  }
   /** What people call the device; empty if it has only its id. */
-  get name(): string { return this.#tagged.value?.name ?? ''; }
+  get name(): string {
+    return this.#tagged.value?.name ?? '';
+  }
 
   /** Why there may be no readings, in a few words; empty if the hub has answered. */
   get problem(): string {
@@ -72,6 +104,13 @@ export class Newest {
   follow(): (() => void) | undefined {
     const sender = this.#sender();
     this.#fresh = NONE;
-    return sender && live.readings(sender, (sent) => (this.#fresh = latest(this.#fresh, sent)), () => this.#asked.soon());
+    return (
+      sender &&
+      live.readings(
+        sender,
+        (sent) => (this.#fresh = latest(this.#fresh, sent)),
+        () => this.#asked.soon(),
+      )
+    );
   }
 }

@@ -16,18 +16,23 @@ import type { Watched } from './watched.svelte';
 
 const TRENDS = 4;
 /** Between two counts of the fleet is at least this pause, and so many times what the last one took. */
-const PAUSE = 0.3 * SECOND, PAUSE_FACTOR = 4;
+const PAUSE = 0.3 * SECOND,
+  PAUSE_FACTOR = 4;
 const RATE_STEP = 10 * SECOND;
 
 /** The first number of some devices, until somebody chooses what to watch. */
 async function chooseTrends(rows: Row[], signal: AbortSignal): Promise<Watched[]> {
   const active = rows.filter((row) => row.connectionState === 'Connected' || isOffline(row));
-  const apart = active.filter((_, i) => i % Math.max(1, Math.floor(active.length / (2 * TRENDS))) === 0).slice(0, 2 * TRENDS);
-  const found = await Promise.all(apart.map(async ({ deviceId }) => {
-    const { readings } = await hub.readings.getNewestReadings({ deviceId }, { signal });
-    const first = readings.find(({ value }) => numeral(value));
-    return first && { device: deviceId, name: first.name };
-  }));
+  const apart = active
+    .filter((_, i) => i % Math.max(1, Math.floor(active.length / (2 * TRENDS))) === 0)
+    .slice(0, 2 * TRENDS);
+  const found = await Promise.all(
+    apart.map(async ({ deviceId }) => {
+      const { readings } = await hub.readings.getNewestReadings({ deviceId }, { signal });
+      const first = readings.find(({ value }) => numeral(value));
+      return first && { device: deviceId, name: first.name };
+    }),
+  );
   const all = found.filter((each) => each !== undefined);
   // Different things say more than the same thing four times.
   const firsts = all.filter(({ name }, i) => all.findIndex((other) => other.name === name) === i);
@@ -44,15 +49,22 @@ export class Overview {
     return { at, rows: per > 1 && offline ? await offlineRows(signal) : [] };
   });
   #withOffline = $derived.by(() => {
-    const counted = this.#counted, { at, rows = [] } = this.#offline.value ?? {};
-    return counted && rows.length && at === counted.at ? { ...counted, rows: [...new Map([...rows, ...counted.rows].map((row) => [row.deviceId, row])).values()] } : counted;
+    const counted = this.#counted,
+      { at, rows = [] } = this.#offline.value ?? {};
+    return counted && rows.length && at === counted.at
+      ? { ...counted, rows: [...new Map([...rows, ...counted.rows].map((row) => [row.deviceId, row])).values()] }
+      : counted;
   });
   #isLarge = $derived((this.census?.total ?? 0) > DRAWN_MAX);
   #isChosen = $state(false);
   #trends = loaded((signal) => (this.census && !this.#isChosen ? chooseTrends(this.census.rows, signal) : undefined));
   /** A minute after the last news the rate is zero, and is not asked for again. A large fleet always has news. */
   #heard = $state(clock.read());
-  #rateUntil = $derived(Math.floor((range.at || Math.min(clock.now, this.#isLarge ? Infinity : this.#heard + MINUTE + RATE_STEP)) / RATE_STEP) * RATE_STEP);
+  #rateUntil = $derived(
+    Math.floor(
+      (range.at || Math.min(clock.now, this.#isLarge ? Infinity : this.#heard + MINUTE + RATE_STEP)) / RATE_STEP,
+    ) * RATE_STEP,
+  );
   #rate = loaded(async (signal) => {
     const received = await counts(this.#rateUntil - MINUTE, this.#rateUntil, RATE_STEP, signal);
     return received.counts.reduce((sum, one) => sum + one, 0) / (MINUTE / SECOND);
@@ -62,11 +74,18 @@ export class Overview {
   #planned: ReturnType<typeof setTimeout> | undefined;
 
   constructor() {
-    $effect(() => (range.at ? undefined : live.follow({ cluster: !session.scope, devices: {}, senders: !this.#isLarge }, ({ cluster, events, senders }) => {
-      if (cluster) this.status = cluster;
-      if (events.length || senders.length) this.#heard = clock.now;
-      if (events.some(({ kind }) => kind !== DeviceEventKind.TWIN_CHANGED)) this.changed();
-    })));
+    $effect(() =>
+      range.at
+        ? undefined
+        : live.follow(
+            { cluster: !session.scope, devices: {}, senders: !this.#isLarge },
+            ({ cluster, events, senders }) => {
+              if (cluster) this.status = cluster;
+              if (events.length || senders.length) this.#heard = clock.now;
+              if (events.some(({ kind }) => kind !== DeviceEventKind.TWIN_CHANGED)) this.changed();
+            },
+          ),
+    );
     $effect(() => {
       // Changes from before the stream began do not come by it.
       if (live.began && !range.at) untrack(() => this.changed());
@@ -78,11 +97,19 @@ export class Overview {
   }
 
   /** Never that of another time than the ribbon shows. */
-  get census(): Census | undefined { return this.#withOffline; }
-  get error(): unknown { return this.#census.error ?? this.#offline.error; }
-  get trends(): Watched[] | undefined { return this.#trends.value; }
+  get census(): Census | undefined {
+    return this.#withOffline;
+  }
+  get error(): unknown {
+    return this.#census.error ?? this.#offline.error;
+  }
+  get trends(): Watched[] | undefined {
+    return this.#trends.value;
+  }
   /** Messages and events a second, over the last minute. */
-  get rate(): number | undefined { return this.#rate.value; }
+  get rate(): number | undefined {
+    return this.#rate.value;
+  }
 
   /** Devices have changed. Changes of many of them lead to one new count. */
   changed(): void {

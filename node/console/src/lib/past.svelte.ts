@@ -6,7 +6,8 @@ import { loaded } from './loaded.svelte';
 import { Streams } from './streams.svelte';
 import { range, SECOND } from './time.svelte';
 
-const LIMIT = 2_000, PATIENCE = 6 * SECOND;
+const LIMIT = 2_000,
+  PATIENCE = 6 * SECOND;
 
 export class Past {
   #open = new Open();
@@ -18,8 +19,12 @@ export class Past {
     return new Map(steps.map(({ alarm }) => [alarm.key, alarm]));
   });
 
-  get error(): unknown { return this.#open.error ?? this.#changes.error; }
-  get isRead(): boolean { return this.#open.isRead; }
+  get error(): unknown {
+    return this.#open.error ?? this.#changes.error;
+  }
+  get isRead(): boolean {
+    return this.#open.isRead;
+  }
 
   get alarms(): Alarm[] {
     const ended = [...(this.#changes.value?.values() ?? [])].filter(({ cleared }) => cleared);

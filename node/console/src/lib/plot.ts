@@ -72,7 +72,10 @@ export interface Picture {
   left: number;
 }
 
-const LANE = 20, RIGHT = 54, FLOOR = 22, TOP = 8;
+const LANE = 20,
+  RIGHT = 54,
+  FLOOR = 22,
+  TOP = 8;
 /** What is missing for longer than this many usual distances is a gap. */
 const GAP = 3.5;
 
@@ -85,23 +88,47 @@ export class Plot {
   #gaps: Trace['gaps'] = [];
   #others: Trace['rows'][] = [];
 
-  constructor(box: HTMLElement, picture: Picture, zoom: (from: number, until: number) => void, point: (at: number | null) => void) {
+  constructor(
+    box: HTMLElement,
+    picture: Picture,
+    zoom: (from: number, until: number) => void,
+    point: (at: number | null) => void,
+  ) {
     this.#picture = picture;
-    const hidden = { show: false }, none = { width: 0, points: hidden };
+    const hidden = { show: false },
+      none = { width: 0, points: hidden };
     const options: uPlot.Options = {
-      width: box.clientWidth, height: box.clientHeight, legend: hidden, axes: [hidden, hidden],
+      width: box.clientWidth,
+      height: box.clientHeight,
+      legend: hidden,
+      axes: [hidden, hidden],
       padding: [TOP, RIGHT, () => this.#bottom(), () => this.#picture.left],
       scales: {
         x: { time: false, range: () => [this.#picture.from, this.#picture.until] },
-        y: { range: (_, least, greatest) => (this.#scale = fit(...this.#withLimits(...this.#withOthers(least, greatest)), this.#scale, this.#picture.zero)) },
+        y: {
+          range: (_, least, greatest) =>
+            (this.#scale = fit(
+              ...this.#withLimits(...this.#withOthers(least, greatest)),
+              this.#scale,
+              this.#picture.zero,
+            )),
+        },
       },
       series: [{}, { width: 1.5, stroke: () => colour('accent'), points: hidden }, none, none],
       bands: [{ series: [3, 2], fill: () => `color-mix(in srgb, ${colour('accent')} 20%, transparent)` }],
-      cursor: { y: false, points: hidden, drag: { x: true, y: false, setScale: false }, sync: { key: 'time', scales: ['x', null], setSeries: false } },
+      cursor: {
+        y: false,
+        points: hidden,
+        drag: { x: true, y: false, setScale: false },
+        sync: { key: 'time', scales: ['x', null], setSeries: false },
+      },
       hooks: {
         drawClear: [() => this.#within(() => this.#drawGround())],
         draw: [() => this.#within(() => this.#drawAbove())],
-        setCursor: [({ cursor, posToVal }) => point(cursor.left === undefined || cursor.left < 0 ? null : posToVal(cursor.left, 'x'))],
+        setCursor: [
+          ({ cursor, posToVal }) =>
+            point(cursor.left === undefined || cursor.left < 0 ? null : posToVal(cursor.left, 'x')),
+        ],
         setSelect: [
           (chart) => {
             const { left, width } = chart.select;
@@ -137,14 +164,18 @@ export class Plot {
   }
 
   #withOthers(least: number | null, greatest: number | null): [number, number] {
-    const all = [least, greatest, ...this.#others.flatMap(([, , lows = [], highs = []]) => [...lows, ...highs])].filter((value) => value !== null);
+    const all = [least, greatest, ...this.#others.flatMap(([, , lows = [], highs = []]) => [...lows, ...highs])].filter(
+      (value) => value !== null,
+    );
     return all.length ? [Math.min(...all), Math.max(...all)] : [0, 1];
   }
 
   /** The axis has room for the limits, unless one is so far away that the line would be flat. */
   #withLimits(least: number, greatest: number): [number, number] {
     const room = 3 * (greatest - least || Math.abs(greatest) * 0.1 || 1);
-    const near = this.#picture.limits.map(({ value }) => value).filter((value) => value > least - room && value < greatest + room);
+    const near = this.#picture.limits
+      .map(({ value }) => value)
+      .filter((value) => value > least - room && value < greatest + room);
     return [Math.min(least, ...near), Math.max(greatest, ...near)];
   }
 
@@ -154,7 +185,8 @@ export class Plot {
   }
 
   #data(): uPlot.AlignedData {
-    const { others, from, until } = this.#picture, { rows, gaps } = trace(this.#picture, from, until);
+    const { others, from, until } = this.#picture,
+      { rows, gaps } = trace(this.#picture, from, until);
     // With several lines, a gap in one of them only breaks that line.
     this.#gaps = others.length ? [] : gaps;
     this.#others = others.map((line) => trace(line, from, until).rows);
@@ -173,7 +205,8 @@ export class Plot {
   }
 
   #box() {
-    const { left, top, width, height } = this.#chart.bbox, ratio = uPlot.pxRatio;
+    const { left, top, width, height } = this.#chart.bbox,
+      ratio = uPlot.pxRatio;
     return { left: left / ratio, top: top / ratio, right: (left + width) / ratio, bottom: (top + height) / ratio };
   }
 
@@ -186,7 +219,9 @@ export class Plot {
   }
 
   #drawGround(): void {
-    const { from, until } = this.#picture, { left, top, right } = this.#box(), context = this.#chart.ctx;
+    const { from, until } = this.#picture,
+      { left, top, right } = this.#box(),
+      context = this.#chart.ctx;
     const height = context.canvas.height / uPlot.pxRatio;
     for (const [at, label] of ticks(from, until, (right - left) / 66)) {
       const x = this.#x(at);
@@ -204,22 +239,36 @@ export class Plot {
   }
 
   /** uPlot needs the same times for all lines, which devices do not have. So further lines are drawn here. */
-  #drawOther([times = [], means = [], lows = [], highs = []]: Trace['rows'], { token, width, dash }: (typeof STROKES)[number]): void {
-    const { left, top, right, bottom } = this.#box(), context = this.#chart.ctx, line = new Path2D(), band = new Path2D();
-    const at = (i: number, values: (number | null)[]): [number, number] => [this.#x(times[i] ?? 0), this.#y(values[i] ?? 0)];
+  #drawOther(
+    [times = [], means = [], lows = [], highs = []]: Trace['rows'],
+    { token, width, dash }: (typeof STROKES)[number],
+  ): void {
+    const { left, top, right, bottom } = this.#box(),
+      context = this.#chart.ctx,
+      line = new Path2D(),
+      band = new Path2D();
+    const at = (i: number, values: (number | null)[]): [number, number] => [
+      this.#x(times[i] ?? 0),
+      this.#y(values[i] ?? 0),
+    ];
     for (let first = 0, end; first < means.length; first = end + 1) {
       end = means.includes(null, first) ? means.indexOf(null, first) : means.length;
       line.moveTo(...at(first, means));
       band.moveTo(...at(first, highs));
       if (end === first + 1) line.arc(...at(first, means), 1.5, 0, 7);
-      for (let i = first + 1; i < end; i++) line.lineTo(...at(i, means)), band.lineTo(...at(i, highs));
+      for (let i = first + 1; i < end; i++) (line.lineTo(...at(i, means)), band.lineTo(...at(i, highs)));
       for (let i = end - 1; i >= first; i--) band.lineTo(...at(i, lows));
     }
     context.save();
     context.beginPath();
     context.rect(left, top, right - left, bottom - top);
     context.clip();
-    Object.assign(context, { strokeStyle: colour(token), fillStyle: colour(token), lineWidth: width, lineJoin: 'round' });
+    Object.assign(context, {
+      strokeStyle: colour(token),
+      fillStyle: colour(token),
+      lineWidth: width,
+      lineJoin: 'round',
+    });
     context.setLineDash(dash);
     context.stroke(line);
     context.globalAlpha = 0.12;
@@ -229,7 +278,9 @@ export class Plot {
 
   /** Fills what is between a limit and the line beyond it. */
   #drawPassed({ value, above, severity }: Limit): void {
-    const { left, top, right, bottom } = this.#box(), context = this.#chart.ctx, y = Math.max(top, Math.min(bottom, this.#y(value)));
+    const { left, top, right, bottom } = this.#box(),
+      context = this.#chart.ctx,
+      y = Math.max(top, Math.min(bottom, this.#y(value)));
     const [times = [], means = []] = this.#chart.data as (number | null)[][];
     context.save();
     context.beginPath();
@@ -239,7 +290,8 @@ export class Plot {
     context.globalAlpha = 0.34;
     context.beginPath();
     times.forEach((at, i) => {
-      const mean = means[i] ?? null, x = this.#x(at ?? 0);
+      const mean = means[i] ?? null,
+        x = this.#x(at ?? 0);
       // Each part between two gaps is an area of its own, down to the limit.
       if ((means[i - 1] ?? null) === null) context.moveTo(x, y);
       if (mean !== null) context.lineTo(x, this.#y(mean));
@@ -250,19 +302,24 @@ export class Plot {
   }
 
   #drawLimit({ value, above, severity, label, isEnd }: Limit): void {
-    const { left, top, right, bottom } = this.#box(), context = this.#chart.ctx, y = this.#y(value), present = this.#present();
+    const { left, top, right, bottom } = this.#box(),
+      context = this.#chart.ctx,
+      y = this.#y(value),
+      present = this.#present();
     if (y < top - 1 || y > bottom + 1) return;
     context.fillStyle = colour(`t${severity}`);
     const dash = isEnd ? 4 : right - left;
     for (let x = left; x < right; x += 1.75 * dash) context.fillRect(x, Math.round(y), Math.min(dash, right - x), 1);
     context.textAlign = 'left';
-    if (present === undefined || Math.abs(this.#y(present) - y) > 12) context.fillText(number(value, digits([value])), right + 8, y);
+    if (present === undefined || Math.abs(this.#y(present) - y) > 12)
+      context.fillText(number(value, digits([value])), right + 8, y);
     const isRoom = above ? y - 12 > top : y + 12 < bottom;
-    context.fillText(label, left + 6, (above === isRoom ? y - 9 : y + 10));
+    context.fillText(label, left + 6, above === isRoom ? y - 9 : y + 10);
   }
 
   #drawSteps(): void {
-    const { left, top, right, bottom } = this.#box(), context = this.#chart.ctx;
+    const { left, top, right, bottom } = this.#box(),
+      context = this.#chart.ctx;
     const { values, places } = grid(this.#scale ?? [0, 1], (bottom - top) / 34);
     const present = this.#present();
     context.textAlign = 'left';
@@ -272,14 +329,17 @@ export class Plot {
       context.fillRect(left, Math.round(y), right - left, 1);
       context.fillStyle = colour('ink3');
       const taken = [present, ...this.#picture.limits.map((limit) => limit.value)];
-      if (taken.every((other) => other === undefined || Math.abs(y - this.#y(other)) > 13)) context.fillText(number(value, places), right + 8, y, RIGHT - 8);
+      if (taken.every((other) => other === undefined || Math.abs(y - this.#y(other)) > 13))
+        context.fillText(number(value, places), right + 8, y, RIGHT - 8);
     }
   }
 
   /** A grey field that says why there is no line. */
   #drawGap(begin: number, end: number): void {
-    const { top, bottom, left: edge } = this.#box(), context = this.#chart.ctx;
-    const left = Math.max(edge, this.#x(begin)), width = this.#x(end) - left;
+    const { top, bottom, left: edge } = this.#box(),
+      context = this.#chart.ctx;
+    const left = Math.max(edge, this.#x(begin)),
+      width = this.#x(end) - left;
     context.fillStyle = colour('sunk');
     context.fillRect(left, top, width, bottom - top);
     if (width < 16 || bottom - top < 90) return;
@@ -296,27 +356,33 @@ export class Plot {
 
   /** Marks where retention has removed messages, so that the time before does not look like a silent device. */
   #drawCut(): void {
-    const { keptFrom, from, until, every } = this.#picture, { left, top, bottom } = this.#box(), context = this.#chart.ctx;
+    const { keptFrom, from, until, every } = this.#picture,
+      { left, top, bottom } = this.#box(),
+      context = this.#chart.ctx;
     if (keptFrom === undefined || keptFrom <= from) return;
-    const x = Math.round(this.#x(Math.min(keptFrom, until))), isHourly = every >= HOUR;
+    const x = Math.round(this.#x(Math.min(keptFrom, until))),
+      isHourly = every >= HOUR;
     context.fillStyle = colour('sunk');
     if (!isHourly) context.fillRect(left, top, x - left, bottom - top);
     context.fillStyle = colour('ink3');
     for (let y = top; y < bottom; y += 7) context.fillRect(x, y, 1, Math.min(4, bottom - y));
-    const label = isHourly ? '← only hourly rollups are kept' : '← removed by retention', hasRoom = x - left > context.measureText(label).width + 12;
+    const label = isHourly ? '← only hourly rollups are kept' : '← removed by retention',
+      hasRoom = x - left > context.measureText(label).width + 12;
     context.textAlign = hasRoom ? 'right' : 'left';
     context.fillText(label, hasRoom ? x - 6 : x + 6, bottom - 9);
   }
 
   /** The newest value, unless the device has been silent since. Several lines have theirs in the key. */
   #present(): number | undefined {
-    const { buckets, until } = this.#picture, last = buckets.findLast(({ start }) => start <= until);
+    const { buckets, until } = this.#picture,
+      last = buckets.findLast(({ start }) => start <= until);
     return last && !this.#others.length && !this.#gaps.some(([, end]) => end === until) ? last.last : undefined;
   }
 
   /** A reading between two gaps makes no line, so it is a dot. */
   #drawLone(): void {
-    const [times = [], means = []] = this.#chart.data as (number | null)[][], context = this.#chart.ctx;
+    const [times = [], means = []] = this.#chart.data as (number | null)[][],
+      context = this.#chart.ctx;
     context.fillStyle = colour('accent');
     means.forEach((mean, i) => {
       if (mean === null || (means[i - 1] ?? means[i + 1] ?? null) !== null) return;
@@ -327,11 +393,16 @@ export class Plot {
   }
 
   #drawAbove(): void {
-    const present = this.#present(), { right } = this.#box(), context = this.#chart.ctx;
+    const present = this.#present(),
+      { right } = this.#box(),
+      context = this.#chart.ctx;
     for (const limit of this.#picture.limits) this.#drawLimit(limit);
     this.#drawLone();
     if (present !== undefined) {
-      const y = this.#y(present), passed = this.#picture.limits.filter(({ value, above, isEnd }) => !isEnd && (above ? present > value : present < value));
+      const y = this.#y(present),
+        passed = this.#picture.limits.filter(
+          ({ value, above, isEnd }) => !isEnd && (above ? present > value : present < value),
+        );
       context.fillStyle = colour(passed.length ? `t${Math.min(...passed.map(({ severity }) => severity))}` : 'accent');
       context.beginPath();
       context.arc(right, y, 3, 0, 7);
@@ -345,7 +416,9 @@ export class Plot {
   }
 
   #drawLane({ name, marks }: Lane, index: number): void {
-    const { left, right, bottom } = this.#box(), context = this.#chart.ctx, { from, until } = this.#picture;
+    const { left, right, bottom } = this.#box(),
+      context = this.#chart.ctx,
+      { from, until } = this.#picture;
     const y = bottom + 18 + index * LANE;
     context.fillStyle = colour('line');
     context.fillRect(0, Math.round(y - LANE / 2), right, 1);
@@ -359,16 +432,19 @@ export class Plot {
       if (mark.until !== undefined) {
         context.fillStyle = colour(mark.severity ? `s${mark.severity}` : 'quiet');
         context.fillRect(begin, y - 3, Math.max(2, Math.min(right, this.#x(mark.until)) - begin), 6);
-      } else free = this.#drawMark(begin, y, mark.label ?? '', free, Math.min(right, this.#x(marks[i + 1]?.from ?? until)));
+      } else
+        free = this.#drawMark(begin, y, mark.label ?? '', free, Math.min(right, this.#x(marks[i + 1]?.from ?? until)));
     }
   }
 
   /** Draws a moment, with its label after it if there is room until `end`, or else before it. Returns where the next label may begin. */
   #drawMark(x: number, y: number, label: string, free: number, end: number): number {
-    const context = this.#chart.ctx, width = context.measureText(label).width;
+    const context = this.#chart.ctx,
+      width = context.measureText(label).width;
     context.fillStyle = colour('accent');
     context.fillRect(Math.round(x) - 1, y - 6, 3, 12);
-    const isAtEnd = x + 12 + width > end, begin = isAtEnd ? x - 7 - width : x + 7;
+    const isAtEnd = x + 12 + width > end,
+      begin = isAtEnd ? x - 7 - width : x + 7;
     if (!label || begin < free) return Math.max(free, x + 6);
     context.fillStyle = colour('ink2');
     context.fillText(label, begin, y);
@@ -389,7 +465,8 @@ function trace({ buckets, every }: Pick<Line, 'buckets' | 'every'>, from: number
   const usual = Math.max(every, distances.toSorted((a, b) => a - b)[Math.floor(distances.length / 2)] ?? every);
   // Imported history has another pace than live readings. Two long distances in a row are a pace, not gaps.
   const pace = (i: number) => Math.min(distances[i] ?? 0, distances[i + 1] ?? 0);
-  const longest = (i: number) => Math.max(usual, pace(i - 2), pace(i + 1), Math.min(distances[i - 1] ?? 0, distances[i + 1] ?? 0)) * GAP;
+  const longest = (i: number) =>
+    Math.max(usual, pace(i - 2), pace(i + 1), Math.min(distances[i - 1] ?? 0, distances[i + 1] ?? 0)) * GAP;
   const rows: (number | null)[][] = [[], [], [], []];
   const add = (...values: (number | null)[]) => values.forEach((value, i) => rows[i]?.push(value));
   const gaps: Trace['gaps'] = [];

@@ -2,12 +2,32 @@
 
 /** Names that begin a path in a query. All others are taken for tags. */
 const KNOWN = new Set(
-  ['deviceId', 'moduleId', 'status', 'statusReason', 'statusUpdateTime', 'authenticationType', 'deviceEtag', 'connectionState', 'lastActivityTime', 'wasActive',
-    'cloudToDeviceMessageCount', 'tags', 'properties', 'etag', 'version', 'capabilities', 'configurations', 'firmware', 'x509Thumbprint'].map((name) => name.toLowerCase()),
+  [
+    'deviceId',
+    'moduleId',
+    'status',
+    'statusReason',
+    'statusUpdateTime',
+    'authenticationType',
+    'deviceEtag',
+    'connectionState',
+    'lastActivityTime',
+    'wasActive',
+    'cloudToDeviceMessageCount',
+    'tags',
+    'properties',
+    'etag',
+    'version',
+    'capabilities',
+    'configurations',
+    'firmware',
+    'x509Thumbprint',
+  ].map((name) => name.toLowerCase()),
 );
 const WORDS = new Set(['and', 'or', 'not', 'in', 'nin', 'true', 'false', 'null', 'undefined']);
 /** A text in quotes, a quoted name, a path, a number, or anything else. */
-const TOKENS = /'(?:[^'\\]|\\.|'')*'|"(?:[^"\\]|\\.)*"|\[\[.*?\]\]|[A-Za-z_$][\w$-]*(?:\.(?:[\w$-]+|\[\[.*?\]\])|\[\d+\])*|[\s\S]/g;
+const TOKENS =
+  /'(?:[^'\\]|\\.|'')*'|"(?:[^"\\]|\\.)*"|\[\[.*?\]\]|[A-Za-z_$][\w$-]*(?:\.(?:[\w$-]+|\[\[.*?\]\])|\[\d+\])*|[\s\S]/g;
 const CONDITION = /[=<>()]|\s(?:n?in)\s*\[/i;
 
 export const quoted = (text: string): string => `'${text.replace(/[\\']/g, '\\$&')}'`;
@@ -24,7 +44,8 @@ export function condition(search: string): string {
   if (!text) return '';
   if (!CONDITION.test(text)) return `CONTAINS(LOWER(deviceId), ${quoted(text.toLowerCase())})`;
   return text.replace(TOKENS, (token, at: number) => {
-    if (!/^[A-Za-z_$]/.test(token) || WORDS.has(token.toLowerCase()) || /^\s*\(/.test(text.slice(at + token.length))) return token;
+    if (!/^[A-Za-z_$]/.test(token) || WORDS.has(token.toLowerCase()) || /^\s*\(/.test(text.slice(at + token.length)))
+      return token;
     const first = token.split(/[.[]/)[0] ?? '';
     return KNOWN.has(first.toLowerCase()) ? token : `tags.${token}`;
   });
@@ -33,10 +54,12 @@ export function condition(search: string): string {
 /** Both conditions; an empty one is always true. */
 export const both = (one: string, other: string): string => (one && other ? `(${one}) AND (${other})` : one || other);
 
-export const statement = (columns: string, where: string, rest = ''): string => `SELECT ${columns} FROM devices${where && ` WHERE ${where}`}${rest && ` ${rest}`}`;
+export const statement = (columns: string, where: string, rest = ''): string =>
+  `SELECT ${columns} FROM devices${where && ` WHERE ${where}`}${rest && ` ${rest}`}`;
 
 /** A command line that says the same as the page. */
-export const shell = (word: string): string => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replace(/'/g, `'\\''`)}'`);
+export const shell = (word: string): string =>
+  /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replace(/'/g, `'\\''`)}'`;
 
 /** The option of a command line for a time of the past; nothing for 0. */
 export const atOption = (at: number): string => (at ? ` --at ${new Date(at).toISOString()}` : '');

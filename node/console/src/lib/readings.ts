@@ -26,7 +26,8 @@ export interface Latest {
 
 const NUMBER = /^"?(-?(?:0|[1-9]\d*)(?:\.\d+)?(?:e[+-]?\d+)?)"?$/i;
 const UNITS: Record<string, string> = { C: '°C', F: '°F', celsius: '°C', fahrenheit: '°F', percent: '%' };
-const UNIT_MAX = 10, LABEL_MAX = 80;
+const UNIT_MAX = 10,
+  LABEL_MAX = 80;
 /** The hub lists no more readings of a device, either. */
 const NAMES_MAX = 1000;
 
@@ -47,16 +48,30 @@ export function written(json: string, { decimals }: Pick<Meaning, 'decimals'>): 
 
 /** Keeps the reading of each name that was measured last. The clock is that of the last message with such a reading. */
 export function latest(known: Latest, more: Latest): Latest {
-  const all = [...known.readings, ...more.readings].sort((a, b) => Number((a.time?.seconds ?? 0n) - (b.time?.seconds ?? 0n)) || (a.time?.nanos ?? 0) - (b.time?.nanos ?? 0) || Number(a.offset - b.offset));
+  const all = [...known.readings, ...more.readings].sort(
+    (a, b) =>
+      Number((a.time?.seconds ?? 0n) - (b.time?.seconds ?? 0n)) ||
+      (a.time?.nanos ?? 0) - (b.time?.nanos ?? 0) ||
+      Number(a.offset - b.offset),
+  );
   const kept = new Set([...new Map(all.map((reading) => [reading.name, reading])).values()].slice(-NAMES_MAX));
-  return { readings: [...kept].sort((a, b) => (a.name < b.name ? -1 : 1)), clock: more.readings.some((reading) => kept.has(reading)) ? more.clock : known.clock };
+  return {
+    readings: [...kept].sort((a, b) => (a.name < b.name ? -1 : 1)),
+    clock: more.readings.some((reading) => kept.has(reading)) ? more.clock : known.clock,
+  };
 }
 
-export const valuesOf = (readings: Reading[]): Map<string, Value> => new Map(readings.map(({ name, value }) => [name, JSON.parse(numeral(value) ?? value) as Value]));
+export const valuesOf = (readings: Reading[]): Map<string, Value> =>
+  new Map(readings.map(({ name, value }) => [name, JSON.parse(numeral(value) ?? value) as Value]));
 
 export function meaningOf(name: string, values: Map<string, Value>, meanings?: Meanings): Meaning {
   const { label, unit, decimals, counter } = meanings?.get(name) ?? {};
-  return { label: label ? short(label, LABEL_MAX) : title(name), unit: unit ?? unitOf(name, values), decimals: decimals ?? undefined, counter: counter ?? false };
+  return {
+    label: label ? short(label, LABEL_MAX) : title(name),
+    unit: unit ?? unitOf(name, values),
+    decimals: decimals ?? undefined,
+    counter: counter ?? false,
+  };
 }
 
 /**
@@ -64,20 +79,45 @@ export function meaningOf(name: string, values: Map<string, Value>, meanings?: M
  */
 function unitOf(name: string, all: Map<string, Value>): string {
   const parent = name.includes('.') ? name.slice(0, name.lastIndexOf('.') + 1) : '';
-  const numbers = () => [...all].filter(([other, value]) => typeof value === 'number' && other.startsWith(parent) && !other.slice(parent.length).includes('.'));
-  const names = [`${name}_unit`, `${name}Unit`, ...(all.has(`${parent}unit`) && numbers().length === 1 ? [`${parent}unit`] : [])];
+  const numbers = () =>
+    [...all].filter(
+      ([other, value]) =>
+        typeof value === 'number' && other.startsWith(parent) && !other.slice(parent.length).includes('.'),
+    );
+  const names = [
+    `${name}_unit`,
+    `${name}Unit`,
+    ...(all.has(`${parent}unit`) && numbers().length === 1 ? [`${parent}unit`] : []),
+  ];
   const found = names.map((each) => all.get(each)).find((each) => typeof each === 'string');
   return typeof found === 'string' ? (Object.hasOwn(UNITS, found) && UNITS[found]) || short(found, UNIT_MAX) : '';
 }
 
 /** `weather.wind_speed` as people read it: `Wind speed`. */
 function title(name: string): string {
-  const last = name.match(/\[\[.*?\]\][^.]*|[^.]+/g)?.at(-1)?.replace(/^\[\["?|"?\]\](?=(\[\d+\])*$)/g, '') ?? name;
-  return capital(last.replace(/[_.-]+/g, ' ').replace(/([a-z])([A-Z])/g, '$1 $2').toLowerCase());
+  const last =
+    name
+      .match(/\[\[.*?\]\][^.]*|[^.]+/g)
+      ?.at(-1)
+      ?.replace(/^\[\["?|"?\]\](?=(\[\d+\])*$)/g, '') ?? name;
+  return capital(
+    last
+      .replace(/[_.-]+/g, ' ')
+      .replace(/([a-z])([A-Z])/g, '$1 $2')
+      .toLowerCase(),
+  );
 }
 
 /** How much a counter has grown. After a reset it counts from zero. Only one reset in each bucket is seen. */
 export function increase(buckets: Bucket[]): number {
-  const turns = buckets.flatMap(({ last, least, greatest, first = last }) => [first, greatest > last ? greatest : first, least < first ? least : last, last]);
-  return turns.reduce((sum, value, i) => sum + (value < (turns[i - 1] ?? value) ? value : value - (turns[i - 1] ?? value)), 0);
+  const turns = buckets.flatMap(({ last, least, greatest, first = last }) => [
+    first,
+    greatest > last ? greatest : first,
+    least < first ? least : last,
+    last,
+  ]);
+  return turns.reduce(
+    (sum, value, i) => sum + (value < (turns[i - 1] ?? value) ? value : value - (turns[i - 1] ?? value)),
+    0,
+  );
 }

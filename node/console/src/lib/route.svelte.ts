@@ -34,7 +34,8 @@ class Route {
   /** Chooses something on the same page. That makes no entry in the history. */
   choose(href: string): void {
     const target = new URL(href, location.origin);
-    for (const [name, value] of this.query) if (!target.searchParams.has(name) && name !== 'module') target.searchParams.set(name, value);
+    for (const [name, value] of this.query)
+      if (!target.searchParams.has(name) && name !== 'module') target.searchParams.set(name, value);
     history.replaceState(null, '', target);
     this.read();
   }

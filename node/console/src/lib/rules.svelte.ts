@@ -48,62 +48,142 @@ const HALT = { kind: 'halt', name: 'commands' };
 const PAGE = 1_000;
 export const SOURCES = ['telemetry', 'twin-changes', 'lifecycle', 'connections', 'commands'];
 export const NEW: Draft = {
-  name: '', when: '', until: '', devices: '', source: 'telemetry', alarm: 'medium', text: '', advice: '', command: '', desired: '', atMost: '', escalateAfter: '', escalateTo: 'critical',
-  groupBy: '', groupAtLeast: '', groupWait: '', staleAfter: '', days: '', hoursFrom: '', hoursUntil: '', zone: '', zoneTag: '',
+  name: '',
+  when: '',
+  until: '',
+  devices: '',
+  source: 'telemetry',
+  alarm: 'medium',
+  text: '',
+  advice: '',
+  command: '',
+  desired: '',
+  atMost: '',
+  escalateAfter: '',
+  escalateTo: 'critical',
+  groupBy: '',
+  groupAtLeast: '',
+  groupWait: '',
+  staleAfter: '',
+  days: '',
+  hoursFrom: '',
+  hoursUntil: '',
+  zone: '',
+  zoneTag: '',
 };
 
 /** The members of a JSON object as they are written, so that numbers keep their digits. */
 function members(text: string): Map<string, string> {
   const found = new Map<string, string>();
-  let depth = 0, start = 0, key: string | undefined;
+  let depth = 0,
+    start = 0,
+    key: string | undefined;
   for (const { 0: token, index } of text.matchAll(/"(?:[^"\\]|\\.)*"|[{}[\],:]/g)) {
     const isEnd = (token === ',' && depth === 1) || ((token === '}' || token === ']') && --depth === 0);
     if (isEnd && key !== undefined) found.set(key, text.slice(start, index).trim());
     if (isEnd) [start, key] = [index + 1, undefined];
     else if ((token === '{' || token === '[') && depth++ === 0) start = index + 1;
-    else if (token === ':' && depth === 1 && key === undefined) [key, start] = [JSON.parse(text.slice(start, index)) as string, index + 1];
+    else if (token === ':' && depth === 1 && key === undefined)
+      [key, start] = [JSON.parse(text.slice(start, index)) as string, index + 1];
   }
   return found;
 }
 
-export function rule({ name, etag, changed, document }: Pick<Definition, 'name' | 'etag' | 'changed' | 'document'>): Rule {
-  const raw = members(document), read = (key: string): unknown => JSON.parse(raw.get(key) ?? 'null');
+export function rule({
+  name,
+  etag,
+  changed,
+  document,
+}: Pick<Definition, 'name' | 'etag' | 'changed' | 'document'>): Rule {
+  const raw = members(document),
+    read = (key: string): unknown => JSON.parse(raw.get(key) ?? 'null');
   const text = (key: string, usual = '') => String(read(key) ?? usual);
   const escalation = read('escalation') as { after: string; to: string } | null;
-  const group = read('group') as { by: string; atLeast?: number; wait?: string } | null, stable = raw.get('stable');
-  const schedule = read('schedule') as { days?: string[]; from?: string; until?: string; zone?: string; zoneTag?: string } | null;
+  const group = read('group') as { by: string; atLeast?: number; wait?: string } | null,
+    stable = raw.get('stable');
+  const schedule = read('schedule') as {
+    days?: string[];
+    from?: string;
+    until?: string;
+    zone?: string;
+    zoneTag?: string;
+  } | null;
   return {
-    name, etag, changed: ms(changed) ?? 0, severity: severityOf(text('alarm', 'medium')), isOn: read('enabled') !== false, share: Number(read('canary') ?? 100),
-    when: text('when'), until: text('until'), devices: text('devices'), source: text('source', 'telemetry'), alarm: text('alarm', 'medium'), text: text('text'), advice: text('advice'),
-    command: raw.get('command') ?? '', desired: raw.get('desired') ?? '', atMost: text('atMost'), escalateAfter: escalation?.after ?? '', escalateTo: escalation?.to ?? 'critical',
-    staleAfter: text('staleAfter'), days: schedule?.days?.join() ?? '', hoursFrom: schedule?.from ?? '', hoursUntil: schedule?.until ?? '', zone: schedule ? (schedule.zone ?? 'UTC') : '', zoneTag: schedule?.zoneTag ?? '',
-    groupBy: group?.by ?? '', groupAtLeast: String(group?.atLeast ?? ''), groupWait: group?.wait ?? '', stable: stable ? rule({ name, etag, changed, document: stable }) : undefined,
+    name,
+    etag,
+    changed: ms(changed) ?? 0,
+    severity: severityOf(text('alarm', 'medium')),
+    isOn: read('enabled') !== false,
+    share: Number(read('canary') ?? 100),
+    when: text('when'),
+    until: text('until'),
+    devices: text('devices'),
+    source: text('source', 'telemetry'),
+    alarm: text('alarm', 'medium'),
+    text: text('text'),
+    advice: text('advice'),
+    command: raw.get('command') ?? '',
+    desired: raw.get('desired') ?? '',
+    atMost: text('atMost'),
+    escalateAfter: escalation?.after ?? '',
+    escalateTo: escalation?.to ?? 'critical',
+    staleAfter: text('staleAfter'),
+    days: schedule?.days?.join() ?? '',
+    hoursFrom: schedule?.from ?? '',
+    hoursUntil: schedule?.until ?? '',
+    zone: schedule ? (schedule.zone ?? 'UTC') : '',
+    zoneTag: schedule?.zoneTag ?? '',
+    groupBy: group?.by ?? '',
+    groupAtLeast: String(group?.atLeast ?? ''),
+    groupWait: group?.wait ?? '',
+    stable: stable ? rule({ name, etag, changed, document: stable }) : undefined,
   };
 }
 
 /** The document of a rule. `stable`: the version for the devices outside of the share. */
 export const document = (draft: Draft, isOn: boolean, share: number, stable?: Draft): string =>
-  version(draft, [['enabled', String(isOn)], ['canary', String(share)], ...(stable && share < 100 ? [['stable', version(stable, [])]] : [])]);
+  version(draft, [
+    ['enabled', String(isOn)],
+    ['canary', String(share)],
+    ...(stable && share < 100 ? [['stable', version(stable, [])]] : []),
+  ]);
 
 /** Members that are empty are left out. */
 function version(draft: Draft, more: string[][]): string {
   const { when, until, devices, source, alarm, text, advice, atMost, staleAfter, escalateAfter, escalateTo } = draft;
-  const texts = Object.entries({ when, until, devices, source, alarm, text, advice, atMost, staleAfter }).filter(([key, value]) => value.trim() || key === 'when');
+  const texts = Object.entries({ when, until, devices, source, alarm, text, advice, atMost, staleAfter }).filter(
+    ([key, value]) => value.trim() || key === 'when',
+  );
   const written = texts.map(([key, value]) => [key, JSON.stringify(value.trim())]);
   if (draft.command.trim()) written.push(['command', json(draft.command)]);
   if (draft.desired.trim()) written.push(['desired', json(draft.desired)]);
-  if (escalateAfter.trim()) written.push(['escalation', JSON.stringify({ after: escalateAfter.trim(), to: escalateTo })]);
-  if (draft.groupBy.trim()) written.push(['group', JSON.stringify({ by: draft.groupBy.trim(), atLeast: draft.groupAtLeast.trim() ? Number(draft.groupAtLeast) : undefined, wait: draft.groupWait.trim() || undefined })]);
+  if (escalateAfter.trim())
+    written.push(['escalation', JSON.stringify({ after: escalateAfter.trim(), to: escalateTo })]);
+  if (draft.groupBy.trim())
+    written.push([
+      'group',
+      JSON.stringify({
+        by: draft.groupBy.trim(),
+        atLeast: draft.groupAtLeast.trim() ? Number(draft.groupAtLeast) : undefined,
+        wait: draft.groupWait.trim() || undefined,
+      }),
+    ]);
   if (isScheduled(draft)) written.push(['schedule', schedule(draft)]);
   written.push(...more);
   return `{${written.map(([key, value]) => `${JSON.stringify(key)}:${value}`).join(',')}}`;
 }
 
-export const isScheduled = ({ days, hoursFrom, hoursUntil }: Draft): boolean => Boolean(days || hoursFrom.trim() || hoursUntil.trim());
+export const isScheduled = ({ days, hoursFrom, hoursUntil }: Draft): boolean =>
+  Boolean(days || hoursFrom.trim() || hoursUntil.trim());
 
 function schedule({ days, hoursFrom, hoursUntil, zone, zoneTag }: Draft): string {
   const place = { zone: zone.trim() || clock.zone, zoneTag: zoneTag.trim() || undefined };
-  return JSON.stringify({ days: days ? days.split(',') : undefined, from: hoursFrom.trim() || undefined, until: hoursUntil.trim() || undefined, ...place });
+  return JSON.stringify({
+    days: days ? days.split(',') : undefined,
+    from: hoursFrom.trim() || undefined,
+    until: hoursUntil.trim() || undefined,
+    ...place,
+  });
 }
 
 /** What somebody typed as JSON; anything else is a text. */
@@ -117,8 +197,10 @@ function json(text: string): string {
 }
 
 const EDITED = Object.keys(NEW) as (keyof Draft)[];
-export const isSame = (one: Draft, other: Draft): boolean => EDITED.every((key) => one[key].trim() === other[key].trim());
-export const draftOf = (rule: Draft): Draft => Object.fromEntries(EDITED.map((key) => [key, rule[key]])) as unknown as Draft;
+export const isSame = (one: Draft, other: Draft): boolean =>
+  EDITED.every((key) => one[key].trim() === other[key].trim());
+export const draftOf = (rule: Draft): Draft =>
+  Object.fromEntries(EDITED.map((key) => [key, rule[key]])) as unknown as Draft;
 
 /** The rules of the hub, and whether automatic commands are stopped. */
 class Rules {
@@ -127,12 +209,16 @@ class Rules {
   #halts = $state.raw<Definition[]>([]);
   #users = 0;
 
-  get(name: string): Rule | undefined { return this.all?.find((rule) => rule.name === name); }
+  get(name: string): Rule | undefined {
+    return this.all?.find((rule) => rule.name === name);
+  }
 
   /** Since when automatic commands are stopped, and why. */
   get halt(): { since: number; reason: string } | undefined {
     const [halt] = this.#halts;
-    return halt && { since: ms(halt.created) ?? 0, reason: (JSON.parse(halt.document) as { reason?: string }).reason ?? '' };
+    return (
+      halt && { since: ms(halt.created) ?? 0, reason: (JSON.parse(halt.document) as { reason?: string }).reason ?? '' }
+    );
   }
 
   /** For an `$effect` of each part that shows rules: the first one reads them. */
@@ -153,7 +239,12 @@ class Rules {
   /** `present`: the version that is replaced. */
   async put(draft: Draft, isOn: boolean, share: number, present: Rule | undefined): Promise<Rule> {
     const stable = !present?.isOn ? undefined : present.share < 100 ? present.stable : present;
-    const made = await hub.definitions.putDefinition({ kind: 'rule', name: draft.name.trim(), document: document(draft, isOn, share, stable), ifMatch: present?.etag ?? '0' });
+    const made = await hub.definitions.putDefinition({
+      kind: 'rule',
+      name: draft.name.trim(),
+      document: document(draft, isOn, share, stable),
+      ifMatch: present?.etag ?? '0',
+    });
     await this.read();
     return rule(made);
   }
@@ -179,7 +270,7 @@ export const rules = new Rules();
 
 export async function definitions(kind: string): Promise<Definition[]> {
   const found: Definition[] = [];
-  for (let pageToken = ''; ; ) {
+  for (let pageToken = ''; ;) {
     const page = await hub.definitions.listDefinitions({ kind, pageSize: PAGE, pageToken }, { headers: NO_SECRETS });
     found.push(...page.definitions);
     pageToken = page.nextPageToken;

@@ -2,7 +2,8 @@
 
 const ROUND = [1, 2, 5, 10];
 /** Charts stay within these magnitudes, so that differences and steps neither overflow nor round to zero. */
-const LARGEST = 1e300, SMALLEST = 1e-300;
+const LARGEST = 1e300,
+  SMALLEST = 1e-300;
 /** A relative difference below this is rounding noise, and is drawn as a flat line. */
 const NOISE = 1e-12;
 
@@ -11,7 +12,8 @@ export const drawable = (value: number): number => Math.max(-LARGEST, Math.min(L
 
 /** The smallest round step of which at most `most` fit into a range. */
 function roundStep(length: number, most: number): number {
-  const least = length / Math.max(1, most), power = 10 ** Math.floor(Math.log10(least || 1));
+  const least = length / Math.max(1, most),
+    power = 10 ** Math.floor(Math.log10(least || 1));
   return (ROUND.find((each) => each * power >= least * 0.999) ?? 10) * power;
 }
 
@@ -22,8 +24,10 @@ export type Scale = [low: number, high: number];
  * does not move. `zero`: amounts begin at zero.
  */
 export function fit(least: number, greatest: number, present: Scale | undefined, zero: boolean): Scale {
-  const low = drawable(zero ? Math.min(0, least) : least), high = drawable(greatest);
-  const length = [high - low, Math.abs(high) * 0.1].find((each) => each > Math.max(SMALLEST, Math.abs(high) * NOISE)) ?? 1;
+  const low = drawable(zero ? Math.min(0, least) : least),
+    high = drawable(greatest);
+  const length =
+    [high - low, Math.abs(high) * 0.1].find((each) => each > Math.max(SMALLEST, Math.abs(high) * NOISE)) ?? 1;
   const isHeld = present && low >= present[0] && high <= present[1] && length >= (present[1] - present[0]) * 0.4;
   if (isHeld) return present;
   const step = roundStep(length * 1.1, 5);
@@ -33,6 +37,11 @@ export function fit(least: number, greatest: number, present: Scale | undefined,
 
 /** The grid lines that divide a scale into at most `most` steps, and the decimal places that their labels need. */
 export function grid([low, high]: Scale, most: number): { values: number[]; places: number } {
-  const step = roundStep(high - low, most), first = Math.ceil(low / step), last = Math.floor(high / step + 1e-6);
-  return { values: Array.from({ length: last - first + 1 }, (_, i) => (first + i) * step), places: Math.max(0, -Math.floor(Math.log10(step) + 1e-9)) };
+  const step = roundStep(high - low, most),
+    first = Math.ceil(low / step),
+    last = Math.floor(high / step + 1e-6);
+  return {
+    values: Array.from({ length: last - first + 1 }, (_, i) => (first + i) * step),
+    places: Math.max(0, -Math.floor(Math.log10(step) + 1e-9)),
+  };
 }

@@ -4,7 +4,8 @@ import { session } from './session.svelte';
 const EQUALS = /^tags\.([\p{L}_][\p{L}\p{N}_-]*)\s*=\s*'([^'\\]*)'$/u;
 
 /** Why an action that concerns the whole fleet is off; empty without a scope. */
-export const lacksFleet = (): string => (session.scope ? `Your access is limited to ${session.scope}, and this concerns the whole fleet.` : '');
+export const lacksFleet = (): string =>
+  session.scope ? `Your access is limited to ${session.scope}, and this concerns the whole fleet.` : '';
 
 /** The tags that put a new device into a scope such as `tags.site = 'north' AND tags.hall = 'A'`. Other scopes give none. */
 export function scopeTags(): Record<string, string> {

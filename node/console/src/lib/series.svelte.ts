@@ -33,19 +33,41 @@ type Point = [at: number, value: number];
 
 /** The hub accepts the times of a clock that is this far ahead. */
 const AHEAD = 5 * MINUTE;
-const BUCKETS_MAX = 3_000, FRESH_MAX = 2_000;
+const BUCKETS_MAX = 3_000,
+  FRESH_MAX = 2_000;
 
-export async function course(source: Source, from: number, until: number, every: number, signal?: AbortSignal): Promise<Course> {
+export async function course(
+  source: Source,
+  from: number,
+  until: number,
+  every: number,
+  signal?: AbortSignal,
+): Promise<Course> {
   const request = {
-    deviceId: source.device, moduleId: source.module ?? '', name: source.name,
-    from: stamp(from), until: stamp(until), every: { seconds: BigInt(every / SECOND), nanos: 0 },
+    deviceId: source.device,
+    moduleId: source.module ?? '',
+    name: source.name,
+    from: stamp(from),
+    until: stamp(until),
+    every: { seconds: BigInt(every / SECOND), nanos: 0 },
   };
-  const answer = await hub.readings.summarizeReadings(request, { signal }), keptFrom = ms(answer.messagesKeptFrom);
+  const answer = await hub.readings.summarizeReadings(request, { signal }),
+    keptFrom = ms(answer.messagesKeptFrom);
   const buckets = answer.buckets
     .filter(({ mean }) => mean !== undefined)
-    .map(({ start, count, mean = 0, least = mean, greatest = mean, first, last }) => ({ start: ms(start) ?? 0, count: Number(count), mean, least, greatest, first: numberOf(first), last: numberOf(last) ?? mean }));
+    .map(({ start, count, mean = 0, least = mean, greatest = mean, first, last }) => ({
+      start: ms(start) ?? 0,
+      count: Number(count),
+      mean,
+      least,
+      greatest,
+      first: numberOf(first),
+      last: numberOf(last) ?? mean,
+    }));
   // Hourly rollups outlive the messages.
-  return !buckets.length && keptFrom && every < HOUR && until - from > HOUR ? await course(source, from, until, HOUR, signal) : { buckets, every, keptFrom };
+  return !buckets.length && keptFrom && every < HOUR && until - from > HOUR
+    ? await course(source, from, until, HOUR, signal)
+    : { buckets, every, keptFrom };
 }
 
 export class Series {
@@ -58,12 +80,15 @@ export class Series {
   /** `points`: how many buckets fit into the width of the chart. */
   constructor(source: () => Source | undefined, points: () => number, times: () => Times = () => range) {
     // The range of a live chart moves with the clock. What is new comes by the stream, so only a new length asks again.
-    const span = $derived(times().span), end = $derived(times().isLive ? 0 : times().end), every = $derived(step(span, points()));
+    const span = $derived(times().span),
+      end = $derived(times().isLive ? 0 : times().end),
+      every = $derived(step(span, points()));
     this.#times = times;
     this.#loaded = loaded((signal) => {
       // What came before the stream began does not come by it.
       if (!end) void live.began;
-      const of = source(), now = clock.read();
+      const of = source(),
+        now = clock.read();
       this.#fresh = [];
       return of?.name ? course(of, (end || now) - span, end || now + AHEAD, every, signal) : undefined;
     });
@@ -73,49 +98,81 @@ export class Series {
     });
   }
 
-  get buckets(): Bucket[] { return this.#shown.buckets; }
-  get every(): number { return this.#shown.every; }
-  get keptFrom(): number | undefined { return this.#shown.keptFrom; }
-  get error(): unknown { return this.#loaded.error; }
-  get isLoaded(): boolean { return this.#loaded.value !== undefined; }
+  get buckets(): Bucket[] {
+    return this.#shown.buckets;
+  }
+  get every(): number {
+    return this.#shown.every;
+  }
+  get keptFrom(): number | undefined {
+    return this.#shown.keptFrom;
+  }
+  get error(): unknown {
+    return this.#loaded.error;
+  }
+  get isLoaded(): boolean {
+    return this.#loaded.value !== undefined;
+  }
 
   /** Adds what the device sends from now on, until the returned function is called. */
   follow(source: Source): () => void {
     let newest: number | undefined;
-    return live.readings(source, ({ readings }) => {
-      const points = readings.flatMap(({ name, time, value }): Point[] => {
-        const number = name === source.name ? numberOf(value) : undefined;
-        return number === undefined ? [] : [[ms(time) ?? 0, number]];
-      }).sort(([a], [b]) => a - b);
-      const { isLive, end } = this.#times(), [[earliest] = [Infinity]] = points;
-      // Only the hub can put a reading among those that it has summarized.
-      const present = isLive ? Math.max(newest ?? clock.read() - MINUTE, this.buckets.at(-1)?.start ?? 0) : end;
-      if (earliest < present) this.#loaded.soon();
-      if (!isLive || !points.length) return;
-      const newer = points.filter(([at]) => at >= present);
-      newest = Math.max(newest ?? 0, ...points.map(([at]) => at));
-      this.#fresh = [...this.#fresh, ...newer].slice(-FRESH_MAX);
-      this.#add(newer);
-    }, () => this.#loaded.soon());
+    return live.readings(
+      source,
+      ({ readings }) => {
+        const points = readings
+          .flatMap(({ name, time, value }): Point[] => {
+            const number = name === source.name ? numberOf(value) : undefined;
+            return number === undefined ? [] : [[ms(time) ?? 0, number]];
+          })
+          .sort(([a], [b]) => a - b);
+        const { isLive, end } = this.#times(),
+          [[earliest] = [Infinity]] = points;
+        // Only the hub can put a reading among those that it has summarized.
+        const present = isLive ? Math.max(newest ?? clock.read() - MINUTE, this.buckets.at(-1)?.start ?? 0) : end;
+        if (earliest < present) this.#loaded.soon();
+        if (!isLive || !points.length) return;
+        const newer = points.filter(([at]) => at >= present);
+        newest = Math.max(newest ?? 0, ...points.map(([at]) => at));
+        this.#fresh = [...this.#fresh, ...newer].slice(-FRESH_MAX);
+        this.#add(newer);
+      },
+      () => this.#loaded.soon(),
+    );
   }
 
   /** Shows an answer, with the readings that have overtaken it. */
   #show(answer: Course): void {
-    const last = answer.buckets.at(-1), end = last ? last.start + answer.every : 0;
-    const within = this.#fresh.filter(([at]) => at < end).slice(-1).filter(([, value]) => value !== last?.last);
+    const last = answer.buckets.at(-1),
+      end = last ? last.start + answer.every : 0;
+    const within = this.#fresh
+      .filter(([at]) => at < end)
+      .slice(-1)
+      .filter(([, value]) => value !== last?.last);
     this.#shown = answer;
     this.#add([...within, ...this.#fresh.filter(([at]) => at >= end)]);
   }
 
   #add(points: Point[]): void {
     if (!points.length) return;
-    const { every } = this, buckets = this.buckets.slice(-BUCKETS_MAX);
+    const { every } = this,
+      buckets = this.buckets.slice(-BUCKETS_MAX);
     for (const [at, value] of points) {
-      const start = Math.floor(at / every) * every, last = buckets.at(-1);
-      if (!last || start > last.start) buckets.push({ start, count: 1, mean: value, least: value, greatest: value, first: value, last: value });
+      const start = Math.floor(at / every) * every,
+        last = buckets.at(-1);
+      if (!last || start > last.start)
+        buckets.push({ start, count: 1, mean: value, least: value, greatest: value, first: value, last: value });
       else if (start === last.start) {
-        const count = last.count + 1, mean = last.mean + (value / count - last.mean / count);
-        buckets[buckets.length - 1] = { ...last, count, mean, least: Math.min(last.least, value), greatest: Math.max(last.greatest, value), last: value };
+        const count = last.count + 1,
+          mean = last.mean + (value / count - last.mean / count);
+        buckets[buckets.length - 1] = {
+          ...last,
+          count,
+          mean,
+          least: Math.min(last.least, value),
+          greatest: Math.max(last.greatest, value),
+          last: value,
+        };
       }
     }
     this.#shown = { ...this.#shown, buckets };

@@ -20,11 +20,17 @@ interface Signed {
 }
 
 /** The permissions that the console asks for, as `drover policies` writes them. */
-export type Right = 'registry-read' | 'registry-write' | 'service-read' | 'service-operate' | 'service-connect' | 'cluster-admin';
+export type Right =
+  'registry-read' | 'registry-write' | 'service-read' | 'service-operate' | 'service-connect' | 'cluster-admin';
 
 /** The first role that has a permission. */
 const ROLE_WITH: Record<Right, string> = {
-  'service-read': 'viewer', 'service-operate': 'operator', 'service-connect': 'engineer', 'registry-read': 'engineer', 'registry-write': 'engineer', 'cluster-admin': 'administrator',
+  'service-read': 'viewer',
+  'service-operate': 'operator',
+  'service-connect': 'engineer',
+  'registry-read': 'engineer',
+  'registry-write': 'engineer',
+  'cluster-admin': 'administrator',
 };
 
 /** What it answers if nobody is signed in. `problem`: why a single sign-on has failed. */
@@ -79,7 +85,9 @@ class Session {
   /** Why an action is off; empty if it may be used. */
   lacks(right: Right): string {
     if (this.may(right)) return '';
-    return this.role ? `Requires the role ${ROLE_WITH[right]}. Your role is ${this.role}.` : `Requires the permission ${right}. The policy ${this.name} does not have it.`;
+    return this.role
+      ? `Requires the role ${ROLE_WITH[right]}. Your role is ${this.role}.`
+      : `Requires the permission ${right}. The policy ${this.name} does not have it.`;
   }
 
   /** Asks who is signed in. A link that signs in once has its token behind the #, which no server and no log gets. */
@@ -97,7 +105,9 @@ class Session {
   }
 
   /** Signs in: as a user, with the name and a key of an access policy, or with a link. */
-  async enter(credential: { user: string; password: string } | { policy: string; key: string } | { link: string }): Promise<boolean> {
+  async enter(
+    credential: { user: string; password: string } | { policy: string; key: string } | { link: string },
+  ): Promise<boolean> {
     const headers = { 'content-type': 'application/json' };
     const response = await fetch('/console/session', { method: 'POST', headers, body: JSON.stringify(credential) });
     if (response.ok) this.#take((await response.json()) as Signed);
@@ -107,7 +117,10 @@ class Session {
 
   async leave(): Promise<void> {
     const response = await fetch('/console/session', { method: 'DELETE' }).catch(() => undefined);
-    if (!response) return this.end('The hub is unreachable, so this browser is still signed in. Reload the page, and sign out again.');
+    if (!response)
+      return this.end(
+        'The hub is unreachable, so this browser is still signed in. Reload the page, and sign out again.',
+      );
     await this.end(response.ok ? '' : await response.text());
   }
 

@@ -22,16 +22,23 @@ export class Streams {
   #next = new Map<number, bigint>();
 
   /** Everything since the last call. `isWhole`: whether nothing was left out. */
-  async read({ sources, from, until, limit, patience }: Reading, signal: AbortSignal): Promise<{ messages: Message[]; isWhole: boolean }> {
+  async read(
+    { sources, from, until, limit, patience }: Reading,
+    signal: AbortSignal,
+  ): Promise<{ messages: Message[]; isWhole: boolean }> {
     const { shardCount } = await hub.cluster.getHub({}, { signal });
     const shards = [...Array(Math.min(shardCount, SHARDS_MAX)).keys()];
-    const deadline = performance.now() + patience, messages: Message[] = [];
+    const deadline = performance.now() + patience,
+      messages: Message[] = [];
     // Positions move only when the caller gets the messages: a read that is aborted loses none.
     const next = new Map(this.#next);
     let isWhole = true;
     const readShard = async (shard: number) => {
       const offset = next.get(shard);
-      const start = offset === undefined ? ({ case: 'time', value: stamp(from) } as const) : ({ case: 'offset', value: offset } as const);
+      const start =
+        offset === undefined
+          ? ({ case: 'time', value: stamp(from) } as const)
+          : ({ case: 'offset', value: offset } as const);
       let count = 0;
       for await (const page of hub.messages.readStream({ shard, from: start, sources }, { signal })) {
         next.set(shard, page.nextOffset);

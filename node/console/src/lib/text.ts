@@ -1,10 +1,12 @@
 // How figures, lists and values are written.
 
 /** Integers need no `Intl`, whose first use delays the first page. */
-export const count = (value: number | bigint): string => (Number.isSafeInteger(Number(value)) ? String(value).replace(/\B(?=(\d{3})+$)/g, ',') : value.toLocaleString('en'));
+export const count = (value: number | bigint): string =>
+  Number.isSafeInteger(Number(value)) ? String(value).replace(/\B(?=(\d{3})+$)/g, ',') : value.toLocaleString('en');
 
 /** `1 device`, `12 devices`. */
-export const counted = (value: number, one: string, many = `${one}s`): string => `${count(value)} ${value === 1 ? one : many}`;
+export const counted = (value: number, one: string, many = `${one}s`): string =>
+  `${count(value)} ${value === 1 ? one : many}`;
 
 /** `is` or `are`, `has` or `have`: the word that fits the number. */
 export const verb = (value: number, one: string, many: string): string => (value === 1 ? one : many);
@@ -20,12 +22,15 @@ export function bytes(value: number | bigint): string {
 }
 
 /** As many digits after the point as the signal has, at most three: always the same for one signal. */
-export const digits = (values: number[]): number => Math.min(3, Math.max(0, ...values.map((value) => String(value).split('.')[1]?.length ?? 0)));
+export const digits = (values: number[]): number =>
+  Math.min(3, Math.max(0, ...values.map((value) => String(value).split('.')[1]?.length ?? 0)));
 
 export function number(value: number, places: number): string {
   if (Math.abs(value) >= 1e15 || places > 15) return value.toExponential(2);
   const text = value.toFixed(places);
-  return Math.abs(value) < 10_000 ? text : Number(text).toLocaleString('en', { minimumFractionDigits: places, maximumFractionDigits: places });
+  return Math.abs(value) < 10_000
+    ? text
+    : Number(text).toLocaleString('en', { minimumFractionDigits: places, maximumFractionDigits: places });
 }
 
 /** Any JSON value as text, strings without quotes. Use it for device data: `String` throws for `{"toString": 1}`. */
@@ -72,7 +77,8 @@ const decoder = new TextDecoder('utf-8', { fatal: true });
 
 /** The body of a message: as text, or as hex digits if it is none. */
 export function body(content: Uint8Array): string {
-  const hex = () => `${Array.from(content.slice(0, 64), (byte) => byte.toString(16).padStart(2, '0')).join(' ')}${content.length > 64 ? ' …' : ''}`;
+  const hex = () =>
+    `${Array.from(content.slice(0, 64), (byte) => byte.toString(16).padStart(2, '0')).join(' ')}${content.length > 64 ? ' …' : ''}`;
   try {
     const text = decoder.decode(content);
     // Short binary payloads are often valid UTF-8.

@@ -31,7 +31,8 @@ const known = new Map<string, string>();
 
 /** The value of a token, such as `accent`. Whoever draws with it draws again when the theme changes. */
 export function colour(token: string): string {
-  const key = `${theme.name} ${token}`, value = known.get(key) ?? getComputedStyle(document.documentElement).getPropertyValue(`--${token}`).trim();
+  const key = `${theme.name} ${token}`,
+    value = known.get(key) ?? getComputedStyle(document.documentElement).getPropertyValue(`--${token}`).trim();
   known.set(key, value);
   return value;
 }

@@ -3,7 +3,10 @@ import { timestampFromMs, type Timestamp } from '@bufbuild/protobuf/wkt';
 
 import { route } from './route.svelte';
 
-export const SECOND = 1_000, MINUTE = 60 * SECOND, HOUR = 60 * MINUTE, DAY = 24 * HOUR;
+export const SECOND = 1_000,
+  MINUTE = 60 * SECOND,
+  HOUR = 60 * MINUTE,
+  DAY = 24 * HOUR;
 
 /** The ranges that can be chosen, as the address has them. */
 export const SPANS: [name: string, label: string, length: number][] = [
@@ -148,17 +151,21 @@ class Range implements Times {
 export const range = new Range();
 
 /** `is`, `are`, `was` or `were`: the word that fits the number and the time that is shown. */
-export const be = (value: number): string => (range.isLive ? (value === 1 ? 'is' : 'are') : value === 1 ? 'was' : 'were');
+export const be = (value: number): string =>
+  range.isLive ? (value === 1 ? 'is' : 'are') : value === 1 ? 'was' : 'were';
 
 const iso = (at: number): string => new Date(Math.round(at / SECOND) * SECOND).toISOString().replace('.000', '');
 const parse = (text: string): number => Date.parse(text) || clock.now;
 
 /** Lengths of buckets: at multiples of them the clock shows round times. */
-const STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1_800, 3_600, 7_200, 10_800, 21_600, 43_200, 86_400].map((s) => s * SECOND).concat([2, 4, 7].map((d) => d * DAY));
+const STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1_800, 3_600, 7_200, 10_800, 21_600, 43_200, 86_400]
+  .map((s) => s * SECOND)
+  .concat([2, 4, 7].map((d) => d * DAY));
 
 /** The shortest step that divides a length into at most `max` buckets. Beyond a week it is whole hours, which the hub reads from rollups. */
 export const step = (length: number, max: number): number =>
-  STEPS.find((each) => length / each <= max && (length <= 7 * DAY || each >= HOUR)) ?? Math.ceil(length / max / (7 * DAY)) * 7 * DAY;
+  STEPS.find((each) => length / each <= max && (length <= 7 * DAY || each >= HOUR)) ??
+  Math.ceil(length / max / (7 * DAY)) * 7 * DAY;
 
 /** The end of what is shown in so many pixels. It moves when the picture does, by a pixel at a time. */
 export function edge({ span, end, isLive }: Times, width: number): number {
@@ -176,7 +183,12 @@ function zoneOffset(zone: string, at: number): number {
   const key = `${zone} ${quarter}`;
   let offset = offsets.get(key);
   if (offset === undefined) {
-    const format = new Intl.DateTimeFormat('en-GB', { timeZone: zone, dateStyle: 'short', timeStyle: 'medium', hourCycle: 'h23' });
+    const format = new Intl.DateTimeFormat('en-GB', {
+      timeZone: zone,
+      dateStyle: 'short',
+      timeStyle: 'medium',
+      hourCycle: 'h23',
+    });
     const part = Object.fromEntries(format.formatToParts(quarter).map(({ type, value }) => [type, Number(value)]));
     const local = Date.UTC(part.year ?? 0, (part.month ?? 1) - 1, part.day, part.hour, part.minute, part.second);
     offset = local - quarter;
@@ -190,25 +202,36 @@ export type Form = 'hm' | 'hms' | 'day' | 'weekday' | 'full' | 'exact';
 
 /** Writes a time. `full` leaves out the date of today, and the year if it is this year. */
 export function time(at: number, form: Form = 'full'): string {
-  const local = new Date(at + clock.offset(at)), today = new Date(clock.now + clock.offset(clock.now));
+  const local = new Date(at + clock.offset(at)),
+    today = new Date(clock.now + clock.offset(clock.now));
   const two = (value: number) => String(value).padStart(2, '0');
-  const hm = `${two(local.getUTCHours())}:${two(local.getUTCMinutes())}`, hms = `${hm}:${two(local.getUTCSeconds())}`;
+  const hm = `${two(local.getUTCHours())}:${two(local.getUTCMinutes())}`,
+    hms = `${hm}:${two(local.getUTCSeconds())}`;
   const isThisYear = local.getUTCFullYear() === today.getUTCFullYear();
   const day = `${local.getUTCDate()} ${MONTHS[local.getUTCMonth()]}${isThisYear ? '' : ` ${local.getUTCFullYear()}`}`;
-  const isToday = isThisYear && local.getUTCMonth() === today.getUTCMonth() && local.getUTCDate() === today.getUTCDate();
+  const isToday =
+    isThisYear && local.getUTCMonth() === today.getUTCMonth() && local.getUTCDate() === today.getUTCDate();
   switch (form) {
-    case 'hm': return hm;
-    case 'hms': return hms;
-    case 'day': return day;
-    case 'weekday': return `${DAYS[local.getUTCDay()]} ${local.getUTCDate()}`;
-    case 'full': return isToday ? hm : `${day} ${hm}`;
-    case 'exact': return isToday ? hms : `${day} ${hms}`;
+    case 'hm':
+      return hm;
+    case 'hms':
+      return hms;
+    case 'day':
+      return day;
+    case 'weekday':
+      return `${DAYS[local.getUTCDay()]} ${local.getUTCDate()}`;
+    case 'full':
+      return isToday ? hm : `${day} ${hm}`;
+    case 'exact':
+      return isToday ? hms : `${day} ${hms}`;
   }
 }
 
 /** How long something takes or has taken, in at most two units. */
 export function length(duration: number): string {
-  const seconds = Math.max(0, Math.floor(duration / SECOND)), minutes = Math.floor(seconds / 60), hours = Math.floor(minutes / 60);
+  const seconds = Math.max(0, Math.floor(duration / SECOND)),
+    minutes = Math.floor(seconds / 60),
+    hours = Math.floor(minutes / 60);
   if (seconds < 60) return `${seconds} s`;
   if (minutes < 60) return `${minutes} min`;
   if (hours < 10 && minutes % 60) return `${hours} h ${minutes % 60} min`;
@@ -217,21 +240,33 @@ export function length(duration: number): string {
 
 /** Round times for the axis of a chart, with their labels. `room`: how many labels fit. */
 export function ticks(from: number, until: number, room: number): [at: number, label: string][] {
-  const lengths = [5, 15, 30].map((s) => s * SECOND).concat([1, 5, 15, 30, 60, 180, 360, 720].map((m) => m * MINUTE), [1, 2, 7, 14].map((d) => d * DAY));
+  const lengths = [5, 15, 30]
+    .map((s) => s * SECOND)
+    .concat(
+      [1, 5, 15, 30, 60, 180, 360, 720].map((m) => m * MINUTE),
+      [1, 2, 7, 14].map((d) => d * DAY),
+    );
   const each = lengths.find((l) => (until - from) / l <= Math.max(1, room));
   if (!each) return months(from, until, Math.max(1, room));
-  const offset = clock.offset(until), found: [number, string][] = [];
+  const offset = clock.offset(until),
+    found: [number, string][] = [];
   for (let at = Math.ceil((from + offset) / each) * each - offset; at < until; at += each) {
     const isMidnight = (at + offset) % DAY === 0;
-    found.push([at, each >= DAY ? time(at, 'day') : isMidnight ? time(at, 'weekday') : time(at, each < MINUTE ? 'hms' : 'hm')]);
+    found.push([
+      at,
+      each >= DAY ? time(at, 'day') : isMidnight ? time(at, 'weekday') : time(at, each < MINUTE ? 'hms' : 'hm'),
+    ]);
   }
   return found;
 }
 
 /** The same with the first days of months. January is labelled with its year. */
 function months(from: number, until: number, room: number): [at: number, label: string][] {
-  const least = (until - from) / (30 * DAY) / room, each = [1, 2, 3, 6].find((count) => count >= least) ?? 12 * Math.ceil(least / 12);
-  const offset = clock.offset(until), year = new Date(from).getUTCFullYear(), found: [number, string][] = [];
+  const least = (until - from) / (30 * DAY) / room,
+    each = [1, 2, 3, 6].find((count) => count >= least) ?? 12 * Math.ceil(least / 12);
+  const offset = clock.offset(until),
+    year = new Date(from).getUTCFullYear(),
+    found: [number, string][] = [];
   for (let month = 0, at; (at = Date.UTC(year, month) - offset) < until; month += each) {
     if (at >= from) found.push([at, month % 12 ? (MONTHS[month % 12] ?? '') : String(year + month / 12)]);
   }

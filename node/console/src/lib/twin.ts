@@ -4,21 +4,28 @@ export type Json = null | boolean | number | string | Json[] | { [key: string]: 
 export type Document = { [key: string]: Json };
 export type Path = string[];
 
-export const isObject = (value: Json | undefined): value is Document => typeof value === 'object' && value !== null && !Array.isArray(value);
+export const isObject = (value: Json | undefined): value is Document =>
+  typeof value === 'object' && value !== null && !Array.isArray(value);
 
 export const parse = (text: string | undefined): Document => JSON.parse(text || '{}') as Document;
 
 /** A value as JSON, on one line. */
 export const show = (value: Json | undefined): string => JSON.stringify(value) ?? '';
 
-export const get = (document: Json | undefined, path: Path): Json | undefined => path.reduce<Json | undefined>((at, key) => (isObject(at) && Object.hasOwn(at, key) ? at[key] : undefined), document);
+export const get = (document: Json | undefined, path: Path): Json | undefined =>
+  path.reduce<Json | undefined>((at, key) => (isObject(at) && Object.hasOwn(at, key) ? at[key] : undefined), document);
 
-export const same = (one: Json | undefined, other: Json | undefined): boolean => JSON.stringify(sorted(one)) === JSON.stringify(sorted(other));
+export const same = (one: Json | undefined, other: Json | undefined): boolean =>
+  JSON.stringify(sorted(one)) === JSON.stringify(sorted(other));
 
 function sorted(value: Json | undefined): Json | undefined {
   if (Array.isArray(value)) return value.map((item) => sorted(item) ?? null);
   if (!isObject(value)) return value;
-  return Object.fromEntries(Object.keys(value).sort().map((key) => [key, sorted(value[key]) ?? null]));
+  return Object.fromEntries(
+    Object.keys(value)
+      .sort()
+      .map((key) => [key, sorted(value[key]) ?? null]),
+  );
 }
 
 /** One line of a document. `path` is there for values, not for the brackets around them. */
@@ -33,8 +40,11 @@ export interface Line {
 export function lines(desired: Document, reported: Document, path: Path = []): Line[] {
   const keys = [...new Set([...Object.keys(desired), ...Object.keys(reported)])].filter((key) => !key.startsWith('$'));
   return keys.flatMap((key): Line[] => {
-    const here = [...path, key], [one, other] = [get(desired, [key]), get(reported, [key])], depth = path.length;
-    const isOpen = (isObject(one) && (other === undefined || isObject(other))) || (isObject(other) && one === undefined);
+    const here = [...path, key],
+      [one, other] = [get(desired, [key]), get(reported, [key])],
+      depth = path.length;
+    const isOpen =
+      (isObject(one) && (other === undefined || isObject(other))) || (isObject(other) && one === undefined);
     if (!isOpen) return [{ key, depth, path: here }];
     const inner = lines(isObject(one) ? one : {}, isObject(other) ? other : {}, here);
     return [{ key, depth, open: true }, ...inner, { key, depth, open: false }];
@@ -66,7 +76,10 @@ export function typed(text: string): string {
 
 /** One merge patch for all edits, as text, so that numbers keep the digits that were typed. */
 export function patch(edits: Edits): string {
-  interface Node { text?: string; members: Map<string, Node> }
+  interface Node {
+    text?: string;
+    members: Map<string, Node>;
+  }
   const root: Node = { members: new Map() };
   for (const { path, text } of edits.values()) {
     let at = root;
@@ -77,7 +90,8 @@ export function patch(edits: Edits): string {
     }
     at.text = typed(text);
   }
-  const write = ({ text, members }: Node): string => text ?? `{${[...members].map(([key, member]) => `${JSON.stringify(key)}:${write(member)}`).join(',')}}`;
+  const write = ({ text, members }: Node): string =>
+    text ?? `{${[...members].map(([key, member]) => `${JSON.stringify(key)}:${write(member)}`).join(',')}}`;
   return write(root);
 }
 

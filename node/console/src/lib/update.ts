@@ -14,14 +14,20 @@ export interface Update {
   changed?: string;
 }
 
-export const OPEN = ['offered', 'working', 'installed', 'cancelling'], FAILED = ['failed', 'lost'];
-const WORDS: Record<string, string> = { working: 'under way', installed: 'installed, not yet confirmed', lost: 'no result by the deadline' };
+export const OPEN = ['offered', 'working', 'installed', 'cancelling'],
+  FAILED = ['failed', 'lost'];
+const WORDS: Record<string, string> = {
+  working: 'under way',
+  installed: 'installed, not yet confirmed',
+  lost: 'no result by the deadline',
+};
 
 export const word = (state: string): string => WORDS[state] ?? state;
 
 /** `under way, 40 %` or `rollback failed`. */
 export function stateOf({ state = '', rollback, progress }: Update): string {
-  const now = rollback ?? state, percent = now === 'working' && progress !== undefined ? `, ${progress} %` : '';
+  const now = rollback ?? state,
+    percent = now === 'working' && progress !== undefined ? `, ${progress} %` : '';
   if (now === 'succeeded') return rollback ? 'rolled back' : 'updated';
   return `${rollback ? 'rollback: ' : ''}${word(now)}${percent}`;
 }

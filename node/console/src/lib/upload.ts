@@ -8,7 +8,9 @@ import { SECOND } from './time.svelte';
 
 /** A browser can hash a file only as a whole, in memory. */
 export const FILE_BYTES_MAX = 500_000_000;
-const PART_BYTES = 1 << 20, AT_ONCE = 3, SIGNATURE_BYTES = 64;
+const PART_BYTES = 1 << 20,
+  AT_ONCE = 3,
+  SIGNATURE_BYTES = 64;
 /** Between attempts that move no byte. Together they outlast the restart of a node. */
 const PAUSES = [1, 2, 4, 8, 15].map((pause) => pause * SECOND);
 const TRANSIENT = [Code.Unavailable, Code.DeadlineExceeded, Code.Unknown];
@@ -19,13 +21,21 @@ const hex = (bytes: Uint8Array) => Array.from(bytes, (byte) => byte.toString(16)
 /** The base64 of a signature's file, which has either its bytes or their base64. */
 export async function signatureOf(file: File): Promise<string> {
   const content = file.slice(0, 4 * SIGNATURE_BYTES);
-  return file.size === SIGNATURE_BYTES ? btoa(String.fromCharCode(...new Uint8Array(await content.arrayBuffer()))) : (await content.text()).replace(/\s/g, '');
+  return file.size === SIGNATURE_BYTES
+    ? btoa(String.fromCharCode(...new Uint8Array(await content.arrayBuffer())))
+    : (await content.text()).replace(/\s/g, '');
 }
 
 /** `stored` gets the number of bytes that the hub has. */
-export async function upload(file: File, fields: MessageInitShape<typeof CreateFirmwareRequestSchema>, stored: (bytes: number) => void, signal: AbortSignal): Promise<void> {
+export async function upload(
+  file: File,
+  fields: MessageInitShape<typeof CreateFirmwareRequestSchema>,
+  stored: (bytes: number) => void,
+  signal: AbortSignal,
+): Promise<void> {
   const part = (index: number) => file.slice(index * PART_BYTES, (index + 1) * PART_BYTES);
-  const sha256 = hex(await digest(file)), parts: Uint8Array[] = [];
+  const sha256 = hex(await digest(file)),
+    parts: Uint8Array[] = [];
   const image = { ...fields, $typeName: undefined, fileName: file.name, size: BigInt(file.size), sha256 };
   await hub.firmware.createFirmware({ ...image, validateOnly: true }, { signal });
   while (parts.length * PART_BYTES < file.size) parts.push(await digest(part(parts.length)));

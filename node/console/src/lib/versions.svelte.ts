@@ -23,27 +23,43 @@ export interface Sample {
 
 const QUERY = statement('firmware.version AS name, COUNT() AS n', '', 'GROUP BY firmware.version');
 /** For one history the hub reads about this many devices: 24 samples of 4,000 devices, but two of 50,000. */
-const READS_MAX = 100_000, SAMPLES_MAX = 24, KEPT = 400;
+const READS_MAX = 100_000,
+  SAMPLES_MAX = 24,
+  KEPT = 400;
 
 /** The past does not change, so it outlives the page. */
 let samples = $state.raw<Sample[]>([]);
 
 /** `at`: 0 for the present. */
 async function sample(at: number, signal: AbortSignal): Promise<Sample> {
-  const begun = clock.read(), { rows } = await hub.queries.queryDevices({ query: QUERY, time: at ? stamp(at) : undefined }, { signal });
+  const begun = clock.read(),
+    { rows } = await hub.queries.queryDevices({ query: QUERY, time: at ? stamp(at) : undefined }, { signal });
   const groups = rows.map((row) => JSON.parse(row) as { name?: string; n: number }).sort((a, b) => b.n - a.n);
   const counts = new Map(groups.flatMap(({ name, n }) => (name ? [[name, n] as const] : [])));
   const sum = (numbers: number[]) => numbers.reduce((a, b) => a + b, 0);
-  const made = { at: at || begun, counts, reporting: sum([...counts.values()]), total: sum(groups.map(({ n }) => n)), took: clock.read() - begun };
+  const made = {
+    at: at || begun,
+    counts,
+    reporting: sum([...counts.values()]),
+    total: sum(groups.map(({ n }) => n)),
+    took: clock.read() - begun,
+  };
   samples = [...samples.slice(-KEPT), made];
   return made;
 }
 
 /** The times to sample, the newest first: round ones, and those at which campaigns decided something. */
 function times(from: number, until: number, most: number, decisions: number[]): number[] {
-  const ends = range.at ? [until, from] : [from], span = until - from;
-  const notable = decisions.filter((at) => at > from && at < until).sort((a, b) => b - a).slice(0, (most - ends.length) / 2);
-  const room = most - ends.length - notable.length, shortest = step(span, room), every = shortest * Math.ceil(span / shortest / room), round = [];
+  const ends = range.at ? [until, from] : [from],
+    span = until - from;
+  const notable = decisions
+    .filter((at) => at > from && at < until)
+    .sort((a, b) => b - a)
+    .slice(0, (most - ends.length) / 2);
+  const room = most - ends.length - notable.length,
+    shortest = step(span, room),
+    every = shortest * Math.ceil(span / shortest / room),
+    round = [];
   for (let at = Math.floor(until / every) * every; room && at > from; at -= every) round.push(at);
   return [...ends, ...notable, ...round].sort((a, b) => b - a);
 }
@@ -53,10 +69,21 @@ export class Versions {
   readonly history;
 
   constructor(campaigns: Campaigns) {
-    requery(this.now, () => (campaigns.read.value ? JSON.stringify(campaigns.all.map(({ counts, status }) => [status, counts.rollbacks.succeeded, counts.phases.map(({ succeeded }) => succeeded)])) : ''));
+    requery(this.now, () =>
+      campaigns.read.value
+        ? JSON.stringify(
+            campaigns.all.map(({ counts, status }) => [
+              status,
+              counts.rollbacks.succeeded,
+              counts.phases.map(({ succeeded }) => succeeded),
+            ]),
+          )
+        : '',
+    );
     const isReady = $derived(Boolean(this.now.value?.reporting && campaigns.read.value));
     this.history = loaded((signal) => {
-      const { span, at } = range, until = at || clock.read();
+      const { span, at } = range,
+        until = at || clock.read();
       return isReady ? untrack(() => this.#fill(until - span, until, campaigns, signal)) : undefined;
     });
   }

@@ -22,6 +22,13 @@ export async function counts(from: number, until: number, every: number, signal:
 export function rates({ start, every, counts }: Counts, now: number): Bucket[] {
   const rate = (count: number) => count / (every / SECOND);
   return counts
-    .map((count, i) => ({ start: start + i * every, count: 1, mean: rate(count), least: rate(count), greatest: rate(count), last: rate(count) }))
+    .map((count, i) => ({
+      start: start + i * every,
+      count: 1,
+      mean: rate(count),
+      least: rate(count),
+      greatest: rate(count),
+      last: rate(count),
+    }))
     .filter((bucket) => bucket.start + every <= now);
 }

@@ -16,31 +16,54 @@
     children: Snippet;
   }
   let { noun, kind, stored, save, close, children }: Props = $props();
-  let name = $state(''), isDeleting = $state(false), error = $state.raw<unknown>(), form = $state<HTMLFormElement>();
+  let name = $state(''),
+    isDeleting = $state(false),
+    error = $state.raw<unknown>(),
+    form = $state<HTMLFormElement>();
   const title = $derived(stored ? `Edit ${noun} ${stored.name}` : `New ${noun}`);
   $effect(() => form?.querySelector<HTMLElement>('input, select')?.focus());
 
-  const attempt = (change: Promise<unknown>) => change.then(close, (failure: unknown) => ([error, isDeleting] = [failure, false]));
+  const attempt = (change: Promise<unknown>) =>
+    change.then(close, (failure: unknown) => ([error, isDeleting] = [failure, false]));
   const remove = () => attempt(hub.definitions.deleteDefinition({ kind, name: stored?.name, ifMatch: stored?.etag }));
 </script>
 
-<form class="panel" aria-label={title} bind:this={form} onsubmit={(event) => (event.preventDefault(), attempt(save(stored?.name ?? name.trim())))}>
+<form
+  class="panel"
+  aria-label={title}
+  bind:this={form}
+  onsubmit={(event) => (event.preventDefault(), attempt(save(stored?.name ?? name.trim())))}
+>
   <h2>{title}</h2>
-  {#if !stored}<label class="field">Name <input class="mono" bind:value={name} maxlength="64" required spellcheck="false"></label>{/if}
+  {#if !stored}<label class="field"
+      >Name <input class="mono" bind:value={name} maxlength="64" required spellcheck="false" /></label
+    >{/if}
   {@render children()}
   <Problem {error} />
   <div class="row">
     <button class="btn go">{stored ? 'Save' : `Create ${noun}`}</button>
     <button type="button" class="btn" onclick={close}>Close</button>
     {#if stored}
-      <Act needs="cluster-admin" past press={isDeleting ? remove : () => (isDeleting = true)}>{isDeleting ? 'Confirm deletion' : 'Delete'}</Act>
+      <Act needs="cluster-admin" past press={isDeleting ? remove : () => (isDeleting = true)}
+        >{isDeleting ? 'Confirm deletion' : 'Delete'}</Act
+      >
       <a class="btn bare" href="/versions/{kind}/{encodeURIComponent(stored.name)}">Versions</a>
     {/if}
   </div>
 </form>
 
 <style>
-  form { display: grid; grid-template-columns: minmax(0, 1fr); gap: 12px; max-width: 680px; margin-bottom: 24px; }
-  h2 { overflow-wrap: anywhere; }
-  .row { flex-wrap: wrap; }
+  form {
+    display: grid;
+    grid-template-columns: minmax(0, 1fr);
+    gap: 12px;
+    max-width: 680px;
+    margin-bottom: 24px;
+  }
+  h2 {
+    overflow-wrap: anywhere;
+  }
+  .row {
+    flex-wrap: wrap;
+  }
 </style>

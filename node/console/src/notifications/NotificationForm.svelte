@@ -6,44 +6,110 @@
   import Frame from './Frame.svelte';
   import { KIND, listOf, type Notification, type Terms } from './notifications';
 
-  let { stored, contacts, close }: { stored: Notification | undefined; contacts: string[]; close: () => void } = $props();
+  let { stored, contacts, close }: { stored: Notification | undefined; contacts: string[]; close: () => void } =
+    $props();
   const STEPS_MAX = 5;
-  const base = untrack(() => stored), before = base?.terms;
-  let severity = $state(before?.severity ?? 'low'), rules = $state(before?.rules?.join(', ') ?? ''), devices = $state(before?.devices ?? '');
+  const base = untrack(() => stored),
+    before = base?.terms;
+  let severity = $state(before?.severity ?? 'low'),
+    rules = $state(before?.rules?.join(', ') ?? ''),
+    devices = $state(before?.devices ?? '');
   let enabled = $state(before?.enabled !== false);
-  const steps = $state((before?.steps ?? [{ contacts: [] }]).map(({ after = '', contacts }) => ({ after, contacts: [...contacts] })));
+  const steps = $state(
+    (before?.steps ?? [{ contacts: [] }]).map(({ after = '', contacts }) => ({ after, contacts: [...contacts] })),
+  );
 
   function save(name: string) {
     const terms: Terms = {
-      severity, rules: rules.trim() ? listOf(rules) : undefined, devices: devices.trim() || undefined, enabled: enabled && undefined,
+      severity,
+      rules: rules.trim() ? listOf(rules) : undefined,
+      devices: devices.trim() || undefined,
+      enabled: enabled && undefined,
       steps: steps.map(({ after, contacts }) => ({ after: after.trim() || undefined, contacts })),
     };
-    return hub.definitions.putDefinition({ kind: KIND, name, document: JSON.stringify(terms), ifMatch: base?.etag ?? ABSENT });
+    return hub.definitions.putDefinition({
+      kind: KIND,
+      name,
+      document: JSON.stringify(terms),
+      ifMatch: base?.etag ?? ABSENT,
+    });
   }
 </script>
 
 <Frame noun="notification" kind={KIND} stored={base} {save} {close}>
-  <label class="field">Lowest severity <select bind:value={severity}>{#each ['low', 'medium', 'high', 'critical'] as each (each)}<option>{each}</option>{/each}</select></label>
-  <label class="field">Rules <input class="mono" bind:value={rules} placeholder="all, or: too-warm, door-open" spellcheck="false"></label>
-  <label class="field">Devices <input class="mono" bind:value={devices} placeholder="all, or: tags.site = 'north'" spellcheck="false"></label>
+  <label class="field"
+    >Lowest severity <select bind:value={severity}
+      >{#each ['low', 'medium', 'high', 'critical'] as each (each)}<option>{each}</option>{/each}</select
+    ></label
+  >
+  <label class="field"
+    >Rules <input
+      class="mono"
+      bind:value={rules}
+      placeholder="all, or: too-warm, door-open"
+      spellcheck="false"
+    /></label
+  >
+  <label class="field"
+    >Devices <input
+      class="mono"
+      bind:value={devices}
+      placeholder="all, or: tags.site = 'north'"
+      spellcheck="false"
+    /></label
+  >
   {#each steps as step, i (step)}
     <fieldset>
       <legend>{i ? `Step ${i + 1}, if the alarm is still unacknowledged` : 'Step 1'}</legend>
-      <div class="row">{#each contacts as name (name)}<label class="row contact"><input type="checkbox" value={name} bind:group={step.contacts}> {name}</label>{/each}</div>
+      <div class="row">
+        {#each contacts as name (name)}<label class="row contact"
+            ><input type="checkbox" value={name} bind:group={step.contacts} /> {name}</label
+          >{/each}
+      </div>
       <div class="row end">
-        <label class="field">{i ? `Wait after step ${i}` : 'Wait after the alarm is raised'} <input class="mono" bind:value={step.after} required={i > 0} placeholder={i ? '15m' : 'none'} spellcheck="false"></label>
-        {#if i}<button type="button" class="btn bare" onclick={() => steps.splice(i, 1)}>Remove step {i + 1}</button>{/if}
+        <label class="field"
+          >{i ? `Wait after step ${i}` : 'Wait after the alarm is raised'}
+          <input
+            class="mono"
+            bind:value={step.after}
+            required={i > 0}
+            placeholder={i ? '15m' : 'none'}
+            spellcheck="false"
+          /></label
+        >
+        {#if i}<button type="button" class="btn bare" onclick={() => steps.splice(i, 1)}>Remove step {i + 1}</button
+          >{/if}
       </div>
     </fieldset>
   {/each}
-  {#if steps.length < STEPS_MAX}<p><button type="button" class="btn" onclick={() => steps.push({ after: '15m', contacts: [] })}>Add a step</button></p>{/if}
-  <label class="row"><input type="checkbox" bind:checked={enabled}> Enabled</label>
+  {#if steps.length < STEPS_MAX}<p>
+      <button type="button" class="btn" onclick={() => steps.push({ after: '15m', contacts: [] })}>Add a step</button>
+    </p>{/if}
+  <label class="row"><input type="checkbox" bind:checked={enabled} /> Enabled</label>
 </Frame>
 
 <style>
-  fieldset { display: grid; gap: 8px; min-width: 0; padding: 4px 0 0; border: 0; border-top: 1px solid var(--line); }
-  legend { padding: 0 8px 0 0; font-weight: 600; }
-  div.row { flex-wrap: wrap; gap: 4px 16px; }
-  .contact { min-height: 24px; overflow-wrap: anywhere; }
-  .end { align-items: end; }
+  fieldset {
+    display: grid;
+    gap: 8px;
+    min-width: 0;
+    padding: 4px 0 0;
+    border: 0;
+    border-top: 1px solid var(--line);
+  }
+  legend {
+    padding: 0 8px 0 0;
+    font-weight: 600;
+  }
+  div.row {
+    flex-wrap: wrap;
+    gap: 4px 16px;
+  }
+  .contact {
+    min-height: 24px;
+    overflow-wrap: anywhere;
+  }
+  .end {
+    align-items: end;
+  }
 </style>

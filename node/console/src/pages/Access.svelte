@@ -23,7 +23,9 @@
   const SOON = 30 * DAY;
   let wantsKeys = $state(false);
   const policies = loaded((signal) => hub.cluster.listPolicies({}, { signal, headers: wantsKeys ? {} : NO_SECRETS }));
-  const authorities = loaded((signal) => (session.may('registry-read') ? hub.authorities.listAuthorities({}, { signal }) : undefined));
+  const authorities = loaded((signal) =>
+    session.may('registry-read') ? hub.authorities.listAuthorities({}, { signal }) : undefined,
+  );
   const names = loaded((signal) => hub.cluster.getHub({}, { signal }));
   let name = $state('');
   let rights = $state<Permission[]>([Permission.SERVICE_READ]);
@@ -32,15 +34,23 @@
   let asked = $state('');
   let said = $state('');
 
-  const ending = $derived((authorities.value?.authorities ?? []).filter(({ notAfter }) => (ms(notAfter) ?? Infinity) < clock.now + SOON));
-  const admins = $derived(policies.value?.policies.filter(({ permissions }) => permissions.includes(Permission.CLUSTER_ADMIN)).length ?? 0);
+  const ending = $derived(
+    (authorities.value?.authorities ?? []).filter(({ notAfter }) => (ms(notAfter) ?? Infinity) < clock.now + SOON),
+  );
+  const admins = $derived(
+    policies.value?.policies.filter(({ permissions }) => permissions.includes(Permission.CLUSTER_ADMIN)).length ?? 0,
+  );
   const answer = $derived.by(() => {
     if (!policies.value) return policies.error ? 'The policies could not be loaded.' : '';
     const all = policies.value.policies.length;
     return `${counted(all, 'policy', 'policies')} ${verb(all, 'grants', 'grant')} access to this hub, ${count(admins)} with cluster-admin.${ending[0] ? ` The authority ${ending[0].name} expires on ${time(ms(ending[0].notAfter) ?? 0, 'day')}.` : ''}`;
   });
-  const say = ({ permissions }: Policy) => RIGHTS.filter(([permission]) => permissions.includes(permission)).map(([, name]) => name).join(', ');
-  const connection = (policy: Policy) => `HostName=${names.value?.hostNames[0] ?? location.hostname};SharedAccessKeyName=${policy.name};SharedAccessKey=${policy.primaryKey}`;
+  const say = ({ permissions }: Policy) =>
+    RIGHTS.filter(([permission]) => permissions.includes(permission))
+      .map(([, name]) => name)
+      .join(', ');
+  const connection = (policy: Policy) =>
+    `HostName=${names.value?.hostNames[0] ?? location.hostname};SharedAccessKeyName=${policy.name};SharedAccessKey=${policy.primaryKey}`;
 
   async function act(run: () => Promise<string>) {
     try {
@@ -50,12 +60,14 @@
     }
     policies.again();
   }
-  const add = () => act(async () => {
-    if (policies.value?.policies.some((policy) => policy.name === name.trim())) return `The policy ${name.trim()} already exists.`;
-    const made = await hub.cluster.putPolicy({ policy: { name: name.trim(), permissions: rights, scope } });
-    [name, scope, isAdding] = ['', '', false];
-    return `${made.name} was created.`;
-  });
+  const add = () =>
+    act(async () => {
+      if (policies.value?.policies.some((policy) => policy.name === name.trim()))
+        return `The policy ${name.trim()} already exists.`;
+      const made = await hub.cluster.putPolicy({ policy: { name: name.trim(), permissions: rights, scope } });
+      [name, scope, isAdding] = ['', '', false];
+      return `${made.name} was created.`;
+    });
   function remove(policy: string) {
     if (asked !== policy) return void (asked = policy);
     asked = '';
@@ -69,7 +81,9 @@
 <Head {answer}>
   {#snippet detail()}You are signed in as {session.name}.{/snippet}
   {#snippet actions()}
-    <Act needs="cluster-admin" past press={() => (wantsKeys = !wantsKeys)}>{wantsKeys ? 'Hide' : 'Show'} connection strings</Act>
+    <Act needs="cluster-admin" past press={() => (wantsKeys = !wantsKeys)}
+      >{wantsKeys ? 'Hide' : 'Show'} connection strings</Act
+    >
     <Act needs="cluster-admin" go press={() => (isAdding = !isAdding)}>Add a policy</Act>
   {/snippet}
 </Head>
@@ -77,51 +91,116 @@
 {#if said}<p class="note" role="status">{said}</p>{/if}
 {#if isAdding}
   <section class="panel" aria-label="Add a policy">
-    <label class="field">Name <input bind:value={name} maxlength="64" spellcheck="false" placeholder="dashboard"></label>
+    <label class="field"
+      >Name <input bind:value={name} maxlength="64" spellcheck="false" placeholder="dashboard" /></label
+    >
     <fieldset>
       <legend>Permissions</legend>
-      {#each RIGHTS as [permission, right, does] (permission)}<label class="row"><input type="checkbox" value={permission} bind:group={rights}> <code>{right}</code> <span class="mid">{does}</span></label>{/each}
+      {#each RIGHTS as [permission, right, does] (permission)}<label class="row"
+          ><input type="checkbox" value={permission} bind:group={rights} /> <code>{right}</code>
+          <span class="mid">{does}</span></label
+        >{/each}
     </fieldset>
-    <label class="field">Scope (optional) <input bind:value={scope} class="mono" spellcheck="false" placeholder="tags.site = 'north'" aria-describedby="scope-hint"></label>
-    <p class="mid" id="scope-hint">Limits the policy to the devices that match a condition on tags or deviceId. It excludes cluster-admin and device-connect.</p>
+    <label class="field"
+      >Scope (optional) <input
+        bind:value={scope}
+        class="mono"
+        spellcheck="false"
+        placeholder="tags.site = 'north'"
+        aria-describedby="scope-hint"
+      /></label
+    >
+    <p class="mid" id="scope-hint">
+      Limits the policy to the devices that match a condition on tags or deviceId. It excludes cluster-admin and
+      device-connect.
+    </p>
     <div class="row">
-      <Act needs="cluster-admin" go press={add} off={name.trim() && rights.length ? '' : 'Enter a name and select a permission.'}>Add</Act>
+      <Act
+        needs="cluster-admin"
+        go
+        press={add}
+        off={name.trim() && rights.length ? '' : 'Enter a name and select a permission.'}>Add</Act
+      >
       <button type="button" class="btn" onclick={() => (isAdding = false)}>Close</button>
     </div>
   </section>
 {/if}
 
 {#if policies.value}
-  <div class="scroll"><table>
-    <thead><tr><th>Policy</th><th>Permissions</th><th>Scope</th><td></td></tr></thead>
-    <tbody>{#each policies.value.policies as policy (policy.name)}
-      <tr>
-        <td><b>{policy.name}</b></td><td class="mid">{say(policy)}</td>
-        <td class="mid">{#if policy.scope}<code>{policy.scope}</code>{:else}All devices{/if}</td>
-        <td class="num">{#if policy.primaryKey}<Paste line label="Copy connection string" text={connection(policy)} />{/if}
-          {#if policy.name !== session.name}<Act needs="cluster-admin" bare press={() => remove(policy.name)}>{asked === policy.name ? `Delete ${policy.name}: its clients lose access` : 'Delete'}</Act>{/if}</td>
-      </tr>
-    {/each}</tbody>
-  </table></div>
+  <div class="scroll">
+    <table>
+      <thead><tr><th>Policy</th><th>Permissions</th><th>Scope</th><td></td></tr></thead>
+      <tbody
+        >{#each policies.value.policies as policy (policy.name)}
+          <tr>
+            <td><b>{policy.name}</b></td><td class="mid">{say(policy)}</td>
+            <td class="mid"
+              >{#if policy.scope}<code>{policy.scope}</code>{:else}All devices{/if}</td
+            >
+            <td class="num"
+              >{#if policy.primaryKey}<Paste line label="Copy connection string" text={connection(policy)} />{/if}
+              {#if policy.name !== session.name}<Act needs="cluster-admin" bare press={() => remove(policy.name)}
+                  >{asked === policy.name ? `Delete ${policy.name}: its clients lose access` : 'Delete'}</Act
+                >{/if}</td
+            >
+          </tr>
+        {/each}</tbody
+      >
+    </table>
+  </div>
 {/if}
 {#if authorities.value}
   <h2>Certificate authorities for devices</h2>
   {#if authorities.value.authorities.length}
-    <div class="scroll"><table>
-      <thead><tr><th>Authority</th><th>Subject</th><th>State</th><th class="num">Expires</th></tr></thead>
-      <tbody>{#each authorities.value.authorities as authority (authority.name)}
-        <tr><td><b>{authority.name}</b></td><td class="mid">{authority.subject}</td><td>{!authority.verified ? 'not verified' : authority.enabled ? 'trusted' : 'disabled'}</td><td class="num">{time(ms(authority.notAfter) ?? 0, 'day')}</td></tr>
-      {/each}</tbody>
-    </table></div>
-  {:else}<p class="mid">None registered. Devices authenticate with keys or self-signed certificates. Add an authority with <code>drover authorities create</code>.</p>{/if}
+    <div class="scroll">
+      <table>
+        <thead><tr><th>Authority</th><th>Subject</th><th>State</th><th class="num">Expires</th></tr></thead>
+        <tbody
+          >{#each authorities.value.authorities as authority (authority.name)}
+            <tr
+              ><td><b>{authority.name}</b></td><td class="mid">{authority.subject}</td><td
+                >{!authority.verified ? 'not verified' : authority.enabled ? 'trusted' : 'disabled'}</td
+              ><td class="num">{time(ms(authority.notAfter) ?? 0, 'day')}</td></tr
+            >
+          {/each}</tbody
+        >
+      </table>
+    </div>
+  {:else}<p class="mid">
+      None registered. Devices authenticate with keys or self-signed certificates. Add an authority with <code
+        >drover authorities create</code
+      >.
+    </p>{/if}
 {/if}
 
 <style>
-  section { display: grid; gap: 14px; margin-bottom: 16px; }
-  .field { max-width: 320px; }
-  fieldset { border: 0; padding: 0; display: grid; gap: 4px; }
-  legend { font-size: 12px; color: var(--ink2); margin-bottom: 4px; padding: 0; }
-  h2 { margin: 28px 0 4px; }
-  b { font-weight: 600; }
-  .note { margin-bottom: 12px; }
+  section {
+    display: grid;
+    gap: 14px;
+    margin-bottom: 16px;
+  }
+  .field {
+    max-width: 320px;
+  }
+  fieldset {
+    border: 0;
+    padding: 0;
+    display: grid;
+    gap: 4px;
+  }
+  legend {
+    font-size: 12px;
+    color: var(--ink2);
+    margin-bottom: 4px;
+    padding: 0;
+  }
+  h2 {
+    margin: 28px 0 4px;
+  }
+  b {
+    font-weight: 600;
+  }
+  .note {
+    margin-bottom: 12px;
+  }
 </style>

@@ -36,7 +36,11 @@
   }
 </script>
 
-<Head answer={session.role ? `You are ${session.fullName || session.name}, with the role ${session.role}.` : `You use the access policy ${session.name}.`}>
+<Head
+  answer={session.role
+    ? `You are ${session.fullName || session.name}, with the role ${session.role}.`
+    : `You use the access policy ${session.name}.`}
+>
   {#snippet detail()}
     {#if session.role}Your user name is {session.name}.{:else}Its permissions are {session.permissions.join(', ')}.{/if}
     {#if session.scope}You are limited to the devices with <code>{session.scope}</code>.{/if}
@@ -48,9 +52,14 @@
   <section class="panel" aria-label="Sign in the command line">
     <p>Does your terminal show this code?</p>
     <p class="big mono">{code}</p>
-    <p class="mid">Confirm only if you have just run <code>drover login</code> yourself. If someone sent you this link, they would get your access.</p>
+    <p class="mid">
+      Confirm only if you have just run <code>drover login</code> yourself. If someone sent you this link, they would get
+      your access.
+    </p>
     <div class="row">
-      <Act needs="service-read" go past press={approve} off={session.role ? '' : 'Sign out, and sign in as a user.'}>Sign in the command line</Act>
+      <Act needs="service-read" go past press={approve} off={session.role ? '' : 'Sign out, and sign in as a user.'}
+        >Sign in the command line</Act
+      >
       <button type="button" class="btn" onclick={() => route.set({ approve: '' })}>Cancel</button>
     </div>
   </section>
@@ -62,10 +71,24 @@
   {#if session.provider}<p class="mid">You sign in at {session.provider}. Change your password there.</p>
   {:else}
     <form onsubmit={change}>
-      <input hidden autocomplete="username" value={session.name}>
-      <label class="field">Current password <input type="password" name="password" autocomplete="current-password" required></label>
-      <label class="field">New password, at least {PASSWORD_MIN} characters <input type="password" name="password" autocomplete="new-password" minlength={PASSWORD_MIN} maxlength="256" required></label>
-      <label class="field">Repeat the new password <input type="password" name="password" autocomplete="new-password" required></label>
+      <input hidden autocomplete="username" value={session.name} />
+      <label class="field"
+        >Current password <input type="password" name="password" autocomplete="current-password" required /></label
+      >
+      <label class="field"
+        >New password, at least {PASSWORD_MIN} characters
+        <input
+          type="password"
+          name="password"
+          autocomplete="new-password"
+          minlength={PASSWORD_MIN}
+          maxlength="256"
+          required
+        /></label
+      >
+      <label class="field"
+        >Repeat the new password <input type="password" name="password" autocomplete="new-password" required /></label
+      >
       <button class="btn">Change it and end all sessions</button>
     </form>
   {/if}
@@ -74,11 +97,29 @@
 {/if}
 
 <style>
-  section, form { display: grid; gap: 12px; }
-  section { max-width: 560px; margin-top: 12px; }
-  section .row { flex-wrap: wrap; }
-  .big { font-size: 20px; }
-  form { max-width: 320px; margin-top: 8px; }
-  form .btn { justify-self: start; }
-  h2 { margin: 28px 0 4px; }
+  section,
+  form {
+    display: grid;
+    gap: 12px;
+  }
+  section {
+    max-width: 560px;
+    margin-top: 12px;
+  }
+  section .row {
+    flex-wrap: wrap;
+  }
+  .big {
+    font-size: 20px;
+  }
+  form {
+    max-width: 320px;
+    margin-top: 8px;
+  }
+  form .btn {
+    justify-self: start;
+  }
+  h2 {
+    margin: 28px 0 4px;
+  }
 </style>

@@ -36,14 +36,17 @@
   const secrets = $derived.by(() => {
     const reachable = nodes.filter(({ reachable }) => reachable);
     const plain = reachable.filter(({ encryptionKey }) => !encryptionKey);
-    if (plain.length) return `Secrets are not encrypted on ${plain.length > 1 ? 'nodes' : 'node'} ${plain.map(number).join(', ')}.`;
+    if (plain.length)
+      return `Secrets are not encrypted on ${plain.length > 1 ? 'nodes' : 'node'} ${plain.map(number).join(', ')}.`;
     const keys = [...new Set(reachable.map(({ encryptionKey }) => encryptionKey))];
     return `Secrets are ${reachable.some(({ encrypting }) => encrypting) ? 'being ' : ''}encrypted with ${keys.length > 1 ? 'keys' : 'key'} ${keys.join(', ')}.`;
   });
 
-  $effect(() => live.follow({ cluster: true }, ({ cluster }) => {
-    if (cluster) news = cluster;
-  }));
+  $effect(() =>
+    live.follow({ cluster: true }, ({ cluster }) => {
+      if (cluster) news = cluster;
+    }),
+  );
 
   async function act(run: () => Promise<unknown>) {
     try {
@@ -62,7 +65,8 @@
     return act(() => hub.members.drainNode({ number: node, keepReplicas: false }));
   }
   function retention({ daysMax, daysThatFit, storedBytes, bytesMax }: RetentionStatus): string {
-    const days = (value: number) => (value < 1 ? 'less than a day' : value > 3_650 ? 'more than 10 years' : counted(Math.floor(value), 'day'));
+    const days = (value: number) =>
+      value < 1 ? 'less than a day' : value > 3_650 ? 'more than 10 years' : counted(Math.floor(value), 'day');
     const fit = daysThatFit === undefined ? '' : ` At the present rate, there is room for ${days(daysThatFit)}.`;
     return `Messages take ${bytes(storedBytes)}${bytesMax ? ` of ${bytes(bytesMax)}` : ''}.${fit}${daysMax === undefined ? '' : ` They are kept for at most ${days(daysMax)}.`}`;
   }
@@ -70,9 +74,16 @@
 </script>
 
 <Head answer={well?.answer ?? (asked.error ? 'The hub is unreachable.' : '')}>
-  {#snippet detail()}{well?.detail || (status ? `${counted(nodes.length, 'node')}, ${counted(shards.length, 'shard')} in ${counted(new Set(shards.map(firstOf)).size, 'group')}, ${counted(Number(status.deviceCount), 'device')}.` : '')}{/snippet}
+  {#snippet detail()}{well?.detail ||
+      (status
+        ? `${counted(nodes.length, 'node')}, ${counted(shards.length, 'shard')} in ${counted(new Set(shards.map(firstOf)).size, 'group')}, ${counted(Number(status.deviceCount), 'device')}.`
+        : '')}{/snippet}
   {#snippet actions()}
-    <Act needs="cluster-admin" press={() => act(() => (status?.movesPaused ? hub.members.resumeMoves({}) : hub.members.pauseMoves({})))}>{status?.movesPaused ? 'Resume moves' : 'Pause moves'}</Act>
+    <Act
+      needs="cluster-admin"
+      press={() => act(() => (status?.movesPaused ? hub.members.resumeMoves({}) : hub.members.pauseMoves({})))}
+      >{status?.movesPaused ? 'Resume moves' : 'Pause moves'}</Act
+    >
     <Act needs="cluster-admin" press={() => (isAdding = !isAdding)}>Add a node</Act>
   {/snippet}
 </Head>
@@ -84,40 +95,105 @@
   <ShardMap {nodes} {shards} moves={status.moves} {chosen} choose={(shard) => route.set({ shard: String(shard) })} />
   <div class="under">
     <section>
-      <div class="row"><h2 class="grow">Ingest rate</h2><span class="dim">messages and events per second</span></div>
-      <div class="received"><Chart label="Received" unit="1/s" buckets={received.value ? rates(received.value, clock.now) : []} {every} zero summary height={210} bind:width /></div>
-      {#if status.retention}<h2>Retention</h2><p class="received mid">{retention(status.retention)}</p>{/if}
+      <div class="row">
+        <h2 class="grow">Ingest rate</h2>
+        <span class="dim">messages and events per second</span>
+      </div>
+      <div class="received">
+        <Chart
+          label="Received"
+          unit="1/s"
+          buckets={received.value ? rates(received.value, clock.now) : []}
+          {every}
+          zero
+          summary
+          height={210}
+          bind:width
+        />
+      </div>
+      {#if status.retention}<h2>Retention</h2>
+        <p class="received mid">{retention(status.retention)}</p>{/if}
       <h2>Nodes</h2>
-      <div class="scroll"><table>
-        <thead><tr><th>Node</th><th>State</th><th>Version</th><th class="num">Uptime</th><th class="num">fsync</th><th class="num">Timer delay</th><td></td></tr></thead>
-        <tbody>{#each nodes as node (number(node))}
-          {@const id = number(node)}
-          <tr>
-            <td><b>Node {id}</b></td>
-            <td class:mid={node.reachable && !isLeaving(node.state)}>{!node.reachable ? 'unreachable' : isLeaving(node.state) ? 'draining' : 'active'}</td>
-            <td class="mid">{node.version}</td>
-            <td class="num mid">{#if node.started && node.reachable}<Age at={Math.min(clock.now, ms(node.started) ?? 0)} />{/if}</td>
-            <td class="num">{node.reachable ? `${count(node.syncMs)} ms` : ''}</td>
-            <td class="num">{node.reachable ? `${count(node.delayMs)} ms` : ''}</td>
-            <td class="num">
-              {#if isLeaving(node.state)}<Act needs="cluster-admin" bare press={() => act(() => hub.members.undrainNode({ number: id }))}>Undrain</Act>
-              {:else if nodes.length > 1}<Act needs="cluster-admin" bare press={() => drain(id)}>{confirmed === `drain ${id}` ? `Drain: ${counted(node.sessions, 'device')} will reconnect elsewhere` : 'Drain'}</Act>{/if}
-            </td>
-          </tr>
-        {/each}</tbody>
-      </table></div>
+      <div class="scroll">
+        <table>
+          <thead
+            ><tr
+              ><th>Node</th><th>State</th><th>Version</th><th class="num">Uptime</th><th class="num">fsync</th><th
+                class="num">Timer delay</th
+              ><td></td></tr
+            ></thead
+          >
+          <tbody
+            >{#each nodes as node (number(node))}
+              {@const id = number(node)}
+              <tr>
+                <td><b>Node {id}</b></td>
+                <td class:mid={node.reachable && !isLeaving(node.state)}
+                  >{!node.reachable ? 'unreachable' : isLeaving(node.state) ? 'draining' : 'active'}</td
+                >
+                <td class="mid">{node.version}</td>
+                <td class="num mid"
+                  >{#if node.started && node.reachable}<Age at={Math.min(clock.now, ms(node.started) ?? 0)} />{/if}</td
+                >
+                <td class="num">{node.reachable ? `${count(node.syncMs)} ms` : ''}</td>
+                <td class="num">{node.reachable ? `${count(node.delayMs)} ms` : ''}</td>
+                <td class="num">
+                  {#if isLeaving(node.state)}<Act
+                      needs="cluster-admin"
+                      bare
+                      press={() => act(() => hub.members.undrainNode({ number: id }))}>Undrain</Act
+                    >
+                  {:else if nodes.length > 1}<Act needs="cluster-admin" bare press={() => drain(id)}
+                      >{confirmed === `drain ${id}`
+                        ? `Drain: ${counted(node.sessions, 'device')} will reconnect elsewhere`
+                        : 'Drain'}</Act
+                    >{/if}
+                </td>
+              </tr>
+            {/each}</tbody
+          >
+        </table>
+      </div>
     </section>
-    {#if shard}<Shard {shard} {shards} moves={status.moves} act={act} />{/if}
+    {#if shard}<Shard {shard} {shards} moves={status.moves} {act} />{/if}
   </div>
-  <p class="dim foot">{status.name && `${status.name}, `}cluster {status.clusterId}. Feature level {status.activeLevel}{status.upgradeHeld ? ', upgrade on hold' : ''}. The fullest disk has {bytes(Math.min(...nodes.filter(({ reachable }) => reachable).map(({ diskFreeBytes }) => Number(diskFreeBytes))))} free. {secrets}</p>
+  <p class="dim foot">
+    {status.name && `${status.name}, `}cluster {status.clusterId}. Feature level {status.activeLevel}{status.upgradeHeld
+      ? ', upgrade on hold'
+      : ''}. The fullest disk has {bytes(
+      Math.min(...nodes.filter(({ reachable }) => reachable).map(({ diskFreeBytes }) => Number(diskFreeBytes))),
+    )} free. {secrets}
+  </p>
 {/if}
 
 <style>
-  .under { display: grid; grid-template-columns: minmax(0, 1fr) 400px; gap: 24px 40px; margin-top: 20px; }
-  .received { margin: 6px 0 18px; }
-  .row { flex-wrap: wrap; gap: 0 8px; }
-  h2.grow { flex-basis: auto; }
-  .foot { overflow-wrap: anywhere; margin-top: 20px; font-size: 12px; }
-  .note { margin-bottom: 12px; }
-  @media (max-width: 1080px) { .under { grid-template-columns: minmax(0, 1fr); } }
+  .under {
+    display: grid;
+    grid-template-columns: minmax(0, 1fr) 400px;
+    gap: 24px 40px;
+    margin-top: 20px;
+  }
+  .received {
+    margin: 6px 0 18px;
+  }
+  .row {
+    flex-wrap: wrap;
+    gap: 0 8px;
+  }
+  h2.grow {
+    flex-basis: auto;
+  }
+  .foot {
+    overflow-wrap: anywhere;
+    margin-top: 20px;
+    font-size: 12px;
+  }
+  .note {
+    margin-bottom: 12px;
+  }
+  @media (max-width: 1080px) {
+    .under {
+      grid-template-columns: minmax(0, 1fr);
+    }
+  }
 </style>

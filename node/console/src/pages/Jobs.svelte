@@ -13,7 +13,8 @@
   import Problem from '../parts/Problem.svelte';
 
   const MOST = 500;
-  const name = $derived(route.parts[1] ?? ''), isNew = $derived(Boolean(route.get('new')));
+  const name = $derived(route.parts[1] ?? ''),
+    isNew = $derived(Boolean(route.get('new')));
 
   async function read(signal: AbortSignal) {
     const found: Job[] = [];
@@ -27,12 +28,17 @@
   }
   const jobs = loaded((signal) => (name || isNew ? undefined : read(signal)));
   const all = $derived(jobs.value ?? []);
-  follow(() => all, () => jobs.again());
+  follow(
+    () => all,
+    () => jobs.again(),
+  );
 
   const answer = $derived.by(() => {
     if (!jobs.value) return jobs.error ? 'The jobs could not be loaded.' : '';
     if (!all.length) return 'No jobs yet.';
-    const [running = 0, scheduled = 0] = ['running', 'scheduled'].map((wanted) => all.filter(({ status }) => status === wanted).length);
+    const [running = 0, scheduled = 0] = ['running', 'scheduled'].map(
+      (wanted) => all.filter(({ status }) => status === wanted).length,
+    );
     return `${running ? `${counted(running, 'job')} ${verb(running, 'is', 'are')}` : 'No job is'} running${scheduled ? `, ${count(scheduled)} ${verb(scheduled, 'is', 'are')} scheduled` : ''}.`;
   });
 </script>
@@ -44,25 +50,40 @@
 {:else}
   <Head {answer}>
     {#snippet detail()}A job patches the twin or calls a method once on each matching device.{/snippet}
-    {#snippet actions()}{#if session.may('service-connect')}<a class="btn go" href="/jobs?new=1">New job</a>{/if}{/snippet}
+    {#snippet actions()}{#if session.may('service-connect')}<a class="btn go" href="/jobs?new=1">New job</a
+        >{/if}{/snippet}
   </Head>
   <Problem error={jobs.error} again={() => jobs.again()} />
   {#if all.length}
-    <div class="scroll"><table>
-      <thead><tr><th>Job</th><th>State</th><th>Start</th><th>Operation</th><th>Target</th><th class="num">Devices</th><th class="num">Succeeded</th><th class="num">Failed</th></tr></thead>
-      <tbody>{#each all.slice(0, MOST) as each (each.name)}
-        <tr>
-          <td><a href="/jobs/{each.name}"><b>{each.name}</b></a></td>
-          <td>{state(each)}</td>
-          <td class="mid">{time(each.start)}</td>
-          <td class="mid">{short(does(each), 40)}</td>
-          <td class="mono mid">{short(each.plan.devices, 40)}</td>
-          <td class="num">{count(each.devices)}</td>
-          <td class="num">{count(each.succeeded)}</td>
-          <td class="num">{#if each.failed}<a href="/jobs/{each.name}?status=failed"><b>{count(each.failed)}</b></a>{/if}</td>
-        </tr>
-      {/each}</tbody>
-    </table></div>
-    {#if all.length > MOST}<p class="note">Showing the newest {MOST} jobs. To list all, run <code>drover jobs list</code>.</p>{/if}
+    <div class="scroll">
+      <table>
+        <thead
+          ><tr
+            ><th>Job</th><th>State</th><th>Start</th><th>Operation</th><th>Target</th><th class="num">Devices</th><th
+              class="num">Succeeded</th
+            ><th class="num">Failed</th></tr
+          ></thead
+        >
+        <tbody
+          >{#each all.slice(0, MOST) as each (each.name)}
+            <tr>
+              <td><a href="/jobs/{each.name}"><b>{each.name}</b></a></td>
+              <td>{state(each)}</td>
+              <td class="mid">{time(each.start)}</td>
+              <td class="mid">{short(does(each), 40)}</td>
+              <td class="mono mid">{short(each.plan.devices, 40)}</td>
+              <td class="num">{count(each.devices)}</td>
+              <td class="num">{count(each.succeeded)}</td>
+              <td class="num"
+                >{#if each.failed}<a href="/jobs/{each.name}?status=failed"><b>{count(each.failed)}</b></a>{/if}</td
+              >
+            </tr>
+          {/each}</tbody
+        >
+      </table>
+    </div>
+    {#if all.length > MOST}<p class="note">
+        Showing the newest {MOST} jobs. To list all, run <code>drover jobs list</code>.
+      </p>{/if}
   {/if}
 {/if}

@@ -16,7 +16,17 @@
   import Paste from '../parts/Paste.svelte';
 
   const EXAMPLE = 'SELECT deviceId, connectionState, lastActivityTime, tags FROM devices';
-  const PAGE = 200, FACTS = ['deviceId', 'connectionState', 'lastActivityTime', 'status', 'cloudToDeviceMessageCount', 'tags', 'properties.desired', 'properties.reported'];
+  const PAGE = 200,
+    FACTS = [
+      'deviceId',
+      'connectionState',
+      'lastActivityTime',
+      'status',
+      'cloudToDeviceMessageCount',
+      'tags',
+      'properties.desired',
+      'properties.reported',
+    ];
   let text = $state('');
   const isLive = $derived(route.get('live') === '1' && range.isLive);
   const query = $derived(route.get('q') || EXAMPLE);
@@ -34,7 +44,9 @@
     const found = new Set(FACTS);
     const visit = (value: Json | undefined, path: string, depth: number) => {
       if (typeof value !== 'object' || value === null || Array.isArray(value)) return void found.add(path);
-      if (depth < 5) for (const [key, member] of Object.entries(value)) if (!key.startsWith('$')) visit(member, `${path}.${/^[\w-]+$/.test(key) ? key : `[[${key}]]`}`, depth + 1);
+      if (depth < 5)
+        for (const [key, member] of Object.entries(value))
+          if (!key.startsWith('$')) visit(member, `${path}.${/^[\w-]+$/.test(key) ? key : `[[${key}]]`}`, depth + 1);
     };
     for (const { tags, properties } of rows.map((row) => JSON.parse(row) as Document)) {
       visit(tags, 'tags', 0);
@@ -49,17 +61,21 @@
   }
   async function run(pageToken = '') {
     running.abort();
-    const begun = performance.now(), { signal } = (running = new AbortController());
+    const begun = performance.now(),
+      { signal } = (running = new AbortController());
     try {
       const page = await hub.queries.queryDevices({ query, pageSize: PAGE, pageToken, time: range.moment }, { signal });
       const found = page.rows.map((row, i) => ({ key: `${pageToken}/${i}`, row: JSON.parse(row) as Document }));
       rows = pageToken ? [...rows, ...found] : found;
       columns = page.columns.length ? page.columns : [...new Set(rows.flatMap(({ row }) => Object.keys(row)))];
       next = page.nextPageToken;
-      const took = Math.max(1, Math.round(performance.now() - begun)), more = next ? 'The first ' : '';
+      const took = Math.max(1, Math.round(performance.now() - begun)),
+        more = next ? 'The first ' : '';
       answer = `${more}${counted(rows.length, 'row')} in ${took} ms${page.indexed ? ', using the index' : `, ${counted(Number(page.scanned), 'device')} scanned`}.`;
       failure = '';
-      news = range.at ? `Devices as of ${time(range.at, 'exact')}.${page.incomplete ? ` For ${count(page.incomplete)} of them, some values are no longer retained.` : ''}` : '';
+      news = range.at
+        ? `Devices as of ${time(range.at, 'exact')}.${page.incomplete ? ` For ${count(page.incomplete)} of them, some values are no longer retained.` : ''}`
+        : '';
     } catch (error) {
       if (!signal.aborted) [rows, failure, answer] = [[], reason(error), 'The query failed.'];
     }
@@ -77,7 +93,8 @@
     } else news = '';
   }
   function follow() {
-    let matching = new Map<string, Document>(), stream = 0;
+    let matching = new Map<string, Document>(),
+      stream = 0;
     [rows, next, failure, answer, news] = [[], '', '', 'Searching…', ''];
     return live.follow({ query }, ({ matches, queryProblem }) => {
       // A new stream names all devices again.
@@ -85,16 +102,22 @@
       if (queryProblem) [failure, answer] = [`${capital(queryProblem)}.`, 'This query cannot run live.'];
       if (queryProblem || !matches.length) return;
       for (const change of matches) take(matching, change);
-      rows = [...matching].slice(-PAGE).reverse().map(([key, row]) => ({ key, row }));
+      rows = [...matching]
+        .slice(-PAGE)
+        .reverse()
+        .map(([key, row]) => ({ key, row }));
       columns = [...new Set(rows.flatMap(({ row }) => Object.keys(row)))];
-      [failure, answer] = ['', `${counted(matching.size, 'device')} ${matching.size === 1 ? 'matches' : 'match'} now.${matching.size > PAGE ? ` The newest ${PAGE} are shown.` : ''}`];
+      [failure, answer] = [
+        '',
+        `${counted(matching.size, 'device')} ${matching.size === 1 ? 'matches' : 'match'} now.${matching.size > PAGE ? ` The newest ${PAGE} are shown.` : ''}`,
+      ];
     });
   }
   $effect(() => {
     text = query;
   });
   $effect(() => {
-    void query, void range.at;
+    (void query, void range.at);
     if (isLive) return untrack(follow);
     untrack(() => void run());
     return () => running.abort();
@@ -106,21 +129,43 @@
 <Head {answer}>
   {#snippet detail()}{news || 'A query sees every change that was acknowledged before it began.'}{/snippet}
   {#snippet actions()}
-    {#if range.isLive}<button type="button" class="btn" aria-pressed={isLive} onclick={() => route.set({ q: text.trim(), live: isLive ? '' : '1' })}>{isLive ? 'Stop following' : 'Follow live'}</button>{/if}
+    {#if range.isLive}<button
+        type="button"
+        class="btn"
+        aria-pressed={isLive}
+        onclick={() => route.set({ q: text.trim(), live: isLive ? '' : '1' })}
+        >{isLive ? 'Stop following' : 'Follow live'}</button
+      >{/if}
     <button type="button" class="btn go" onclick={ask}>Run</button>
   {/snippet}
 </Head>
 <Editor bind:text language="query" label="Query" names={names.value ?? FACTS} run={ask} />
-<p class="row hint"><span class="grow dim">Ctrl Enter runs the query. Names are completed as you type.</span><Paste line label="Copy as command" text="drover query {shell(text.trim())}{isLive ? ' --watch' : atOption(range.at)}" /></p>
+<p class="row hint">
+  <span class="grow dim">Ctrl Enter runs the query. Names are completed as you type.</span><Paste
+    line
+    label="Copy as command"
+    text="drover query {shell(text.trim())}{isLive ? ' --watch' : atOption(range.at)}"
+  />
+</p>
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 {#if rows.length}
   <!-- svelte-ignore a11y_no_noninteractive_tabindex: it scrolls, so the keyboard must reach it -->
   <div class="scroll" tabindex="0" role="region" aria-label="Rows">
     <table>
-      <thead><tr>{#each columns as column (column)}<th>{column}</th>{/each}</tr></thead>
+      <thead
+        ><tr
+          >{#each columns as column (column)}<th>{column}</th>{/each}</tr
+        ></thead
+      >
       <tbody>
         {#each rows as { key, row } (key)}
-          <tr>{#each columns as column (column)}<td class="mono" class:figure={typeof row[column] === 'number'}>{#if column === 'deviceId'}<a href={device(display(row[column]))}>{cell(row[column])}</a>{:else}{cell(row[column])}{/if}</td>{/each}</tr>
+          <tr
+            >{#each columns as column (column)}<td class="mono" class:figure={typeof row[column] === 'number'}
+                >{#if column === 'deviceId'}<a href={device(display(row[column]))}>{cell(row[column])}</a>{:else}{cell(
+                    row[column],
+                  )}{/if}</td
+              >{/each}</tr
+          >
         {/each}
       </tbody>
     </table>
@@ -129,8 +174,21 @@
 {/if}
 
 <style>
-  .hint { min-height: 36px; font-size: 12px; }
-  td { max-width: 420px; overflow: hidden; text-overflow: ellipsis; }
-  td a { text-decoration: underline; text-decoration-color: var(--edge); text-underline-offset: 3px; }
-  p:last-child { margin-top: 12px; }
+  .hint {
+    min-height: 36px;
+    font-size: 12px;
+  }
+  td {
+    max-width: 420px;
+    overflow: hidden;
+    text-overflow: ellipsis;
+  }
+  td a {
+    text-decoration: underline;
+    text-decoration-color: var(--edge);
+    text-underline-offset: 3px;
+  }
+  p:last-child {
+    margin-top: 12px;
+  }
 </style>

@@ -16,11 +16,15 @@
   import { cells, placeOf } from '../sql/statement';
   import Tables, { type Table } from '../sql/Tables.svelte';
 
-  const EXAMPLE = "SELECT device, name, avg(value), max(value)\nFROM readings\nWHERE time > now() - interval '1 hour'\nGROUP BY 1, 2 ORDER BY 1, 2";
-  const CATALOG = "SELECT table_name, column_name, udt_name FROM information_schema.columns WHERE table_schema = 'public' ORDER BY table_name, ordinal_position";
+  const EXAMPLE =
+    "SELECT device, name, avg(value), max(value)\nFROM readings\nWHERE time > now() - interval '1 hour'\nGROUP BY 1, 2 ORDER BY 1, 2";
+  const CATALOG =
+    "SELECT table_name, column_name, udt_name FROM information_schema.columns WHERE table_schema = 'public' ORDER BY table_name, ordinal_position";
   const PAGE = 200;
   const asked = $derived(route.get('q'));
-  let text = $state(EXAMPLE), shown = $state(PAGE), run = $state.raw<Run>();
+  let text = $state(EXAMPLE),
+    shown = $state(PAGE),
+    run = $state.raw<Run>();
 
   const tables = loaded(async (signal) => {
     const found = new Map<string, Table>();
@@ -31,7 +35,9 @@
     }
     return [...found.values()];
   });
-  const names = $derived([...new Set(tables.value?.flatMap(({ name, columns }) => [name, ...columns.map((column) => column.name)]))]);
+  const names = $derived([
+    ...new Set(tables.value?.flatMap(({ name, columns }) => [name, ...columns.map((column) => column.name)])),
+  ]);
 
   function start() {
     run?.cancel();
@@ -52,14 +58,26 @@
   const answer = $derived.by(() => {
     if (!run) return 'Ask about devices, readings and events in SQL.';
     const found = counted(run.state === 'running' ? 0 : run.count, 'row');
-    if (run.state === 'failed') return wrong === undefined ? 'The statement failed.' : `The statement has an error in line ${run.statement.slice(0, wrong + 1).split('\n').length}.`;
-    return { running: 'Running…', done: `${found} in ${count(run.ms)} ms.`, cut: `The first ${found}. The result has more.`, cancelled: `Cancelled after ${found}.` }[run.state];
+    if (run.state === 'failed')
+      return wrong === undefined
+        ? 'The statement failed.'
+        : `The statement has an error in line ${run.statement.slice(0, wrong + 1).split('\n').length}.`;
+    return {
+      running: 'Running…',
+      done: `${found} in ${count(run.ms)} ms.`,
+      cut: `The first ${found}. The result has more.`,
+      cancelled: `Cancelled after ${found}.`,
+    }[run.state];
   });
 
   function save({ columns, rows }: Run) {
     // A number that a double would round stays text.
-    const isExact = (cell: string, i: number) => isNumber[i] && Number.isFinite(Number(cell)) && (columns[i]?.type.startsWith('float') || cell.replace(/\D/g, '').length <= 15);
-    const typed = (cell: string | null, i: number) => (cell === null ? undefined : isExact(cell, i) ? Number(cell) : cell);
+    const isExact = (cell: string, i: number) =>
+      isNumber[i] &&
+      Number.isFinite(Number(cell)) &&
+      (columns[i]?.type.startsWith('float') || cell.replace(/\D/g, '').length <= 15);
+    const typed = (cell: string | null, i: number) =>
+      cell === null ? undefined : isExact(cell, i) ? Number(cell) : cell;
     download('query', [columns.map(({ name }) => name), ...rows.map((row) => cells(row).map(typed))]);
   }
 </script>
@@ -72,28 +90,60 @@
   {/snippet}
   {#snippet actions()}
     {#if run?.state === 'running'}<button type="button" class="btn" onclick={() => run?.cancel()}>Cancel</button>
-    {:else if run?.count && !failure}<button type="button" class="btn" onclick={() => run && save(run)}>Download CSV</button>{/if}
+    {:else if run?.count && !failure}<button type="button" class="btn" onclick={() => run && save(run)}
+        >Download CSV</button
+      >{/if}
     <button type="button" class="btn go" onclick={() => ask()}>Run</button>
   {/snippet}
 </Head>
 <div class="split">
   <div>
-    <Editor bind:text language="sql" label="Statement" {names} run={ask} wrong={text === run?.statement ? wrong : undefined} />
-    <p class="row hint"><span class="grow dim">Ctrl Enter runs the statement.</span><Paste line label="Copy as command" text="drover sql {shell(text.trim())}" /></p>
+    <Editor
+      bind:text
+      language="sql"
+      label="Statement"
+      {names}
+      run={ask}
+      wrong={text === run?.statement ? wrong : undefined}
+    />
+    <p class="row hint">
+      <span class="grow dim">Ctrl Enter runs the statement.</span><Paste
+        line
+        label="Copy as command"
+        text="drover sql {shell(text.trim())}"
+      />
+    </p>
     {#if failure}<p class="note" role="alert">{failure}</p>
     {:else if run?.columns.length}
       <!-- svelte-ignore a11y_no_noninteractive_tabindex: it scrolls, so the keyboard must reach it -->
       <div class="scroll" tabindex="0" role="region" aria-label="Rows">
         <table>
-          <thead><tr>{#each run.columns as { name, type }, i (i)}<th class:num={isNumber[i]} title={type}>{name}</th>{/each}</tr></thead>
-          <tbody>{#each rows as row, r (r)}
-            <tr>{#each row as cell, i (i)}
-              <td class="mono" class:num={isNumber[i]}>{#if cell === null}<span class="dim">null</span>{:else if run.columns[i]?.name === 'device'}<a href={device(cell.split('/')[0] ?? '')}>{short(cell)}</a>{:else}{short(cell)}{/if}</td>
-            {/each}</tr>
-          {/each}</tbody>
+          <thead
+            ><tr
+              >{#each run.columns as { name, type }, i (i)}<th class:num={isNumber[i]} title={type}>{name}</th
+                >{/each}</tr
+            ></thead
+          >
+          <tbody
+            >{#each rows as row, r (r)}
+              <tr
+                >{#each row as cell, i (i)}
+                  <td class="mono" class:num={isNumber[i]}
+                    >{#if cell === null}<span class="dim">null</span>{:else if run.columns[i]?.name === 'device'}<a
+                        href={device(cell.split('/')[0] ?? '')}>{short(cell)}</a
+                      >{:else}{short(cell)}{/if}</td
+                  >
+                {/each}</tr
+              >
+            {/each}</tbody
+          >
         </table>
       </div>
-      {#if run.count > shown}<p class="row more"><button type="button" class="btn" onclick={() => (shown += PAGE)}>More rows</button><span class="dim">{count(shown)} of {count(run.count)} are shown.</span></p>{/if}
+      {#if run.count > shown}<p class="row more">
+          <button type="button" class="btn" onclick={() => (shown += PAGE)}>More rows</button><span class="dim"
+            >{count(shown)} of {count(run.count)} are shown.</span
+          >
+        </p>{/if}
     {/if}
   </div>
   <div>
@@ -103,11 +153,34 @@
 </div>
 
 <style>
-  .split { display: grid; grid-template-columns: minmax(0, 1fr) 240px; gap: 24px 32px; }
-  .hint { min-height: 36px; font-size: 12px; }
-  .note { overflow-wrap: anywhere; }
-  td { max-width: 420px; overflow: hidden; text-overflow: ellipsis; }
-  td a { text-decoration: underline; text-decoration-color: var(--edge); text-underline-offset: 3px; }
-  .more { margin-top: 12px; }
-  @media (max-width: 1000px) { .split { grid-template-columns: minmax(0, 1fr); } }
+  .split {
+    display: grid;
+    grid-template-columns: minmax(0, 1fr) 240px;
+    gap: 24px 32px;
+  }
+  .hint {
+    min-height: 36px;
+    font-size: 12px;
+  }
+  .note {
+    overflow-wrap: anywhere;
+  }
+  td {
+    max-width: 420px;
+    overflow: hidden;
+    text-overflow: ellipsis;
+  }
+  td a {
+    text-decoration: underline;
+    text-decoration-color: var(--edge);
+    text-underline-offset: 3px;
+  }
+  .more {
+    margin-top: 12px;
+  }
+  @media (max-width: 1000px) {
+    .split {
+      grid-template-columns: minmax(0, 1fr);
+    }
+  }
 </style>

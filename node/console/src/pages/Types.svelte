@@ -13,17 +13,24 @@
   import Type from '../types/Type.svelte';
 
   const name = $derived(route.parts[1] ?? '');
-  const isCodec = $derived(route.query.has('codec')), isType = $derived(Boolean(name) || route.query.has('new'));
+  const isCodec = $derived(route.query.has('codec')),
+    isType = $derived(Boolean(name) || route.query.has('new'));
   const after = $derived(route.get('after'));
   const types = loaded((signal) => hub.types.listTypes({}, { signal }));
-  const codecs = loaded((signal) => (session.may('cluster-admin') && !isCodec && !isType ? hub.definitions.listDefinitions({ kind: 'codec', pageToken: after }, { signal }) : undefined));
+  const codecs = loaded((signal) =>
+    session.may('cluster-admin') && !isCodec && !isType
+      ? hub.definitions.listDefinitions({ kind: 'codec', pageToken: after }, { signal })
+      : undefined,
+  );
   const all = $derived(types.value?.types ?? []);
   const answer = $derived.by(() => {
     if (!types.value) return types.error ? 'The device types could not be loaded.' : '';
-    const own = all.filter(({ etag }) => etag).length, broken = all.filter(({ problem }) => problem).map(({ name }) => name);
+    const own = all.filter(({ etag }) => etag).length,
+      broken = all.filter(({ problem }) => problem).map(({ name }) => name);
     return `${counted(all.length, 'device type')}, ${own ? count(own) : 'none'} of them your own.${broken.length ? ` ${list(broken)} ${verb(broken.length, 'is', 'are')} not in effect.` : ''}`;
   });
-  const origin = ({ builtIn, etag }: DeviceType) => (!builtIn ? 'your own' : etag ? 'replaces the built-in one' : 'built in');
+  const origin = ({ builtIn, etag }: DeviceType) =>
+    !builtIn ? 'your own' : etag ? 'replaces the built-in one' : 'built in';
 </script>
 
 {#if isCodec}{#key route.get('codec')}<Codec name={route.get('codec')} types={all} />{/key}
@@ -31,38 +38,67 @@
 {:else}
   <Head {answer}>
     {#snippet detail()}A type turns the messages of a device into readings, and commands into messages.{/snippet}
-    {#snippet actions()}{#if session.may('cluster-admin')}<a class="btn" href="/types?codec">New codec</a>{/if}{#if session.may('service-connect')}<a class="btn go" href="/types?new=1">New type</a>{/if}{/snippet}
+    {#snippet actions()}{#if session.may('cluster-admin')}<a class="btn" href="/types?codec">New codec</a
+        >{/if}{#if session.may('service-connect')}<a class="btn go" href="/types?new=1">New type</a>{/if}{/snippet}
   </Head>
   <Problem error={types.error ?? codecs.error} again={() => (types.again(), codecs.again())} />
   {#if all.length}
-    <div class="scroll"><table>
-      <thead><tr><th>Type</th><th>Description</th><th>Topics</th><th>Origin</th></tr></thead>
-      <tbody>{#each all as type (type.name)}
-        <tr>
-          <td><a href="/types/{encodeURIComponent(type.name)}">{type.name}</a></td>
-          <td class="mid">{#if type.problem}<b>Not in effect: {short(type.problem, 100)}</b>{:else}{short(type.description, 80)}{/if}</td>
-          <td class="mono">{short(list(type.topics, 2), 60)}</td><td class="mid">{origin(type)}</td>
-        </tr>
-      {/each}</tbody>
-    </table></div>
+    <div class="scroll">
+      <table>
+        <thead><tr><th>Type</th><th>Description</th><th>Topics</th><th>Origin</th></tr></thead>
+        <tbody
+          >{#each all as type (type.name)}
+            <tr>
+              <td><a href="/types/{encodeURIComponent(type.name)}">{type.name}</a></td>
+              <td class="mid"
+                >{#if type.problem}<b>Not in effect: {short(type.problem, 100)}</b>{:else}{short(
+                    type.description,
+                    80,
+                  )}{/if}</td
+              >
+              <td class="mono">{short(list(type.topics, 2), 60)}</td><td class="mid">{origin(type)}</td>
+            </tr>
+          {/each}</tbody
+        >
+      </table>
+    </div>
   {/if}
   {#if codecs.value}
     <h2>Codecs</h2>
     {#if codecs.value.definitions.length}
-      <div class="scroll"><table>
-        <thead><tr><th>Codec</th><th class="num">Size</th><th class="num">Changed</th></tr></thead>
-        <tbody>{#each codecs.value.definitions as codec (codec.name)}
-          <tr><td><a href="/types?codec={encodeURIComponent(codec.name)}">{codec.name}</a></td><td class="num mid">{bytes(codec.document.length)}</td><td class="num mid">{time(ms(codec.changed) ?? 0)}</td></tr>
-        {/each}</tbody>
-      </table></div>
-    {:else if !after}<p class="mid">None yet. A codec is a protobuf schema, or the JavaScript that the vendor of a LoRaWAN sensor publishes.</p>{/if}
+      <div class="scroll">
+        <table>
+          <thead><tr><th>Codec</th><th class="num">Size</th><th class="num">Changed</th></tr></thead>
+          <tbody
+            >{#each codecs.value.definitions as codec (codec.name)}
+              <tr
+                ><td><a href="/types?codec={encodeURIComponent(codec.name)}">{codec.name}</a></td><td class="num mid"
+                  >{bytes(codec.document.length)}</td
+                ><td class="num mid">{time(ms(codec.changed) ?? 0)}</td></tr
+              >
+            {/each}</tbody
+          >
+        </table>
+      </div>
+    {:else if !after}<p class="mid">
+        None yet. A codec is a protobuf schema, or the JavaScript that the vendor of a LoRaWAN sensor publishes.
+      </p>{/if}
     {#if after}<a class="btn" href="/types">First page</a>{/if}
-    {#if codecs.value.nextPageToken}<a class="btn" href="/types?after={encodeURIComponent(codecs.value.nextPageToken)}">Next page</a>{/if}
+    {#if codecs.value.nextPageToken}<a class="btn" href="/types?after={encodeURIComponent(codecs.value.nextPageToken)}"
+        >Next page</a
+      >{/if}
   {/if}
 {/if}
 
 <style>
-  h2 { margin: 28px 0 4px; }
-  td a, b { font-weight: 600; }
-  td a { color: var(--accent); }
+  h2 {
+    margin: 28px 0 4px;
+  }
+  td a,
+  b {
+    font-weight: 600;
+  }
+  td a {
+    color: var(--accent);
+  }
 </style>

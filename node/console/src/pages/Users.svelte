@@ -12,7 +12,11 @@
   import Sessions from '../users/Sessions.svelte';
   import { parsed, type User } from '../users/users';
 
-  const TABS = [['', 'People'], ['sessions', 'Sessions'], ['providers', 'Single sign-on']] as const;
+  const TABS = [
+    ['', 'People'],
+    ['sessions', 'Sessions'],
+    ['providers', 'Single sign-on'],
+  ] as const;
   const users = loaded(async () => (await definitions('user')).map((each) => parsed<User>(each)));
   let people = $state<People>();
   let providers = $state<Providers>();
@@ -20,7 +24,8 @@
   const answer = $derived.by(() => {
     if (!users.value) return users.error ? 'The users could not be loaded.' : '';
     if (!users.value.length) return 'This hub has no users yet.';
-    const enabled = users.value.filter(({ document }) => !document.disabled), administrators = enabled.filter(({ document }) => document.role === 'administrator').length;
+    const enabled = users.value.filter(({ document }) => !document.disabled),
+      administrators = enabled.filter(({ document }) => document.role === 'administrator').length;
     return `${counted(enabled.length, 'user')} can sign in. ${administrators ? `${count(administrators)} ${verb(administrators, 'is an administrator', 'are administrators')}` : 'None is an administrator'}.`;
   });
 </script>
@@ -28,11 +33,16 @@
 <Head {answer}>
   {#snippet actions()}
     {#if tab === 'providers'}<Act needs="cluster-admin" go past press={() => providers?.edit()}>Add a provider</Act>
-    {:else if !tab}<Act needs="cluster-admin" go past press={() => people?.edit()}>{users.value?.length === 0 ? 'Add the first administrator' : 'Add a user'}</Act>{/if}
+    {:else if !tab}<Act needs="cluster-admin" go past press={() => people?.edit()}
+        >{users.value?.length === 0 ? 'Add the first administrator' : 'Add a user'}</Act
+      >{/if}
   {/snippet}
 </Head>
 <nav class="tabs" aria-label="Parts of this page">
-  {#each TABS as [part, name] (part)}<a href="/users{part && `/${part}`}" aria-current={part === tab ? 'page' : undefined}>{name}</a>{/each}
+  {#each TABS as [part, name] (part)}<a
+      href="/users{part && `/${part}`}"
+      aria-current={part === tab ? 'page' : undefined}>{name}</a
+    >{/each}
 </nav>
 <Problem error={users.error} again={() => users.again()} />
 {#if tab === 'sessions'}<Sessions />

@@ -22,7 +22,12 @@
   let { needs, press, go = false, bare = false, past = false, fleet = false, off = '', children }: Props = $props();
 
   let isBusy = $state(false);
-  const lacks = $derived(session.lacks(needs) || (fleet && lacksFleet()) || (range.isLive || past ? '' : 'History is read-only. Press L to return to the live view.') || off);
+  const lacks = $derived(
+    session.lacks(needs) ||
+      (fleet && lacksFleet()) ||
+      (range.isLive || past ? '' : 'History is read-only. Press L to return to the live view.') ||
+      off,
+  );
   const id = $props.id();
 
   async function run({ detail: clicks }: MouseEvent) {
@@ -37,13 +42,36 @@
   }
 </script>
 
-<button type="button" class="btn" class:go class:bare class:lacks aria-disabled={Boolean(lacks)} aria-describedby={lacks ? id : undefined} aria-busy={isBusy} title={lacks || undefined} onclick={run}>
+<button
+  type="button"
+  class="btn"
+  class:go
+  class:bare
+  class:lacks
+  aria-disabled={Boolean(lacks)}
+  aria-describedby={lacks ? id : undefined}
+  aria-busy={isBusy}
+  title={lacks || undefined}
+  onclick={run}
+>
   {@render children()}
 </button>
 {#if lacks}<span class="hide" {id}>{lacks}</span>{/if}
 
 <style>
-  .lacks { cursor: not-allowed; background: var(--sunk); border-color: var(--line); color: var(--ink3); }
-  .lacks.bare { background: none; border-color: transparent; }
-  :global(.solid) .lacks { background: none; border: 1px dashed #fff; color: #fff; }
+  .lacks {
+    cursor: not-allowed;
+    background: var(--sunk);
+    border-color: var(--line);
+    color: var(--ink3);
+  }
+  .lacks.bare {
+    background: none;
+    border-color: transparent;
+  }
+  :global(.solid) .lacks {
+    background: none;
+    border: 1px dashed #fff;
+    color: #fff;
+  }
 </style>

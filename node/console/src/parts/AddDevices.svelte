@@ -21,9 +21,15 @@
       for (let i = 0; i < ids.length; i += AT_ONCE) {
         const devices = ids.slice(i, i + AT_ONCE).map((id) => ({ id, tags: tags.trim() }));
         const { results } = await hub.devices.bulkCreateDevices({ devices });
-        done = [...done, ...results.map(({ id, result }) => ({ id, problem: result.case === 'error' ? result.value.message : '' }))];
+        done = [
+          ...done,
+          ...results.map(({ id, result }) => ({ id, problem: result.case === 'error' ? result.value.message : '' })),
+        ];
       }
-      typed = done.filter(({ problem }) => problem).map(({ id }) => id).join('\n');
+      typed = done
+        .filter(({ problem }) => problem)
+        .map(({ id }) => id)
+        .join('\n');
     } catch (error) {
       failure = reason(error);
     }
@@ -32,24 +38,56 @@
 
 <section class="panel" aria-label="Add devices">
   <div class="two">
-    <label class="field">Device ids, one per line <textarea rows="4" bind:value={typed} class="mono" spellcheck="false" placeholder="pump-17"></textarea></label>
-    <label class="field">Tags for these devices, as JSON <textarea rows="4" bind:value={tags} class="mono" spellcheck="false" placeholder={'{"area": "Tank farm"}'}></textarea></label>
+    <label class="field"
+      >Device ids, one per line <textarea
+        rows="4"
+        bind:value={typed}
+        class="mono"
+        spellcheck="false"
+        placeholder="pump-17"
+      ></textarea></label
+    >
+    <label class="field"
+      >Tags for these devices, as JSON <textarea
+        rows="4"
+        bind:value={tags}
+        class="mono"
+        spellcheck="false"
+        placeholder={'{"area": "Tank farm"}'}
+      ></textarea></label
+    >
   </div>
   {#if failure}<p role="alert">{failure}</p>{/if}
   {#if done.length}
     <p role="status">
       {counted(done.filter(({ problem }) => !problem).length, 'device')} added.
-      {#each done.filter(({ problem }) => !problem).slice(0, 5) as { id } (id)}<a class="btn bare" href={device(id, 'keys')}>Keys of {id}</a>{/each}
+      {#each done.filter(({ problem }) => !problem).slice(0, 5) as { id } (id)}<a
+          class="btn bare"
+          href={device(id, 'keys')}>Keys of {id}</a
+        >{/each}
     </p>
-    {#each done.filter(({ problem }) => problem).slice(0, 10) as { id, problem } (id)}<p><code>{id}</code> was not added: {problem}</p>{/each}
+    {#each done.filter(({ problem }) => problem).slice(0, 10) as { id, problem } (id)}<p>
+        <code>{id}</code> was not added: {problem}
+      </p>{/each}
   {/if}
   <div class="row">
-    <Act needs="registry-write" go press={add} off={ids.length ? '' : 'Enter an id first.'}>{ids.length ? `Add ${counted(ids.length, 'device')}` : 'Add devices'}</Act>
+    <Act needs="registry-write" go press={add} off={ids.length ? '' : 'Enter an id first.'}
+      >{ids.length ? `Add ${counted(ids.length, 'device')}` : 'Add devices'}</Act
+    >
     <button type="button" class="btn" onclick={close}>Close</button>
   </div>
 </section>
 
 <style>
-  section { flex: none; display: grid; gap: 12px; margin-bottom: 16px; }
-  .two { display: grid; grid-template-columns: repeat(auto-fit, minmax(240px, 1fr)); gap: 16px; }
+  section {
+    flex: none;
+    display: grid;
+    gap: 12px;
+    margin-bottom: 16px;
+  }
+  .two {
+    display: grid;
+    grid-template-columns: repeat(auto-fit, minmax(240px, 1fr));
+    gap: 16px;
+  }
 </style>

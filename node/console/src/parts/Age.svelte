@@ -5,4 +5,6 @@
   let { at, ago = false }: { at: number | undefined; ago?: boolean } = $props();
 </script>
 
-{#if at === undefined}never{:else}<time datetime={new Date(at).toISOString()} title={time(at, 'exact')}>{length(clock.now - at)}{ago ? ' ago' : ''}</time>{/if}
+{#if at === undefined}never{:else}<time datetime={new Date(at).toISOString()} title={time(at, 'exact')}
+    >{length(clock.now - at)}{ago ? ' ago' : ''}</time
+  >{/if}

@@ -36,7 +36,26 @@
     width?: number;
     height: number;
   }
-  let { label: name, unit = '', decimals, counter = false, buckets, every, keptFrom, others, exported, counts = 'Readings', lanes = [], limits = [], away = [], zero = false, summary = false, times = range, width = $bindable(0), height }: Props = $props();
+  let {
+    label: name,
+    unit = '',
+    decimals,
+    counter = false,
+    buckets,
+    every,
+    keptFrom,
+    others,
+    exported,
+    counts = 'Readings',
+    lanes = [],
+    limits = [],
+    away = [],
+    zero = false,
+    summary = false,
+    times = range,
+    width = $bindable(0),
+    height,
+  }: Props = $props();
 
   let box = $state<HTMLElement>();
   let at = $state<number | null>(null);
@@ -45,32 +64,76 @@
 
   // The picture changes when it moves by a pixel, and not on a timer. A new reading does not wait for the next tick of the clock.
   const lines = $derived<Line[]>([{ label: name, unit, decimals, buckets, every }, ...(others ?? [])]);
-  const until = $derived(Math.max(edge(times, width), ...lines.map((line) => (times.isLive ? (line.buckets.at(-1)?.start ?? 0) : 0))));
+  const until = $derived(
+    Math.max(edge(times, width), ...lines.map((line) => (times.isLive ? (line.buckets.at(-1)?.start ?? 0) : 0))),
+  );
   const from = $derived(until - times.span);
   const left = $derived(summary && width > 560 ? 116 : lanes.length ? 68 : 0);
   const placesOf = (line: Line) => line.decimals ?? digits(line.buckets.slice(-200).map(({ last }) => last));
   const places = $derived(placesOf({ label: name, decimals, buckets, every }));
   const said = $derived(figures(buckets, from, until));
   const grown = $derived(counter ? number(increase(buckets.filter(({ start }) => start > from - every)), places) : '');
-  const picture = $derived({ buckets, every, others: others ?? [], keptFrom, from, until, places, lanes, limits, away, zero, left });
-  const pointedIn = (line: Pick<Line, 'buckets' | 'every'>) => (at === null ? undefined : line.buckets.findLast(({ start }) => start <= (at ?? 0) && start > (at ?? 0) - 4 * line.every));
+  const picture = $derived({
+    buckets,
+    every,
+    others: others ?? [],
+    keptFrom,
+    from,
+    until,
+    places,
+    lanes,
+    limits,
+    away,
+    zero,
+    left,
+  });
+  const pointedIn = (line: Pick<Line, 'buckets' | 'every'>) =>
+    at === null
+      ? undefined
+      : line.buckets.findLast(({ start }) => start <= (at ?? 0) && start > (at ?? 0) - 4 * line.every);
   const pointed = $derived(pointedIn({ buckets, every }));
-  const extent = $derived(said && (counter ? `increased by ${grown}` : `between ${number(said.least, places)} and ${number(said.greatest, places)}`));
-  const cut = $derived(keptFrom !== undefined && keptFrom > from ? `. Retention has removed the messages before ${time(keptFrom)}` : '');
-  const sentence = $derived(`${name}: ${extent ? `${number(buckets.at(-1)?.last ?? 0, places)} ${unit}, ${extent}` : 'no readings'}${cut}`);
+  const extent = $derived(
+    said &&
+      (counter
+        ? `increased by ${grown}`
+        : `between ${number(said.least, places)} and ${number(said.greatest, places)}`),
+  );
+  const cut = $derived(
+    keptFrom !== undefined && keptFrom > from ? `. Retention has removed the messages before ${time(keptFrom)}` : '',
+  );
+  const sentence = $derived(
+    `${name}: ${extent ? `${number(buckets.at(-1)?.last ?? 0, places)} ${unit}, ${extent}` : 'no readings'}${cut}`,
+  );
 
   /** One row for each time at which a line has a bucket. */
   function rows(): Cell[][] {
-    const all = exported ?? lines, found = all.map((line) => new Map(line.buckets.filter(({ start }) => start > from - line.every).map((bucket) => [bucket.start, bucket])));
-    const heads = all.flatMap((line) => [...['mean', 'lowest', 'highest'].map((figure) => `${line.label} ${figure}${line.unit ? ` (${line.unit})` : ''}`), `${line.label} ${counts.toLowerCase()}`]);
+    const all = exported ?? lines,
+      found = all.map(
+        (line) =>
+          new Map(
+            line.buckets.filter(({ start }) => start > from - line.every).map((bucket) => [bucket.start, bucket]),
+          ),
+      );
+    const heads = all.flatMap((line) => [
+      ...['mean', 'lowest', 'highest'].map((figure) => `${line.label} ${figure}${line.unit ? ` (${line.unit})` : ''}`),
+      `${line.label} ${counts.toLowerCase()}`,
+    ]);
     const cells = (bucket?: Bucket) => [bucket?.mean, bucket?.least, bucket?.greatest, bucket?.count];
     const starts = [...new Set(found.flatMap((each) => [...each.keys()]))].sort((a, b) => a - b);
-    return [['Time', ...heads], ...starts.map((start) => [new Date(start), ...found.flatMap((each) => cells(each.get(start)))])];
+    return [
+      ['Time', ...heads],
+      ...starts.map((start) => [new Date(start), ...found.flatMap((each) => cells(each.get(start)))]),
+    ];
   }
 
   $effect(() => {
     if (!box) return;
-    const made = new Plot(box, untrack(() => picture), (begin, end) => range.show(begin, end, true), (value) => (at = value));
+    const made = new Plot(
+      box,
+      untrack(() => picture),
+      (begin, end) => range.show(begin, end, true),
+      (value) => (at = value),
+    );
     const observer = new ResizeObserver(() => made.resize());
     observer.observe(box);
     plot = made;
@@ -93,24 +156,46 @@
       {@const last = line.buckets.at(-1)}
       {@const value = at === null ? last?.last : pointedIn(line)?.mean}
       <li>
-        <svg width="18" height="8" aria-hidden="true"><path d="M0 4H18" style:stroke="var(--{STROKES[i]?.token})" stroke-width={STROKES[i]?.width} stroke-dasharray={STROKES[i]?.dash.join(' ')} /></svg>
+        <svg width="18" height="8" aria-hidden="true"
+          ><path
+            d="M0 4H18"
+            style:stroke="var(--{STROKES[i]?.token})"
+            stroke-width={STROKES[i]?.width}
+            stroke-dasharray={STROKES[i]?.dash.join(' ')}
+          /></svg
+        >
         <span class="cut">{line.label}</span>
-        {#if value === undefined}<span class="dim">no data</span>{:else}<b>{number(value, placesOf(line))}</b><span class="dim">{line.unit}{at === null && last && last.start + line.every + MINUTE < times.end ? ` at ${time(last.start)}` : ''}</span>{/if}
+        {#if value === undefined}<span class="dim">no data</span>{:else}<b>{number(value, placesOf(line))}</b><span
+            class="dim"
+            >{line.unit}{at === null && last && last.start + line.every + MINUTE < times.end
+              ? ` at ${time(last.start)}`
+              : ''}</span
+          >{/if}
       </li>
     {/each}
   </ul>
 {/if}
-<figure class="chart" style:height="{Math.max(64, height - keyHeight)}px" bind:clientWidth={width} ondblclick={() => history.back()}>
+<figure
+  class="chart"
+  style:height="{Math.max(64, height - keyHeight)}px"
+  bind:clientWidth={width}
+  ondblclick={() => history.back()}
+>
   <div class="plot" bind:this={box} role="img" aria-label={sentence}></div>
   {#if left > 100 && said}
     <dl>
-      <dt class="name">{name}</dt><dd class="dim">{unit}</dd>
+      <dt class="name">{name}</dt>
+      <dd class="dim">{unit}</dd>
       {#if counter}
-        <dt>increase</dt><dd>{grown}</dd>
+        <dt>increase</dt>
+        <dd>{grown}</dd>
       {:else}
-        <dt>highest</dt><dd>{number(said.greatest, places)}</dd>
-        <dt>mean</dt><dd>{number(said.mean, places)}</dd>
-        <dt>lowest</dt><dd>{number(said.least, places)}</dd>
+        <dt>highest</dt>
+        <dd>{number(said.greatest, places)}</dd>
+        <dt>mean</dt>
+        <dd>{number(said.mean, places)}</dd>
+        <dt>lowest</dt>
+        <dd>{number(said.least, places)}</dd>
       {/if}
     </dl>
   {/if}
@@ -127,12 +212,23 @@
     <div class="scroll figures" tabindex="0">
       <table>
         <caption class:hide={!others}>{line.label}</caption>
-        <thead><tr><th>Time</th><th class="num">Lowest</th><th class="num">Mean</th><th class="num">Highest</th><th class="num">{counts}</th></tr></thead>
+        <thead
+          ><tr
+            ><th>Time</th><th class="num">Lowest</th><th class="num">Mean</th><th class="num">Highest</th><th
+              class="num">{counts}</th
+            ></tr
+          ></thead
+        >
         <tbody>
-          {#each line.buckets.filter(({ start }) => start >= from).slice(-100).reverse() as bucket (bucket.start)}
+          {#each line.buckets
+            .filter(({ start }) => start >= from)
+            .slice(-100)
+            .reverse() as bucket (bucket.start)}
             <tr>
               <td>{time(bucket.start, 'exact')}</td>
-              {#each [bucket.least, bucket.mean, bucket.greatest] as value, i (i)}<td class="num">{number(value, placesOf(line))}</td>{/each}
+              {#each [bucket.least, bucket.mean, bucket.greatest] as value, i (i)}<td class="num"
+                  >{number(value, placesOf(line))}</td
+                >{/each}
               <td class="num dim">{bucket.count}</td>
             </tr>
           {/each}
@@ -143,20 +239,94 @@
 {/if}
 
 <style>
-  .chart { position: relative; margin: 0; }
-  .plot { position: absolute; inset: 0; }
-  .plot :global(.u-cursor-x) { border-right: 1px solid var(--ink3); }
-  .plot :global(.u-select) { background: var(--wash); opacity: 0.6; }
-  dl { position: absolute; top: 4px; left: 0; width: 102px; column-gap: 6px; display: grid; grid-template-columns: 1fr auto; font-size: 11px; line-height: 18px; color: var(--ink3); pointer-events: none; }
-  dd { margin: 0; text-align: right; color: var(--ink); }
-  .name { color: var(--ink); overflow: hidden; text-overflow: ellipsis; white-space: nowrap; }
-  dd.dim { color: var(--ink3); }
-  .says { position: absolute; top: 2px; right: 54px; padding: 1px 6px; border-radius: 4px; background: var(--ink); color: var(--panel); font-size: 11px; line-height: 16px; pointer-events: none; white-space: nowrap; }
-  .says.end { right: auto; left: 124px; }
-  .chart > :global(.csv) { position: absolute; right: 16px; bottom: -3px; }
-  .key { display: flex; flex-wrap: wrap; gap: 0 16px; font-size: 12px; }
-  .key li { display: flex; align-items: center; gap: 5px; max-width: 100%; color: var(--ink2); white-space: nowrap; }
-  .key svg { flex: none; }
-  .key b { font-weight: 600; color: var(--ink); }
-  .figures { max-height: 240px; overflow-y: auto; margin-top: 8px; }
+  .chart {
+    position: relative;
+    margin: 0;
+  }
+  .plot {
+    position: absolute;
+    inset: 0;
+  }
+  .plot :global(.u-cursor-x) {
+    border-right: 1px solid var(--ink3);
+  }
+  .plot :global(.u-select) {
+    background: var(--wash);
+    opacity: 0.6;
+  }
+  dl {
+    position: absolute;
+    top: 4px;
+    left: 0;
+    width: 102px;
+    column-gap: 6px;
+    display: grid;
+    grid-template-columns: 1fr auto;
+    font-size: 11px;
+    line-height: 18px;
+    color: var(--ink3);
+    pointer-events: none;
+  }
+  dd {
+    margin: 0;
+    text-align: right;
+    color: var(--ink);
+  }
+  .name {
+    color: var(--ink);
+    overflow: hidden;
+    text-overflow: ellipsis;
+    white-space: nowrap;
+  }
+  dd.dim {
+    color: var(--ink3);
+  }
+  .says {
+    position: absolute;
+    top: 2px;
+    right: 54px;
+    padding: 1px 6px;
+    border-radius: 4px;
+    background: var(--ink);
+    color: var(--panel);
+    font-size: 11px;
+    line-height: 16px;
+    pointer-events: none;
+    white-space: nowrap;
+  }
+  .says.end {
+    right: auto;
+    left: 124px;
+  }
+  .chart > :global(.csv) {
+    position: absolute;
+    right: 16px;
+    bottom: -3px;
+  }
+  .key {
+    display: flex;
+    flex-wrap: wrap;
+    gap: 0 16px;
+    font-size: 12px;
+  }
+  .key li {
+    display: flex;
+    align-items: center;
+    gap: 5px;
+    max-width: 100%;
+    color: var(--ink2);
+    white-space: nowrap;
+  }
+  .key svg {
+    flex: none;
+  }
+  .key b {
+    font-weight: 600;
+    color: var(--ink);
+  }
+  .figures {
+    max-height: 240px;
+    overflow-y: auto;
+    margin-top: 8px;
+  }
 </style>

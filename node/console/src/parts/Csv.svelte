@@ -5,9 +5,21 @@
   let { name, rows }: { name: string; rows: () => Cell[][] } = $props();
 </script>
 
-<button type="button" class="btn bare csv" aria-label="CSV of {name}" title="Download as CSV" onclick={() => download(name, rows())} ondblclick={(event) => event.stopPropagation()}>CSV</button>
+<button
+  type="button"
+  class="btn bare csv"
+  aria-label="CSV of {name}"
+  title="Download as CSV"
+  onclick={() => download(name, rows())}
+  ondblclick={(event) => event.stopPropagation()}>CSV</button
+>
 
 <style>
-  button { min-height: 24px; font-size: 11px; }
-  :global(.wall) button { display: none; }
+  button {
+    min-height: 24px;
+    font-size: 11px;
+  }
+  :global(.wall) button {
+    display: none;
+  }
 </style>

@@ -19,17 +19,41 @@
     /** Ctrl Enter. */
     run?: () => void;
   }
-  let { text = $bindable(), language, label, hint = '', line = false, wrong, names = [], run = () => undefined }: Props = $props();
+  let {
+    text = $bindable(),
+    language,
+    label,
+    hint = '',
+    line = false,
+    wrong,
+    names = [],
+    run = () => undefined,
+  }: Props = $props();
   let box = $state<HTMLElement>();
   let failure = $state('');
   let loaded = $state.raw<typeof import('../lib/editor')>();
   let editor = $state.raw<ReturnType<typeof import('../lib/editor').edit>>();
 
-  import('../lib/editor').then((module) => (loaded = module), (error: unknown) => (failure = reason(error)));
+  import('../lib/editor').then(
+    (module) => (loaded = module),
+    (error: unknown) => (failure = reason(error)),
+  );
   $effect(() => {
     if (!box || !loaded) return;
-    const root = box.shadowRoot ?? box.attachShadow({ mode: 'open' }), { edit } = loaded;
-    const made = untrack(() => edit(root, { text, language, line, hint, label, names: () => names, run: () => run(), changed: (now) => (text = now) }));
+    const root = box.shadowRoot ?? box.attachShadow({ mode: 'open' }),
+      { edit } = loaded;
+    const made = untrack(() =>
+      edit(root, {
+        text,
+        language,
+        line,
+        hint,
+        label,
+        names: () => names,
+        run: () => run(),
+        changed: (now) => (text = now),
+      }),
+    );
     editor = made;
     return () => {
       made.destroy();
@@ -38,7 +62,8 @@
   });
   $effect(() => {
     const wanted = text;
-    if (editor && editor.state.doc.toString() !== wanted) editor.dispatch({ changes: { from: 0, to: editor.state.doc.length, insert: wanted } });
+    if (editor && editor.state.doc.toString() !== wanted)
+      editor.dispatch({ changes: { from: 0, to: editor.state.doc.length, insert: wanted } });
   });
   $effect(() => {
     if (editor) loaded?.mark(editor, wrong);
@@ -49,8 +74,23 @@
 {#if failure}<p role="alert">{failure}</p>{/if}
 
 <style>
-  .editor { min-height: 64px; max-height: 420px; overflow: auto; border: 1px solid var(--edge); border-radius: 8px; background: var(--panel); }
-  .line { min-height: 32px; border-radius: 6px; }
-  .wrong { border-color: var(--t1); }
-  .editor:focus-within { border-color: var(--accent); box-shadow: 0 0 0 1px var(--accent); }
+  .editor {
+    min-height: 64px;
+    max-height: 420px;
+    overflow: auto;
+    border: 1px solid var(--edge);
+    border-radius: 8px;
+    background: var(--panel);
+  }
+  .line {
+    min-height: 32px;
+    border-radius: 6px;
+  }
+  .wrong {
+    border-color: var(--t1);
+  }
+  .editor:focus-within {
+    border-color: var(--accent);
+    box-shadow: 0 0 0 1px var(--accent);
+  }
 </style>

@@ -20,13 +20,18 @@
   const line = loaded(async (signal) => {
     if (!session.deviceKeys || (id && !made && !isAsked)) return '';
     const name = id || FIRST;
-    const [names, registered] = await Promise.all([hub.cluster.getHub({}, { signal }), id ? hub.devices.getDevice({ id }, { signal }) : undefined]);
-    const kind = registered?.authentication?.kind, host = names.hostNames[0] ?? location.hostname;
-    const publish = (password: string) => [
-      `mosquitto_pub -h ${location.hostname} -p ${names.mqttsPort || 8883} --cafile ca.pem -i ${shell(name)} -q 1 \\`,
-      `  -u ${shell(`${host}/${name}/?api-version=2021-04-12`)} -P ${password} \\`,
-      `  -t ${shell(`devices/${name}/messages/events/`)} -m '{"temperature": 21.5}'`,
-    ].join('\n');
+    const [names, registered] = await Promise.all([
+      hub.cluster.getHub({}, { signal }),
+      id ? hub.devices.getDevice({ id }, { signal }) : undefined,
+    ]);
+    const kind = registered?.authentication?.kind,
+      host = names.hostNames[0] ?? location.hostname;
+    const publish = (password: string) =>
+      [
+        `mosquitto_pub -h ${location.hostname} -p ${names.mqttsPort || 8883} --cafile ca.pem -i ${shell(name)} -q 1 \\`,
+        `  -u ${shell(`${host}/${name}/?api-version=2021-04-12`)} -P ${password} \\`,
+        `  -t ${shell(`devices/${name}/messages/events/`)} -m '{"temperature": 21.5}'`,
+      ].join('\n');
     if (!registered) return `drover devices create ${name} &&\n${publish(`"$(drover devices sas-token ${name})"`)}`;
     return kind?.case === 'sas' ? publish(shell(await sign(`${host}/devices/${name}`, kind.value.primaryKey))) : '';
   });
@@ -38,8 +43,11 @@
   async function sign(resource: string, key: string): Promise<string> {
     const bytes = Uint8Array.from(atob(key), (character) => character.charCodeAt(0));
     const secret = await crypto.subtle.importKey('raw', bytes, { name: 'HMAC', hash: 'SHA-256' }, false, ['sign']);
-    const scope = encodeURIComponent(resource), expires = Math.floor((Date.now() + DAY) / SECOND);
-    const signature = new Uint8Array(await crypto.subtle.sign('HMAC', secret, new TextEncoder().encode(`${scope}\n${expires}`)));
+    const scope = encodeURIComponent(resource),
+      expires = Math.floor((Date.now() + DAY) / SECOND);
+    const signature = new Uint8Array(
+      await crypto.subtle.sign('HMAC', secret, new TextEncoder().encode(`${scope}\n${expires}`)),
+    );
     return `SharedAccessSignature sr=${scope}&sig=${encodeURIComponent(btoa(String.fromCharCode(...signature)))}&se=${expires}`;
   }
 
@@ -57,10 +65,18 @@
     {#if line.value}
       <h2>Paste this into a terminal to send a reading from {id}.</h2>
       <Paste text={line.value} />
-      <p class="mid"><code>ca.pem</code> is the authority that signed this hub's certificate. <code>drover dev</code> creates one and prints its path. The token in this command is valid for a day.</p>
+      <p class="mid">
+        <code>ca.pem</code> is the authority that signed this hub's certificate. <code>drover dev</code> creates one and prints
+        its path. The token in this command is valid for a day.
+      </p>
     {:else}
-      <p class="mid">Connect {id} with its connection string: <code>drover devices connection-string {shell(id)}</code></p>
-      {#if session.deviceKeys && !made && !isAsked}<p><button type="button" class="btn" onclick={() => (isAsked = true)}>Show a command that sends a reading</button></p>{/if}
+      <p class="mid">
+        Connect {id} with its connection string: <code>drover devices connection-string {shell(id)}</code>
+      </p>
+      {#if session.deviceKeys && !made && !isAsked}<p>
+          <button type="button" class="btn" onclick={() => (isAsked = true)}>Show a command that sends a reading</button
+          >
+        </p>{/if}
     {/if}
     <p class="row wait" role="status"><span class="on"></span> Waiting for the first message</p>
   {:else}
@@ -68,15 +84,33 @@
     {#if line.value}
       <p>Paste this into a terminal to create {FIRST} and send a reading.</p>
       <Paste text={line.value} />
-      <p class="mid"><code>ca.pem</code> is the authority that signed this hub's certificate. If <code>drover</code> is not set up for this hub, add the device here.</p>
+      <p class="mid">
+        <code>ca.pem</code> is the authority that signed this hub's certificate. If <code>drover</code> is not set up for
+        this hub, add the device here.
+      </p>
     {/if}
-    <p class="row"><Act needs="registry-write" press={make} go>Add the first device</Act><a class="btn" href="/devices?new=1&type=generic">Connect a device that you have</a></p>
+    <p class="row">
+      <Act needs="registry-write" press={make} go>Add the first device</Act><a
+        class="btn"
+        href="/devices?new=1&type=generic">Connect a device that you have</a
+      >
+    </p>
     {#if failure}<p role="alert">{failure}</p>{/if}
   {/if}
 </section>
 
 <style>
-  section { display: grid; gap: 12px; max-width: 900px; margin-top: 24px; }
-  .row { flex-wrap: wrap; }
-  .wait { margin-top: 12px; font-weight: 500; }
+  section {
+    display: grid;
+    gap: 12px;
+    max-width: 900px;
+    margin-top: 24px;
+  }
+  .row {
+    flex-wrap: wrap;
+  }
+  .wait {
+    margin-top: 12px;
+    font-weight: 500;
+  }
 </style>

@@ -16,20 +16,64 @@
 
 <header>
   <div class="grow">
-    <h1 aria-live="polite">{#if answer}{#each answer.split(/(?<=\.) /) as sentence, i (i)}{i ? ' ' : ''}<span class="sentence">{sentence}</span>{/each}{:else}<span class="wait"></span>{/if}</h1>
+    <h1 aria-live="polite">
+      {#if answer}{#each answer.split(/(?<=\.) /) as sentence, i (i)}{i ? ' ' : ''}<span class="sentence"
+            >{sentence}</span
+          >{/each}{:else}<span class="wait"></span>{/if}
+    </h1>
     {#if detail}<p class="sub">{@render detail()}</p>{/if}
   </div>
   {#if actions}<div class="row actions">{@render actions()}</div>{/if}
 </header>
 
 <style>
-  header { display: flex; align-items: flex-start; gap: 12px; margin-bottom: 16px; }
-  .sub { color: var(--ink2); font-size: 14px; margin-top: 2px; overflow-wrap: anywhere; }
+  header {
+    display: flex;
+    align-items: flex-start;
+    gap: 12px;
+    margin-bottom: 16px;
+  }
+  .sub {
+    color: var(--ink2);
+    font-size: 14px;
+    margin-top: 2px;
+    overflow-wrap: anywhere;
+  }
   /* A line breaks between sentences, if it can. */
-  .sentence { display: inline-block; }
-  .actions { flex: none; max-width: 100%; }
+  .sentence {
+    display: inline-block;
+  }
+  .actions {
+    flex: none;
+    max-width: 100%;
+  }
   /* Nothing for 300 ms, then a line of the final size. */
-  .wait { display: inline-block; width: min(420px, 60vw); height: 16px; border-radius: 4px; background: var(--sunk); animation: late 0.1s 0.3s backwards; }
-  @keyframes late { from { opacity: 0; } }
-  @media (max-width: 760px) { h1 { font-size: 18px; line-height: 24px; } header { flex-wrap: wrap; } header > .grow { flex-basis: 100%; } .actions { flex-wrap: wrap; } }
+  .wait {
+    display: inline-block;
+    width: min(420px, 60vw);
+    height: 16px;
+    border-radius: 4px;
+    background: var(--sunk);
+    animation: late 0.1s 0.3s backwards;
+  }
+  @keyframes late {
+    from {
+      opacity: 0;
+    }
+  }
+  @media (max-width: 760px) {
+    h1 {
+      font-size: 18px;
+      line-height: 24px;
+    }
+    header {
+      flex-wrap: wrap;
+    }
+    header > .grow {
+      flex-basis: 100%;
+    }
+    .actions {
+      flex-wrap: wrap;
+    }
+  }
 </style>

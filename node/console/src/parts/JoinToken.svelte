@@ -15,11 +15,18 @@
   <Problem error={made.error} again={() => made.again()} />
   {#if made.value}
     <Paste text="drover node --join {made.value.token}" />
-    <p class="mid">The token works once, until {time(ms(made.value.expires) ?? 0)}. Keep it secret: it lets any machine join the cluster.</p>
+    <p class="mid">
+      The token works once, until {time(ms(made.value.expires) ?? 0)}. Keep it secret: it lets any machine join the
+      cluster.
+    </p>
   {/if}
   <div><button type="button" class="btn" onclick={close}>Close</button></div>
 </section>
 
 <style>
-  section { display: grid; gap: 12px; margin-bottom: 16px; }
+  section {
+    display: grid;
+    gap: 12px;
+    margin-bottom: 16px;
+  }
 </style>

@@ -25,8 +25,18 @@
     dialog?.showModal();
   };
 
-  const pages = $derived(PAGES.filter(isOpenTo).map((page): Item => ({ text: page.name, hint: `G ${page.letter}`, run: () => route.go(page.path) })));
-  const actions = $derived(keys.all.filter(({ key }) => key !== 'g').map((key): Item => ({ text: key.does, hint: key.key.toUpperCase(), run: key.press })));
+  const pages = $derived(
+    PAGES.filter(isOpenTo).map((page): Item => ({
+      text: page.name,
+      hint: `G ${page.letter}`,
+      run: () => route.go(page.path),
+    })),
+  );
+  const actions = $derived(
+    keys.all
+      .filter(({ key }) => key !== 'g')
+      .map((key): Item => ({ text: key.does, hint: key.key.toUpperCase(), run: key.press })),
+  );
   const words = $derived(typed.toLowerCase().split(/\s+/).filter(Boolean));
   const matches = ({ text }: Item) => words.every((word) => text.toLowerCase().includes(word));
   const found = $derived([...pages.filter(matches), ...devices, ...(typed ? actions.filter(matches) : [])]);
@@ -38,12 +48,19 @@
     const stop = new AbortController();
     const item = (row: string): Item => {
       const { deviceId, connectionState } = JSON.parse(row) as Record<string, string>;
-      return { text: deviceId ?? '', hint: connectionState === 'Connected' ? 'device' : 'device, offline', run: () => route.go(device(deviceId ?? '')) };
+      return {
+        text: deviceId ?? '',
+        hint: connectionState === 'Connected' ? 'device' : 'device, offline',
+        run: () => route.go(device(deviceId ?? '')),
+      };
     };
     // While somebody types, only the last text is looked for.
     const wait = setTimeout(() => {
       const query = statement(`TOP ${DEVICES} deviceId, connectionState`, condition(search.replace(/[=<>()]/g, '')));
-      hub.queries.queryDevices({ query }, { signal: stop.signal }).then(({ rows }) => (devices = rows.map(item)), () => undefined);
+      hub.queries.queryDevices({ query }, { signal: stop.signal }).then(
+        ({ rows }) => (devices = rows.map(item)),
+        () => undefined,
+      );
     }, 80);
     return () => {
       clearTimeout(wait);
@@ -65,15 +82,37 @@
   }
 </script>
 
-<dialog bind:this={dialog} aria-label="Find anything" onclose={() => (isOpen = false)} onclick={(event) => event.target === dialog && dialog?.close()}>
+<dialog
+  bind:this={dialog}
+  aria-label="Find anything"
+  onclose={() => (isOpen = false)}
+  onclick={(event) => event.target === dialog && dialog?.close()}
+>
   <input
-    bind:value={typed} onkeydown={press} placeholder="Find a device, page or action" aria-label="Find a device, page or action"
-    role="combobox" aria-expanded="true" aria-controls="found" aria-activedescendant={found.length ? `found-${chosen}` : undefined} autocomplete="off" spellcheck="false"
-  >
+    bind:value={typed}
+    onkeydown={press}
+    placeholder="Find a device, page or action"
+    aria-label="Find a device, page or action"
+    role="combobox"
+    aria-expanded="true"
+    aria-controls="found"
+    aria-activedescendant={found.length ? `found-${chosen}` : undefined}
+    autocomplete="off"
+    spellcheck="false"
+  />
   <div id="found" role="listbox" aria-label="Results">
     {#each found as item, i (i)}
       <!-- svelte-ignore a11y_click_events_have_key_events: the field above has the keys -->
-      <div class="item" id="found-{i}" role="option" tabindex="-1" aria-selected={i === chosen} onclick={() => take(item)}><span class="cut">{item.text}</span><small>{item.hint}</small></div>
+      <div
+        class="item"
+        id="found-{i}"
+        role="option"
+        tabindex="-1"
+        aria-selected={i === chosen}
+        onclick={() => take(item)}
+      >
+        <span class="cut">{item.text}</span><small>{item.hint}</small>
+      </div>
     {:else}
       <div class="item" role="option" tabindex="-1" aria-selected="false">No results.</div>
     {/each}
@@ -81,11 +120,47 @@
 </dialog>
 
 <style>
-  dialog { width: min(560px, calc(100vw - 32px)); margin: 12vh auto auto; padding: 0; border: 1px solid var(--edge); border-radius: 10px; background: var(--panel); color: var(--ink); box-shadow: 0 24px 64px #0d131140; }
-  dialog::backdrop { background: #0d131155; }
-  input { width: 100%; height: 48px; padding: 0 16px; border: 0; border-bottom: 1px solid var(--line); background: none; font-size: 15px; outline: 0; }
-  #found { padding: 6px 0; max-height: 360px; overflow: auto; }
-  .item { display: flex; gap: 12px; padding: 6px 16px; cursor: pointer; }
-  .item[aria-selected="true"] { background: var(--wash); }
-  small { margin-left: auto; color: var(--ink2); font-size: 13px; white-space: nowrap; }
+  dialog {
+    width: min(560px, calc(100vw - 32px));
+    margin: 12vh auto auto;
+    padding: 0;
+    border: 1px solid var(--edge);
+    border-radius: 10px;
+    background: var(--panel);
+    color: var(--ink);
+    box-shadow: 0 24px 64px #0d131140;
+  }
+  dialog::backdrop {
+    background: #0d131155;
+  }
+  input {
+    width: 100%;
+    height: 48px;
+    padding: 0 16px;
+    border: 0;
+    border-bottom: 1px solid var(--line);
+    background: none;
+    font-size: 15px;
+    outline: 0;
+  }
+  #found {
+    padding: 6px 0;
+    max-height: 360px;
+    overflow: auto;
+  }
+  .item {
+    display: flex;
+    gap: 12px;
+    padding: 6px 16px;
+    cursor: pointer;
+  }
+  .item[aria-selected='true'] {
+    background: var(--wash);
+  }
+  small {
+    margin-left: auto;
+    color: var(--ink2);
+    font-size: 13px;
+    white-space: nowrap;
+  }
 </style>

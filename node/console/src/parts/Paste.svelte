@@ -24,7 +24,20 @@
 {/if}
 
 <style>
-  .paste { position: relative; min-width: 0; }
-  pre { padding: 12px 84px 12px 14px; background: var(--sunk); border-radius: 8px; overflow: auto; line-height: 19px; }
-  .paste .btn { position: absolute; top: 8px; right: 8px; }
+  .paste {
+    position: relative;
+    min-width: 0;
+  }
+  pre {
+    padding: 12px 84px 12px 14px;
+    background: var(--sunk);
+    border-radius: 8px;
+    overflow: auto;
+    line-height: 19px;
+  }
+  .paste .btn {
+    position: absolute;
+    top: 8px;
+    right: 8px;
+  }
 </style>

@@ -15,5 +15,8 @@
 {/if}
 
 <style>
-  .note { margin: 12px 0; overflow-wrap: anywhere; }
+  .note {
+    margin: 12px 0;
+    overflow-wrap: anywhere;
+  }
 </style>

@@ -7,14 +7,26 @@
 
   // Another `version` asks again.
   let { device, module = '', version }: { device: string; module?: string; version?: number } = $props();
-  const found = loaded((signal) => (void version, hub.past.listDeviceProblems({ deviceId: device, moduleId: module }, { signal })));
-  const problems = $derived((found.value?.problems ?? []).filter(({ first, last }) => (ms(last) ?? 0) >= range.start && (ms(first) ?? 0) <= range.end));
+  const found = loaded(
+    (signal) => (void version, hub.past.listDeviceProblems({ deviceId: device, moduleId: module }, { signal })),
+  );
+  const problems = $derived(
+    (found.value?.problems ?? []).filter(
+      ({ first, last }) => (ms(last) ?? 0) >= range.start && (ms(first) ?? 0) <= range.end,
+    ),
+  );
 </script>
 
 {#each problems as { node, reason, count, last, address }, i (i)}
-  <p class="note"><b>Refused by node {node}: {short(reason, 400)}.</b> {counted(Number(count), 'time')}, last at {time(ms(last) ?? 0, 'exact')}, from {address}.</p>
+  <p class="note">
+    <b>Refused by node {node}: {short(reason, 400)}.</b>
+    {counted(Number(count), 'time')}, last at {time(ms(last) ?? 0, 'exact')}, from {address}.
+  </p>
 {/each}
 
 <style>
-  p { margin: 12px 0; overflow-wrap: anywhere; }
+  p {
+    margin: 12px 0;
+    overflow-wrap: anywhere;
+  }
 </style>

@@ -9,7 +9,10 @@
   import { counts } from '../lib/volume.svelte';
   import TimeField from './TimeField.svelte';
 
-  const HEIGHT = 60, FLOOR = 17, BUCKETS = 120, REST = 120;
+  const HEIGHT = 60,
+    FLOOR = 17,
+    BUCKETS = 120,
+    REST = 120;
   let canvas = $state<HTMLCanvasElement>();
   let width = $state(0);
   /** The end of the window while it is dragged. The page follows when the pointer rests, because each time costs the hub a read. */
@@ -25,7 +28,8 @@
   const received = loaded((signal) => counts(from, until, every, signal));
   // Counts of a shorter time say more exactly how old the data is.
   $effect(() => {
-    const known = received.value, first = known?.counts.findIndex((count) => count > 0) ?? -1;
+    const known = received.value,
+      first = known?.counts.findIndex((count) => count > 0) ?? -1;
     if (known && first >= 0) untrack(() => range.begin(known.start + first * known.every));
   });
 
@@ -38,7 +42,8 @@
     const ratio = devicePixelRatio || 1;
     [canvas.width, canvas.height] = [width * ratio, HEIGHT * ratio];
     context.scale(ratio, ratio);
-    const end = dragged || range.end, left = x(end - range.span);
+    const end = dragged || range.end,
+      left = x(end - range.span);
     draw(context, left, Math.max(x(end), left + 3));
   });
 
@@ -48,7 +53,16 @@
     context.beginPath();
     context.roundRect(left, 8, right - left, height - 8, 3);
     context.fill();
-    for (const [token, clips] of [['edge', [[0, left], [right, x(clock.now)]]], ['accent', [[left, right]]]] as const) {
+    for (const [token, clips] of [
+      [
+        'edge',
+        [
+          [0, left],
+          [right, x(clock.now)],
+        ],
+      ],
+      ['accent', [[left, right]]],
+    ] as const) {
       context.save();
       context.beginPath();
       for (const [begin, end] of clips) context.rect(begin, 0, end - begin, height);
@@ -84,7 +98,8 @@
     context.moveTo(x(known.start), height);
     known.counts.forEach((value, i) => {
       // The last bucket is not complete. It is as high as it will be, or as the one before while too little of it is known.
-      const begin = known.start + i * known.every, part = Math.min(1, (received.at - begin) / known.every);
+      const begin = known.start + i * known.every,
+        part = Math.min(1, (received.at - begin) / known.every);
       const whole = part > 0.3 ? value / part : (known.counts[i - 1] ?? value);
       y = height - (Math.min(most, whole) / most) * (height - 14);
       context.lineTo(x(begin + known.every / 2), y);
@@ -97,7 +112,8 @@
   function drag(event: PointerEvent) {
     if (!(event.buttons & 1)) return;
     (event.target as Element).setPointerCapture(event.pointerId);
-    const middle = from + (event.offsetX / width) * (until - from), end = Math.max(middle + range.span / 2, from + range.span);
+    const middle = from + (event.offsetX / width) * (until - from),
+      end = Math.max(middle + range.span / 2, from + range.span);
     dragged = Math.min(end, clock.now);
     clearTimeout(resting);
     resting = setTimeout(() => {
@@ -140,20 +156,34 @@
     <form class="panel" onsubmit={show}>
       <TimeField label="From" at={typed.from} set={(at) => typed && (typed.from = at)} />
       <TimeField label="To" at={typed.until} set={(at) => typed && (typed.until = at)} />
-      <div class="row"><button class="btn go">Show</button><button type="button" class="btn" onclick={() => (typed = undefined)}>Close</button></div>
+      <div class="row">
+        <button class="btn go">Show</button><button type="button" class="btn" onclick={() => (typed = undefined)}
+          >Close</button
+        >
+      </div>
     </form>
   {/if}
   <div class="line" bind:clientWidth={width}>
     <canvas
-      bind:this={canvas} role="slider" tabindex="0" aria-label="Time shown" aria-valuemin={0} aria-valuemax={100}
-      aria-valuenow={Math.max(0, Math.round(((range.end - from) / (until - from)) * 100))} aria-valuetext="{time(range.start)} to {range.isLive ? 'now' : time(range.end)}"
-      onpointerdown={drag} onpointermove={drag} onkeydown={press}
+      bind:this={canvas}
+      role="slider"
+      tabindex="0"
+      aria-label="Time shown"
+      aria-valuemin={0}
+      aria-valuemax={100}
+      aria-valuenow={Math.max(0, Math.round(((range.end - from) / (until - from)) * 100))}
+      aria-valuetext="{time(range.start)} to {range.isLive ? 'now' : time(range.end)}"
+      onpointerdown={drag}
+      onpointermove={drag}
+      onkeydown={press}
     ></canvas>
   </div>
   <div class="clock">
     <b>{time(range.end, range.isLive ? 'hms' : 'full')}</b>
     {#if range.isLive}
-      <button onclick={() => clock.toggleUtc()} disabled={clock.zone === 'UTC'}>Live, {clock.utc || clock.zone === 'UTC' ? 'UTC' : 'site time'}</button>
+      <button onclick={() => clock.toggleUtc()} disabled={clock.zone === 'UTC'}
+        >Live, {clock.utc || clock.zone === 'UTC' ? 'UTC' : 'site time'}</button
+      >
     {:else}
       <button class="back" onclick={() => range.live()}>Back to now</button>
     {/if}
@@ -161,15 +191,75 @@
 </section>
 
 <style>
-  form { position: absolute; top: 52px; z-index: 2; display: grid; gap: 12px; border-color: var(--edge); }
-  .ribbon { position: relative; display: flex; align-items: center; gap: 14px; padding: 0 20px 0 4px; min-width: 0; }
-  .line { flex: 1; min-width: 0; height: 60px; }
-  canvas { display: block; width: 100%; height: 60px; cursor: grab; touch-action: none; }
-  select { border: 1px solid var(--edge); border-radius: 6px; font-weight: 600; height: 30px; padding: 0 24px 0 10px; }
-  .clock { text-align: right; line-height: 16px; width: 112px; flex: none; }
-  .clock b { display: block; font-size: 15px; font-weight: 600; }
-  .clock button { min-height: 20px; border: 0; padding: 0; background: none; color: var(--ink3); font-size: 11px; cursor: pointer; }
-  .clock button:disabled { cursor: default; }
-  .clock .back { color: var(--accent); font-weight: 600; }
-  @media (max-width: 760px) { .ribbon { padding: 0 12px; gap: 8px; } .clock { width: auto; } }
+  form {
+    position: absolute;
+    top: 52px;
+    z-index: 2;
+    display: grid;
+    gap: 12px;
+    border-color: var(--edge);
+  }
+  .ribbon {
+    position: relative;
+    display: flex;
+    align-items: center;
+    gap: 14px;
+    padding: 0 20px 0 4px;
+    min-width: 0;
+  }
+  .line {
+    flex: 1;
+    min-width: 0;
+    height: 60px;
+  }
+  canvas {
+    display: block;
+    width: 100%;
+    height: 60px;
+    cursor: grab;
+    touch-action: none;
+  }
+  select {
+    border: 1px solid var(--edge);
+    border-radius: 6px;
+    font-weight: 600;
+    height: 30px;
+    padding: 0 24px 0 10px;
+  }
+  .clock {
+    text-align: right;
+    line-height: 16px;
+    width: 112px;
+    flex: none;
+  }
+  .clock b {
+    display: block;
+    font-size: 15px;
+    font-weight: 600;
+  }
+  .clock button {
+    min-height: 20px;
+    border: 0;
+    padding: 0;
+    background: none;
+    color: var(--ink3);
+    font-size: 11px;
+    cursor: pointer;
+  }
+  .clock button:disabled {
+    cursor: default;
+  }
+  .clock .back {
+    color: var(--accent);
+    font-weight: 600;
+  }
+  @media (max-width: 760px) {
+    .ribbon {
+      padding: 0 12px;
+      gap: 8px;
+    }
+    .clock {
+      width: auto;
+    }
+  }
 </style>

@@ -17,7 +17,11 @@
   let failure = $state('');
   const here = $derived(route.get('q').trim());
 
-  interface Saved { name: string; search: string; n: number }
+  interface Saved {
+    name: string;
+    search: string;
+    n: number;
+  }
   const BEGINNING = /^SELECT deviceId FROM devices WHERE /;
   const COUNTED_MAX = 8;
 
@@ -31,14 +35,21 @@
         if (BEGINNING.test(query)) own.push([name, query.replace(BEGINNING, '')]);
       }
     }
-    return await Promise.all(own.slice(0, COUNTED_MAX).map(async ([name, search]) => ({ name, search, n: await countOf(search, signal) })));
+    return await Promise.all(
+      own.slice(0, COUNTED_MAX).map(async ([name, search]) => ({ name, search, n: await countOf(search, signal) })),
+    );
   });
 
   async function save(event: SubmitEvent) {
     event.preventDefault();
     try {
       const query = statement('deviceId', condition(here));
-      await hub.definitions.putDefinition({ kind: 'query', name: name.trim().replace(/[^\w.-]+/g, '-'), document: JSON.stringify({ query }), ifMatch: '0' });
+      await hub.definitions.putDefinition({
+        kind: 'query',
+        name: name.trim().replace(/[^\w.-]+/g, '-'),
+        document: JSON.stringify({ query }),
+        ifMatch: '0',
+      });
       [isNaming, name, failure] = [false, '', ''];
       saved.again();
     } catch (error) {
@@ -48,15 +59,27 @@
 </script>
 
 <nav class="tabs" aria-label="Saved searches">
-  <button type="button" aria-current={here ? undefined : 'true'} onclick={() => find('')}>All{#if total}<span>{count(total)}</span>{/if}</button>
+  <button type="button" aria-current={here ? undefined : 'true'} onclick={() => find('')}
+    >All{#if total}<span>{count(total)}</span>{/if}</button
+  >
   {#each saved.value ?? [] as each (each.name)}
-    <button type="button" aria-current={here === each.search ? 'true' : undefined} onclick={() => find(each.search)}>{each.name}<span>{count(each.n)}</span></button>
+    <button type="button" aria-current={here === each.search ? 'true' : undefined} onclick={() => find(each.search)}
+      >{each.name}<span>{count(each.n)}</span></button
+    >
   {/each}
   {#if here && !saved.value?.some(({ search }) => search === here)}
     {#if isNaming}
       <form class="row" onsubmit={save}>
         <!-- svelte-ignore a11y_autofocus: the person has just asked for this field -->
-        <input class="input" bind:value={name} required maxlength="64" placeholder="Name of this search" aria-label="Name of this search" autofocus>
+        <input
+          class="input"
+          bind:value={name}
+          required
+          maxlength="64"
+          placeholder="Name of this search"
+          aria-label="Name of this search"
+          autofocus
+        />
         <button class="btn">Save</button>
       </form>
     {:else}<Act needs="cluster-admin" bare press={() => (isNaming = true)}>Save this search</Act>{/if}
@@ -65,7 +88,19 @@
 </nav>
 
 <style>
-  nav { flex: none; align-items: center; }
-  .input { min-height: 26px; width: 180px; padding: 2px 8px; }
-  .tabs .btn { padding: 0 9px; margin: 0; border: 1px solid var(--edge); min-height: 26px; }
+  nav {
+    flex: none;
+    align-items: center;
+  }
+  .input {
+    min-height: 26px;
+    width: 180px;
+    padding: 2px 8px;
+  }
+  .tabs .btn {
+    padding: 0 9px;
+    margin: 0;
+    border: 1px solid var(--edge);
+    min-height: 26px;
+  }
 </style>

@@ -13,7 +13,9 @@
   import Act from './Act.svelte';
 
   let { to, close }: { to: string; close: () => void } = $props();
-  const PAGE = 1_000, MOST = 10_000, LIFE = HOUR;
+  const PAGE = 1_000,
+    MOST = 10_000,
+    LIFE = HOUR;
   let search = $state(untrack(() => to));
   let text = $state('');
   let said = $state('');
@@ -27,19 +29,34 @@
     if (signal.aborted) return 0;
     return await countOf(asked, signal);
   });
-  const off = $derived(!text ? 'Enter a command first.' : !target.value ? 'No device matches.' : target.value > MOST ? `More than ${count(MOST)} devices: use drover commands send-many.` : '');
+  const off = $derived(
+    !text
+      ? 'Enter a command first.'
+      : !target.value
+        ? 'No device matches.'
+        : target.value > MOST
+          ? `More than ${count(MOST)} devices: use drover commands send-many.`
+          : '',
+  );
 
   async function send() {
-    const call = newCall(), body = new TextEncoder().encode(text);
-    let sent = 0, index = 0;
+    const call = newCall(),
+      body = new TextEncoder().encode(text);
+    let sent = 0,
+      index = 0;
     refused = [];
     try {
-      for (let pageToken = ''; ; ) {
+      for (let pageToken = ''; ;) {
         const page = await hub.queries.queryDevices({ query: statement('deviceId', where), pageSize: PAGE, pageToken });
         const ids = page.rows.map((row) => (JSON.parse(row) as { deviceId: string }).deviceId);
         const first = index;
         index += ids.length;
-        const commands = ids.map((deviceId, i) => ({ deviceId, body, messageId: `${call}.${first + i}`, expiry: { case: 'timeToLive' as const, value: { seconds: BigInt(LIFE / SECOND), nanos: 0 } } }));
+        const commands = ids.map((deviceId, i) => ({
+          deviceId,
+          body,
+          messageId: `${call}.${first + i}`,
+          expiry: { case: 'timeToLive' as const, value: { seconds: BigInt(LIFE / SECOND), nanos: 0 } },
+        }));
         for await (const { index: at, result } of sendMany(commands)) {
           if (result.case === 'sent') sent++;
           else refused = [...refused, { device: ids[Number(at)] ?? '', why: result.value?.message ?? '' }];
@@ -59,16 +76,33 @@
 </script>
 
 <section class="panel" aria-label="Send a command to many devices">
-  <label class="field">Target devices <input class="mono" bind:value={search} spellcheck="false" placeholder="All devices, or a condition: area = 'Tank farm'"></label>
-  <label class="field">Command (text or JSON) <textarea rows="2" class="mono" bind:value={text} spellcheck="false"></textarea></label>
-  {#if refused.length}<p class="note" role="alert">Failed for {counted(refused.length, 'device')}. {refused[0]?.device}: {refused[0]?.why}</p>{/if}
+  <label class="field"
+    >Target devices <input
+      class="mono"
+      bind:value={search}
+      spellcheck="false"
+      placeholder="All devices, or a condition: area = 'Tank farm'"
+    /></label
+  >
+  <label class="field"
+    >Command (text or JSON) <textarea rows="2" class="mono" bind:value={text} spellcheck="false"></textarea></label
+  >
+  {#if refused.length}<p class="note" role="alert">
+      Failed for {counted(refused.length, 'device')}. {refused[0]?.device}: {refused[0]?.why}
+    </p>{/if}
   <div class="row">
-    <span class="grow" role="status">{#if target.error}{reason(target.error)}{:else}{said || 'Undelivered commands expire after an hour.'}{/if}</span>
+    <span class="grow" role="status"
+      >{#if target.error}{reason(target.error)}{:else}{said || 'Undelivered commands expire after an hour.'}{/if}</span
+    >
     <button type="button" class="btn" onclick={close}>Close</button>
     <Act needs="service-operate" go press={send} {off}>Send to {counted(target.value ?? 0, 'device')}</Act>
   </div>
 </section>
 
 <style>
-  section { display: grid; gap: 12px; margin-bottom: 16px; }
+  section {
+    display: grid;
+    gap: 12px;
+    margin-bottom: 16px;
+  }
 </style>

@@ -4,10 +4,14 @@
   import type { Bucket } from '../lib/series.svelte';
 
   let { buckets, from, until, limit }: { buckets: Bucket[]; from: number; until: number; limit?: number } = $props();
-  const WIDTH = 110, HEIGHT = 22;
+  const WIDTH = 110,
+    HEIGHT = 22;
   const scale = $derived.by(() => {
-    const means = [...buckets.map(({ mean }) => mean), ...(limit === undefined ? [] : [limit])].map(drawable), low = Math.min(...means), high = Math.max(...means);
-    return (value: number) => (high > low ? HEIGHT - 4 - ((drawable(value) - low) / (high - low)) * (HEIGHT - 8) : HEIGHT / 2);
+    const means = [...buckets.map(({ mean }) => mean), ...(limit === undefined ? [] : [limit])].map(drawable),
+      low = Math.min(...means),
+      high = Math.max(...means);
+    return (value: number) =>
+      high > low ? HEIGHT - 4 - ((drawable(value) - low) / (high - low)) * (HEIGHT - 8) : HEIGHT / 2;
   });
   const path = $derived.by(() => {
     const y = scale;
@@ -16,10 +20,23 @@
   });
 </script>
 
-<svg viewBox="0 0 {WIDTH} {HEIGHT}" width={WIDTH} height={HEIGHT} aria-hidden="true">{#if limit !== undefined}<line x1="0" x2={WIDTH} y1={scale(limit)} y2={scale(limit)} />{/if}<path d={path} /></svg>
+<svg viewBox="0 0 {WIDTH} {HEIGHT}" width={WIDTH} height={HEIGHT} aria-hidden="true"
+  >{#if limit !== undefined}<line x1="0" x2={WIDTH} y1={scale(limit)} y2={scale(limit)} />{/if}<path d={path} /></svg
+>
 
 <style>
-  svg { display: block; }
-  line { stroke: var(--limit, var(--ink3)); stroke-width: 1; }
-  path { fill: none; stroke: var(--heard); stroke-width: 1.2; stroke-linejoin: round; stroke-linecap: round; }
+  svg {
+    display: block;
+  }
+  line {
+    stroke: var(--limit, var(--ink3));
+    stroke-width: 1;
+  }
+  path {
+    fill: none;
+    stroke: var(--heard);
+    stroke-width: 1.2;
+    stroke-linejoin: round;
+    stroke-linecap: round;
+  }
 </style>

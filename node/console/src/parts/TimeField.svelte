@@ -11,4 +11,13 @@
   }
 </script>
 
-<label class="field">{label} <input type="datetime-local" step="1" required value={new Date(at + clock.offset(at)).toISOString().slice(0, 19)} onchange={(event) => take(event.currentTarget.value)}></label>
+<label class="field"
+  >{label}
+  <input
+    type="datetime-local"
+    step="1"
+    required
+    value={new Date(at + clock.offset(at)).toISOString().slice(0, 19)}
+    onchange={(event) => take(event.currentTarget.value)}
+  /></label
+>

@@ -24,7 +24,10 @@
   }
   let { device, module = '', name, label = '', heading = '', figure = false, height = 220 }: Props = $props();
   let width = $state(0);
-  const series = new Series(() => ({ device, module, name }), () => Math.max(120, Math.round(width / 3)));
+  const series = new Series(
+    () => ({ device, module, name }),
+    () => Math.max(120, Math.round(width / 3)),
+  );
   const newest = new Newest(() => ({ device, module }));
   const meaning = $derived(newest.meaning(name));
   const limits = new Limits(() => (module || figure ? undefined : { device, name }));
@@ -37,23 +40,56 @@
 </script>
 
 <section>
-  <div class="row head"><h2 class="grow cut"><a {href}>{short(heading || `${meaning.label}, ${label || device}`)}</a></h2>{#if !figure}<span class="dim">{meaning.unit}</span>{/if}</div>
+  <div class="row head">
+    <h2 class="grow cut"><a {href}>{short(heading || `${meaning.label}, ${label || device}`)}</a></h2>
+    {#if !figure}<span class="dim">{meaning.unit}</span>{/if}
+  </div>
   <Problem error={series.error} />
   {#if figure}
     <div class="row figure">
       {#if last}
-        <p><b class:dim={isOld}>{number(last.last, meaning.decimals ?? digits(series.buckets.map((bucket) => bucket.last)))}</b> <span class="dim">{meaning.unit}{isOld ? ` at ${time(last.start)}` : ''}</span></p>
-        <Spark buckets={series.buckets.filter(({ start }) => start >= until - range.span)} from={until - range.span} {until} />
+        <p>
+          <b class:dim={isOld}
+            >{number(last.last, meaning.decimals ?? digits(series.buckets.map((bucket) => bucket.last)))}</b
+          > <span class="dim">{meaning.unit}{isOld ? ` at ${time(last.start)}` : ''}</span>
+        </p>
+        <Spark
+          buckets={series.buckets.filter(({ start }) => start >= until - range.span)}
+          from={until - range.span}
+          {until}
+        />
       {:else if series.isLoaded}<p class="dim">No readings in this range</p>{/if}
     </div>
   {:else}
-    <Chart {...meaning} buckets={series.buckets} every={series.every} keptFrom={series.keptFrom} limits={limits.all} {height} bind:width />
+    <Chart
+      {...meaning}
+      buckets={series.buckets}
+      every={series.every}
+      keptFrom={series.keptFrom}
+      limits={limits.all}
+      {height}
+      bind:width
+    />
   {/if}
 </section>
 
 <style>
-  section { min-width: 0; }
-  .head { min-height: 28px; }
-  .figure { flex-wrap: wrap; justify-content: space-between; row-gap: 0; min-height: 34px; }
-  b { font-size: 26px; line-height: 32px; font-weight: 600; letter-spacing: -0.014em; }
+  section {
+    min-width: 0;
+  }
+  .head {
+    min-height: 28px;
+  }
+  .figure {
+    flex-wrap: wrap;
+    justify-content: space-between;
+    row-gap: 0;
+    min-height: 34px;
+  }
+  b {
+    font-size: 26px;
+    line-height: 32px;
+    font-weight: 600;
+    letter-spacing: -0.014em;
+  }
 </style>

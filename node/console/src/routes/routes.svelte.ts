@@ -41,25 +41,41 @@ export interface Progress {
 }
 
 /** Worst first. */
-const HEALTHS: [Health, string][] = [[Health.DEAD, 'Failing for over an hour'], [Health.UNHEALTHY, 'Failing'], [Health.DEGRADED, 'Catching up'], [Health.HEALTHY, 'Delivering'], [Health.UNKNOWN, 'Waiting for events']];
+const HEALTHS: [Health, string][] = [
+  [Health.DEAD, 'Failing for over an hour'],
+  [Health.UNHEALTHY, 'Failing'],
+  [Health.DEGRADED, 'Catching up'],
+  [Health.HEALTHY, 'Delivering'],
+  [Health.UNKNOWN, 'Waiting for events'],
+];
 
-export const routeOf = ({ name, etag, document }: Definition): Route => ({ name, etag, members: JSON.parse(document) as Members });
+export const routeOf = ({ name, etag, document }: Definition): Route => ({
+  name,
+  etag,
+  members: JSON.parse(document) as Members,
+});
 export const address = (name: string): string => `/routes/${encodeURIComponent(name)}`;
 /** Its consumers fetch the messages, so it has no progress. */
 export const isBuiltIn = ({ url }: Members): boolean => url.startsWith('builtin:');
-export const isFailing = (progress?: Progress): boolean => progress?.health === Health.UNHEALTHY || progress?.health === Health.DEAD;
+export const isFailing = (progress?: Progress): boolean =>
+  progress?.health === Health.UNHEALTHY || progress?.health === Health.DEAD;
 /** A login, a path or a query may contain a secret. */
-export const receiver = ({ url }: Members): string => (/^https?:/.test(url) ? url.replace(/^(\w+:\/\/)(?:[^/?]*@)?([^/?]*).*/, '$1$2') : url.replace(/\?.*/, ''));
+export const receiver = ({ url }: Members): string =>
+  /^https?:/.test(url) ? url.replace(/^(\w+:\/\/)(?:[^/?]*@)?([^/?]*).*/, '$1$2') : url.replace(/\?.*/, '');
 
 export function stateOf(members: Members, progress?: Progress): string {
   if (members.enabled === false) return 'Paused';
-  return isBuiltIn(members) ? 'Open to consumers' : (HEALTHS.find(([health]) => health === progress?.health)?.[1] ?? '');
+  return isBuiltIn(members)
+    ? 'Open to consumers'
+    : (HEALTHS.find(([health]) => health === progress?.health)?.[1] ?? '');
 }
 
 export const lagOf = ({ nextOffset, endOffset }: ShardProgress): number => Math.max(0, Number(endOffset - nextOffset));
 
 export function summary(shards: ShardProgress[]): Progress {
-  const [worst] = shards.filter(({ problem }) => problem).sort((a, b) => (ms(a.problemSince) ?? Infinity) - (ms(b.problemSince) ?? Infinity));
+  const [worst] = shards
+    .filter(({ problem }) => problem)
+    .sort((a, b) => (ms(a.problemSince) ?? Infinity) - (ms(b.problemSince) ?? Infinity));
   return {
     health: HEALTHS.find(([health]) => shards.some((shard) => shard.health === health))?.[0] ?? Health.UNKNOWN,
     lag: shards.reduce((sum, shard) => sum + lagOf(shard), 0),

@@ -14,7 +14,9 @@
   const LISTED = 5;
   const compared = loaded((signal) => hub.alarms.compareRule({ name: rule.name }, { signal, timeoutMs: 30 * SECOND }));
   // A new alarm of the rule asks again, at most every few seconds.
-  const isStale = $derived(compared.at > 0 && alarms.all.some((each) => each.rule === rule.name && each.raised > compared.at - SECOND));
+  const isStale = $derived(
+    compared.at > 0 && alarms.all.some((each) => each.rule === rule.name && each.raised > compared.at - SECOND),
+  );
   $effect(() => {
     void compared.at;
     const timer = isStale ? setTimeout(() => compared.again(), 3 * SECOND) : undefined;
@@ -35,19 +37,35 @@
       {#if present && only?.length}
         <p>
           Raised only by the {who}:
-          {#each only.slice(-LISTED).reverse() as { deviceId, raised }, i (i)}{i ? ', ' : ''}<a class="mono" href={device(deviceId)}>{short(deviceId, 40)}</a> at {time(ms(raised) ?? 0)}{/each}{only.length > LISTED ? `, and ${count(only.length - LISTED)} earlier` : ''}.
+          {#each only.slice(-LISTED).reverse() as { deviceId, raised }, i (i)}{i ? ', ' : ''}<a
+              class="mono"
+              href={device(deviceId)}>{short(deviceId, 40)}</a
+            >
+            at {time(ms(raised) ?? 0)}{/each}{only.length > LISTED
+            ? `, and ${count(only.length - LISTED)} earlier`
+            : ''}.
         </p>
       {/if}
     {/each}
   {/if}
   <p class="row">
     <button type="button" class="btn" onclick={() => compared.again()}>Refresh</button>
-    {#if rule.stable}{@const { stable } = rule}<Act needs="service-connect" press={() => back(stable)}>Roll back</Act>{/if}
+    {#if rule.stable}{@const { stable } = rule}<Act needs="service-connect" press={() => back(stable)}>Roll back</Act
+      >{/if}
   </p>
 </div>
 
 <style>
-  .note { display: grid; gap: 8px; margin-bottom: 14px; }
-  .row { flex-wrap: wrap; }
-  a { text-decoration: underline; text-underline-offset: 3px; }
+  .note {
+    display: grid;
+    gap: 8px;
+    margin-bottom: 14px;
+  }
+  .row {
+    flex-wrap: wrap;
+  }
+  a {
+    text-decoration: underline;
+    text-underline-offset: 3px;
+  }
 </style>

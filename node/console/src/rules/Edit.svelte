@@ -49,7 +49,10 @@
     else drafts.delete(name);
   });
 
-  const test = new Backtest(() => draft, () => present);
+  const test = new Backtest(
+    () => draft,
+    () => present,
+  );
   const wrong = $derived(test.mistake ?? refused);
   $effect(() => {
     void JSON.stringify(draft);
@@ -62,17 +65,25 @@
     signal.throwIfAborted();
     const [{ rows }, some] = await Promise.all([
       hub.queries.queryDevices({ query: statement('COUNT() AS n', where) }, { signal }),
-      hub.queries.queryDevices({ query: statement('TOP 1 deviceId, tags', both(where, "connectionState = 'Connected'")) }, { signal }),
+      hub.queries.queryDevices(
+        { query: statement('TOP 1 deviceId, tags', both(where, "connectionState = 'Connected'")) },
+        { signal },
+      ),
     ]);
     const first = some.rows[0] ? (JSON.parse(some.rows[0]) as { deviceId: string; tags?: object }) : undefined;
-    return { count: (JSON.parse(rows[0] ?? '{}') as { n?: number }).n ?? 0, first: first?.deviceId ?? '', tags: Object.keys(first?.tags ?? {}) };
+    return {
+      count: (JSON.parse(rows[0] ?? '{}') as { n?: number }).n ?? 0,
+      first: first?.deviceId ?? '',
+      tags: Object.keys(first?.tags ?? {}),
+    };
   });
 
   // The chart shows the device that somebody has chosen, or the one with most alarms, or any.
   let picked = $state('');
   const most = $derived.by(() => {
     const found = new Map<string, number>();
-    for (const { deviceId: device, moduleId: module } of test.draft?.alarms ?? []) found.set(`${device}${module && `/${module}`}`, (found.get(`${device}${module && `/${module}`}`) ?? 0) + 1);
+    for (const { deviceId: device, moduleId: module } of test.draft?.alarms ?? [])
+      found.set(`${device}${module && `/${module}`}`, (found.get(`${device}${module && `/${module}`}`) ?? 0) + 1);
     return [...found].sort(([, a], [, b]) => b - a)[0]?.[0];
   });
   const shown = $derived(picked || most || (devices.value?.first ?? ''));
@@ -83,13 +94,22 @@
   const reading = $derived(namesIn(draft.when).find((name) => numbers.includes(name)) ?? '');
   let width = $state(0);
   const source = $derived(device && reading ? { device, module, name: reading } : undefined);
-  const series = new Series(() => source, () => Math.max(200, Math.round(width / 1.5)));
+  const series = new Series(
+    () => source,
+    () => Math.max(200, Math.round(width / 1.5)),
+  );
   $effect(() => (range.isLive && source ? series.follow(source) : undefined));
   const severity = $derived(severityOf(draft.alarm));
-  const lines = $derived(reading ? [...limits(draft.when, reading, severity), ...limits(draft.until, reading, severity, true)] : []);
+  const lines = $derived(
+    reading ? [...limits(draft.when, reading, severity), ...limits(draft.until, reading, severity, true)] : [],
+  );
 
   const until = $derived(edge(range, width));
-  const span = $derived(range.isFixed ? `Between ${time(range.start)} and ${time(range.end)}` : `In the last ${(SPANS.find(([name]) => name === range.name)?.[1] ?? '').replace(/^1 /, '')}`);
+  const span = $derived(
+    range.isFixed
+      ? `Between ${time(range.start)} and ${time(range.end)}`
+      : `In the last ${(SPANS.find(([name]) => name === range.name)?.[1] ?? '').replace(/^1 /, '')}`,
+  );
   const answer = $derived.by(() => {
     if (name && rules.all && !present) return `There is no rule ${short(name, 64)}.`;
     if (!draft.when.trim()) return name ? '' : 'New rule: enter a condition.';
@@ -98,11 +118,22 @@
     const { dataFrom } = test.draft;
     if (dataFrom === undefined && !test.draft.alarmCount) return `${span} there was no data to test this rule on.`;
     // Days without data say nothing about a rule.
-    const period = dataFrom !== undefined && dataFrom > range.start + range.span / 10 && dataFrom < range.end ? `With data only since ${time(dataFrom)},` : span;
+    const period =
+      dataFrom !== undefined && dataFrom > range.start + range.span / 10 && dataFrom < range.end
+        ? `With data only since ${time(dataFrom)},`
+        : span;
     const instead = isChanged && test.present ? ` instead of ${count(test.present.alarmCount)}` : '';
     return `${period} this would have raised ${test.draft.alarmCount ? counted(test.draft.alarmCount, 'alarm') : 'no alarm'}${instead}.`;
   });
-  const status = $derived(!present ? 'Not saved.' : !present.isOn ? 'Disabled.' : present.share < 100 ? `Enabled for ${present.share} % of devices.` : 'Enabled.');
+  const status = $derived(
+    !present
+      ? 'Not saved.'
+      : !present.isOn
+        ? 'Disabled.'
+        : present.share < 100
+          ? `Enabled for ${present.share} % of devices.`
+          : 'Enabled.',
+  );
 
   async function put(isOn: boolean, share: number) {
     [said, refused] = ['', undefined];
@@ -115,7 +146,9 @@
     } catch (error) {
       refused = mistake(error);
       const isLate = codeOf(error) === Code.Aborted || codeOf(error) === Code.AlreadyExists;
-      if (!refused) said = isLate && name ? 'Another user changed this rule while you were editing. Nothing was saved.' : reason(error);
+      if (!refused)
+        said =
+          isLate && name ? 'Another user changed this rule while you were editing. Nothing was saved.' : reason(error);
       await rules.read();
     }
   }
@@ -130,18 +163,30 @@
     }
   }
   const off = $derived(!draft.when.trim() ? 'Enter a condition.' : !name && !draft.name.trim() ? 'Enter a name.' : '');
-  const versions = $derived([[present && !isChanged ? 'This rule' : 'This draft', test.draft], [present?.isOn ? 'Active version' : 'Saved version', isChanged ? test.present : undefined]].filter((row): row is [string, Result] => Boolean(row[1])));
+  const versions = $derived(
+    [
+      [present && !isChanged ? 'This rule' : 'This draft', test.draft],
+      [present?.isOn ? 'Active version' : 'Saved version', isChanged ? test.present : undefined],
+    ].filter((row): row is [string, Result] => Boolean(row[1])),
+  );
 </script>
 
 <Head {answer}>
-  {#snippet detail()}{#if present}{present.text ? `${capital(short(present.text, 100))} · ` : ''}{/if}{status}{#if present && isChanged}{' '}Your changes are a draft until you save them.{/if}{/snippet}
+  {#snippet detail()}{#if present}{present.text
+        ? `${capital(short(present.text, 100))} · `
+        : ''}{/if}{status}{#if present && isChanged}{' '}Your changes are a draft until you save them.{/if}{/snippet}
   {#snippet actions()}
     {#if name}<a class="btn bare" href="/versions/rule/{encodeURIComponent(name)}">Versions</a>{/if}
     {#if present?.isOn}
       <Act needs="service-connect" press={() => put(false, 100)} {off}>Disable</Act>
       {#if present.share < 100}<Act needs="service-connect" go press={() => put(true, 100)} {off}>Enable for all</Act>
       {:else if isChanged}<Act needs="service-connect" press={() => put(true, 10)} {off}>Canary on 10 %</Act>{/if}
-      {#if isChanged}<Act needs="service-connect" go={present.share === 100} press={() => put(true, present.share)} {off}>Save and apply</Act>{/if}
+      {#if isChanged}<Act
+          needs="service-connect"
+          go={present.share === 100}
+          press={() => put(true, present.share)}
+          {off}>Save and apply</Act
+        >{/if}
     {:else if !name || present}
       {#if isChanged || !name}<Act needs="service-connect" press={() => put(false, 100)} {off}>Save disabled</Act>{/if}
       <Act needs="service-connect" press={() => put(true, 10)} {off}>Canary on 10 %</Act>
@@ -150,8 +195,17 @@
   {/snippet}
 </Head>
 {#if isStale}
-  <p class="note row" role="alert"><span class="grow"><b>Another user changed this rule while you were editing.</b> The latest condition is: {short(present?.when ?? '', 120)}</span>
-    <button type="button" class="btn" onclick={() => present && ([draft, basis] = [draftOf(present), present])}>Use theirs</button><button type="button" class="btn" onclick={() => (basis = present)}>Keep mine</button></p>
+  <p class="note row" role="alert">
+    <span class="grow"
+      ><b>Another user changed this rule while you were editing.</b> The latest condition is: {short(
+        present?.when ?? '',
+        120,
+      )}</span
+    >
+    <button type="button" class="btn" onclick={() => present && ([draft, basis] = [draftOf(present), present])}
+      >Use theirs</button
+    ><button type="button" class="btn" onclick={() => (basis = present)}>Keep mine</button>
+  </p>
 {/if}
 {#if said}<p class="note" role="status">{said}</p>{/if}
 {#if !test.mistake}<Problem error={test.error} />{/if}
@@ -159,51 +213,125 @@
 {#if !name || present}
   <div class="split">
     <section aria-label="The rule">
-      <Sentence bind:draft mistake={wrong} isNew={!name} readings={numbers} attributes={(devices.value?.tags ?? []).map((tag) => `tags.${tag}`).concat('deviceId', 'moduleId')} />
-      {#if devices.value && wrong?.member !== 'devices'}<div class="note fact"><b>{capital(counted(devices.value.count, 'device'))} {verb(devices.value.count, 'matches', 'match')} now.</b> New devices are included automatically.</div>{/if}
+      <Sentence
+        bind:draft
+        mistake={wrong}
+        isNew={!name}
+        readings={numbers}
+        attributes={(devices.value?.tags ?? []).map((tag) => `tags.${tag}`).concat('deviceId', 'moduleId')}
+      />
+      {#if devices.value && wrong?.member !== 'devices'}<div class="note fact">
+          <b>{capital(counted(devices.value.count, 'device'))} {verb(devices.value.count, 'matches', 'match')} now.</b> New
+          devices are included automatically.
+        </div>{/if}
       {#if draft.when.trim() && !wrong}
-        {#each test.warnings as warning, i (i)}<div class="note fact"><b>Unknown name.</b> {short(capital(warning), 400)}</div>{/each}
+        {#each test.warnings as warning, i (i)}<div class="note fact">
+            <b>Unknown name.</b>
+            {short(capital(warning), 400)}
+          </div>{/each}
       {/if}
       {#if test.draft && !wrong}
         {@const { items, dataFrom, dataUntil, undefinedShare, took } = test.draft}
         <div class="note fact">
-          <b>{dataFrom === undefined || dataUntil === undefined ? 'Tested without data.' : `Tested on data from ${time(dataFrom)} to ${time(dataUntil)}.`}</b>
-          {counted(items, draft.source === 'telemetry' ? 'sample' : 'event')} from {counted(test.draft.devices, 'device')}, read in {(took / 1_000).toFixed(1)} s.
-          {#if undefinedShare > 0}The condition was undefined for {undefinedShare < 0.01 ? 'less than 1' : Math.round(undefinedShare * 100)} % of that time, because a value was missing or had expired.{/if}
+          <b
+            >{dataFrom === undefined || dataUntil === undefined
+              ? 'Tested without data.'
+              : `Tested on data from ${time(dataFrom)} to ${time(dataUntil)}.`}</b
+          >
+          {counted(items, draft.source === 'telemetry' ? 'sample' : 'event')} from {counted(
+            test.draft.devices,
+            'device',
+          )}, read in {(took / 1_000).toFixed(1)} s.
+          {#if undefinedShare > 0}The condition was undefined for {undefinedShare < 0.01
+              ? 'less than 1'
+              : Math.round(undefinedShare * 100)} % of that time, because a value was missing or had expired.{/if}
           Nothing was sent to any device.
         </div>
       {/if}
       {#if present}
         <p class="end">
-          {#if isAsked}<span class="grow">Deleting the rule also clears its open alarms.</span><Act needs="service-connect" press={remove}>Delete {present.name}</Act><button type="button" class="btn" onclick={() => (isAsked = false)}>Cancel</button>
-          {:else}<Act needs="service-connect" bare press={() => (isAsked = true)}>Delete this rule</Act>{#if isChanged}<button type="button" class="btn bare" onclick={() => basis && (draft = draftOf(basis))}>Discard my changes</button>{/if}{/if}
+          {#if isAsked}<span class="grow">Deleting the rule also clears its open alarms.</span><Act
+              needs="service-connect"
+              press={remove}>Delete {present.name}</Act
+            ><button type="button" class="btn" onclick={() => (isAsked = false)}>Cancel</button>
+          {:else}<Act needs="service-connect" bare press={() => (isAsked = true)}>Delete this rule</Act
+            >{#if isChanged}<button type="button" class="btn bare" onclick={() => basis && (draft = draftOf(basis))}
+                >Discard my changes</button
+              >{/if}{/if}
         </p>
       {/if}
     </section>
     <section aria-label="Test results" bind:clientWidth={width}>
-      {#if present?.isOn && present.share < 100}<Canary rule={present} back={(stable) => ((draft = draftOf(stable)), put(true, 100))} />{/if}
+      {#if present?.isOn && present.share < 100}<Canary
+          rule={present}
+          back={(stable) => ((draft = draftOf(stable)), put(true, 100))}
+        />{/if}
       {#if reading}
         <div class="row"><h2 class="grow cut">{newest.meaning(reading).label}, {short(shown, 60)}</h2></div>
-        <Chart {...newest.meaning(reading)} buckets={series.buckets} every={series.every} keptFrom={series.keptFrom} limits={lines} summary height={268} />
+        <Chart
+          {...newest.meaning(reading)}
+          buckets={series.buckets}
+          every={series.every}
+          keptFrom={series.keptFrom}
+          limits={lines}
+          summary
+          height={268}
+        />
       {/if}
       {#if !draft.when.trim() && numbers.length && device}
         <h2>Latest readings of {short(device, 60)}</h2>
         <p class="mid">Choose a reading to begin with.</p>
-        <ul>{#each numbers.slice(0, 16) as each (each)}
-          <li><button type="button" class="btn" onclick={() => (draft.when = `${each} > ${String(values.get(each))}`)}>{newest.meaning(each).label}</button> {String(values.get(each))} <span class="dim">{newest.meaning(each).unit}</span></li>
-        {/each}</ul>
+        <ul>
+          {#each numbers.slice(0, 16) as each (each)}
+            <li>
+              <button type="button" class="btn" onclick={() => (draft.when = `${each} > ${String(values.get(each))}`)}
+                >{newest.meaning(each).label}</button
+              >
+              {String(values.get(each))} <span class="dim">{newest.meaning(each).unit}</span>
+            </li>
+          {/each}
+        </ul>
       {/if}
       {#if test.draft?.alarms.length}
-        <div class="row head"><h2 class="grow">Alarms in this test</h2><span class="dim">{counted(new Set(test.draft.alarms.map(({ deviceId, moduleId }) => `${deviceId}/${moduleId}`)).size, 'device')}</span></div>
-        <Tested alarms={test.draft.alarms} {severity} from={until - range.span} {until} chosen={shown} choose={(device, module) => (picked = `${device}${module && `/${module}`}`)} />
+        <div class="row head">
+          <h2 class="grow">Alarms in this test</h2>
+          <span class="dim"
+            >{counted(
+              new Set(test.draft.alarms.map(({ deviceId, moduleId }) => `${deviceId}/${moduleId}`)).size,
+              'device',
+            )}</span
+          >
+        </div>
+        <Tested
+          alarms={test.draft.alarms}
+          {severity}
+          from={until - range.span}
+          {until}
+          chosen={shown}
+          choose={(device, module) => (picked = `${device}${module && `/${module}`}`)}
+        />
       {/if}
       {#if versions.length}
         <table>
-          <thead><tr><td></td><th class="num">Alarms</th><th class="num">Shorter than 5 min</th><th class="num">Longest</th>{#if draft.command || draft.desired}<th class="num">Commands</th><th class="num">Rate-limited</th>{/if}</tr></thead>
-          <tbody>{#each versions as [label, result], i (label)}
-            {@const longest = Math.max(0, ...result.alarms.map(({ raised, cleared }) => (cleared ?? until) - raised))}
-            <tr class:mine={!i}><th scope="row">{label}</th><td class="num">{count(result.alarmCount)}</td><td class="num">{count(brief(result))}</td><td class="num">{longest ? length(longest) : ''}</td>{#if draft.command || draft.desired}<td class="num">{count(result.actions)}</td><td class="num">{count(result.heldBack)}</td>{/if}</tr>
-          {/each}</tbody>
+          <thead
+            ><tr
+              ><td></td><th class="num">Alarms</th><th class="num">Shorter than 5 min</th><th class="num">Longest</th
+              >{#if draft.command || draft.desired}<th class="num">Commands</th><th class="num">Rate-limited</th
+                >{/if}</tr
+            ></thead
+          >
+          <tbody
+            >{#each versions as [label, result], i (label)}
+              {@const longest = Math.max(0, ...result.alarms.map(({ raised, cleared }) => (cleared ?? until) - raised))}
+              <tr class:mine={!i}
+                ><th scope="row">{label}</th><td class="num">{count(result.alarmCount)}</td><td class="num"
+                  >{count(brief(result))}</td
+                ><td class="num">{longest ? length(longest) : ''}</td>{#if draft.command || draft.desired}<td
+                    class="num">{count(result.actions)}</td
+                  ><td class="num">{count(result.heldBack)}</td>{/if}</tr
+              >
+            {/each}</tbody
+          >
         </table>
       {/if}
     </section>
@@ -211,16 +339,55 @@
 {/if}
 
 <style>
-  .split { display: grid; grid-template-columns: 418px minmax(0, 1fr); gap: 32px; }
-  .fact { overflow-wrap: anywhere; margin-top: 12px; font-size: 12px; line-height: 18px; }
-  .fact b { display: block; }
-  .end { display: flex; flex-wrap: wrap; gap: 8px 16px; align-items: center; margin-top: 16px; }
-  .note:is(p) { margin-bottom: 14px; }
-  .end > :global(.btn.bare:first-child) { margin-left: -4px; }
-  li { margin-top: 8px; }
-  .head { margin: 14px 0 6px; }
-  table { margin-top: 14px; }
-  tbody th { height: 32px; border-top: 1px solid var(--line); font-size: 13px; color: var(--ink2); }
-  .mine :is(th, td) { font-weight: 600; color: var(--ink); }
-  @media (max-width: 1100px) { .split { grid-template-columns: minmax(0, 1fr); } }
+  .split {
+    display: grid;
+    grid-template-columns: 418px minmax(0, 1fr);
+    gap: 32px;
+  }
+  .fact {
+    overflow-wrap: anywhere;
+    margin-top: 12px;
+    font-size: 12px;
+    line-height: 18px;
+  }
+  .fact b {
+    display: block;
+  }
+  .end {
+    display: flex;
+    flex-wrap: wrap;
+    gap: 8px 16px;
+    align-items: center;
+    margin-top: 16px;
+  }
+  .note:is(p) {
+    margin-bottom: 14px;
+  }
+  .end > :global(.btn.bare:first-child) {
+    margin-left: -4px;
+  }
+  li {
+    margin-top: 8px;
+  }
+  .head {
+    margin: 14px 0 6px;
+  }
+  table {
+    margin-top: 14px;
+  }
+  tbody th {
+    height: 32px;
+    border-top: 1px solid var(--line);
+    font-size: 13px;
+    color: var(--ink2);
+  }
+  .mine :is(th, td) {
+    font-weight: 600;
+    color: var(--ink);
+  }
+  @media (max-width: 1100px) {
+    .split {
+      grid-template-columns: minmax(0, 1fr);
+    }
+  }
 </style>

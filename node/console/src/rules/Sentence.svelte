@@ -17,116 +17,303 @@
   }
   let { draft = $bindable(), mistake, isNew, readings, attributes }: Props = $props();
   const FUNCTIONS = ["for '5m'", 'missing(', 'changed(', 'avg(', 'min(', 'max(', 'count(', 'rate('];
-  const WATCHED: Record<string, string> = { telemetry: 'telemetry', 'twin-changes': 'twin changes', lifecycle: 'lifecycle events', connections: 'connection events', commands: 'command events' };
+  const WATCHED: Record<string, string> = {
+    telemetry: 'telemetry',
+    'twin-changes': 'twin changes',
+    lifecycle: 'lifecycle events',
+    connections: 'connection events',
+    commands: 'command events',
+  };
   let isMore = $state(false);
-  const hasMore = $derived(isMore || Boolean(draft.desired || draft.escalateAfter || draft.groupBy || draft.staleAfter || isScheduled(draft) || draft.source !== 'telemetry'));
+  const hasMore = $derived(
+    isMore ||
+      Boolean(
+        draft.desired ||
+        draft.escalateAfter ||
+        draft.groupBy ||
+        draft.staleAfter ||
+        isScheduled(draft) ||
+        draft.source !== 'telemetry',
+      ),
+  );
 
   // `4/h` as two fields.
   const most = $derived(/^\s*(\d*)\s*\/\s*([mhd])/.exec(draft.atMost));
   const limit = (count: string, unit: string) => (draft.atMost = count ? `${count}/${unit}` : '');
   const WEEK = ['mon', 'tue', 'wed', 'thu', 'fri', 'sat', 'sun'];
-  const toggle = (day: string) => (draft.days = WEEK.filter((each) => draft.days.includes(each) !== (each === day)).join());
+  const toggle = (day: string) =>
+    (draft.days = WEEK.filter((each) => draft.days.includes(each) !== (each === day)).join());
   const at = (member: string) => (mistake?.member === member ? (mistake.at ?? 0) : undefined);
 </script>
 
-{#snippet wrong(member: string)}{#if mistake?.member === member}<p class="wrong" role="alert">{mistake.problem}</p>{/if}{/snippet}
+{#snippet wrong(member: string)}{#if mistake?.member === member}<p class="wrong" role="alert">
+      {mistake.problem}
+    </p>{/if}{/snippet}
 
 <div class="say">
   {#if isNew}
     <label for="name">Name</label>
-    <div><input id="name" class="input" bind:value={draft.name} maxlength="64" pattern="[A-Za-z0-9._\-]+" spellcheck="false" placeholder="too-warm">{@render wrong('name')}</div>
+    <div>
+      <input
+        id="name"
+        class="input"
+        bind:value={draft.name}
+        maxlength="64"
+        pattern="[A-Za-z0-9._\-]+"
+        spellcheck="false"
+        placeholder="too-warm"
+      />{@render wrong('name')}
+    </div>
   {/if}
   <span>When</span>
-  <div><Editor bind:text={draft.when} language="query" line label="Alarm condition" hint="temperature > 8 for '5m'" names={[...readings, ...FUNCTIONS]} wrong={at('when')} />{@render wrong('when')}</div>
+  <div>
+    <Editor
+      bind:text={draft.when}
+      language="query"
+      line
+      label="Alarm condition"
+      hint="temperature > 8 for '5m'"
+      names={[...readings, ...FUNCTIONS]}
+      wrong={at('when')}
+    />{@render wrong('when')}
+  </div>
   <span>on</span>
-  <div><Editor bind:text={draft.devices} language="query" line label="Target devices" hint="all devices, or: tags.kind = 'truck'" names={attributes} wrong={at('devices')} />{@render wrong('devices')}</div>
+  <div>
+    <Editor
+      bind:text={draft.devices}
+      language="query"
+      line
+      label="Target devices"
+      hint="all devices, or: tags.kind = 'truck'"
+      names={attributes}
+      wrong={at('devices')}
+    />{@render wrong('devices')}
+  </div>
   <span>until</span>
-  <div><Editor bind:text={draft.until} language="query" line label="Clear condition" hint="the condition is false" names={[...readings, ...FUNCTIONS]} wrong={at('until')} />{@render wrong('until')}</div>
+  <div>
+    <Editor
+      bind:text={draft.until}
+      language="query"
+      line
+      label="Clear condition"
+      hint="the condition is false"
+      names={[...readings, ...FUNCTIONS]}
+      wrong={at('until')}
+    />{@render wrong('until')}
+  </div>
   <label for="alarm">raise a</label>
   <div class="row">
-    <select id="alarm" class="input short" bind:value={draft.alarm}>{#each Object.values(SEVERITIES) as name (name)}<option>{name}</option>{/each}</select>
+    <select id="alarm" class="input short" bind:value={draft.alarm}
+      >{#each Object.values(SEVERITIES) as name (name)}<option>{name}</option>{/each}</select
+    >
     <label for="text">alarm:</label>
-    <input id="text" class="input" bind:value={draft.text} maxlength="512" placeholder="Cargo is warming up">
+    <input id="text" class="input" bind:value={draft.text} maxlength="512" placeholder="Cargo is warming up" />
   </div>
   <label for="advice">Advice</label>
-  <div><textarea id="advice" class="input" rows="2" bind:value={draft.advice} maxlength="512" placeholder="Recommended action for operators"></textarea></div>
+  <div>
+    <textarea
+      id="advice"
+      class="input"
+      rows="2"
+      bind:value={draft.advice}
+      maxlength="512"
+      placeholder="Recommended action for operators"
+    ></textarea>
+  </div>
   <span>Send</span>
-  <div><Editor bind:text={draft.command} language="json" line label="A command for the device, as JSON" hint={'no command, or: {"compressor": "on"}'} wrong={at('command')} />{@render wrong('command')}</div>
+  <div>
+    <Editor
+      bind:text={draft.command}
+      language="json"
+      line
+      label="A command for the device, as JSON"
+      hint={'no command, or: {"compressor": "on"}'}
+      wrong={at('command')}
+    />{@render wrong('command')}
+  </div>
   {#if draft.command || draft.desired || draft.atMost}
     <label for="most">at most</label>
     <div class="row">
-      <input id="most" class="input figure" type="number" min="1" max="1000" placeholder="12" value={most?.[1] ?? ''} oninput={(event) => limit(event.currentTarget.value, most?.[2] ?? 'h')}>
+      <input
+        id="most"
+        class="input figure"
+        type="number"
+        min="1"
+        max="1000"
+        placeholder="12"
+        value={most?.[1] ?? ''}
+        oninput={(event) => limit(event.currentTarget.value, most?.[2] ?? 'h')}
+      />
       <label for="unit">times</label>
-      <select id="unit" class="input short" value={most?.[2] ?? 'h'} onchange={(event) => limit(most?.[1] ?? '12', event.currentTarget.value)}><option value="m">a minute</option><option value="h">an hour</option><option value="d">a day</option></select>
+      <select
+        id="unit"
+        class="input short"
+        value={most?.[2] ?? 'h'}
+        onchange={(event) => limit(most?.[1] ?? '12', event.currentTarget.value)}
+        ><option value="m">a minute</option><option value="h">an hour</option><option value="d">a day</option></select
+      >
       {@render wrong('atMost')}
     </div>
   {/if}
   {#if hasMore}
     <span>Set</span>
-    <div><Editor bind:text={draft.desired} language="json" line label="A patch for the desired properties" hint={'desired properties: {"rate": 5}'} wrong={at('desired')} />{@render wrong('desired')}</div>
+    <div>
+      <Editor
+        bind:text={draft.desired}
+        language="json"
+        line
+        label="A patch for the desired properties"
+        hint={'desired properties: {"rate": 5}'}
+        wrong={at('desired')}
+      />{@render wrong('desired')}
+    </div>
     <label for="after">After</label>
     <div class="row">
-      <input id="after" class="input figure" bind:value={draft.escalateAfter} placeholder="30m" spellcheck="false">
+      <input id="after" class="input figure" bind:value={draft.escalateAfter} placeholder="30m" spellcheck="false" />
       <label for="to">escalate to</label>
-      <select id="to" class="input short" bind:value={draft.escalateTo}>{#each Object.values(SEVERITIES) as name (name)}<option>{name}</option>{/each}</select>
+      <select id="to" class="input short" bind:value={draft.escalateTo}
+        >{#each Object.values(SEVERITIES) as name (name)}<option>{name}</option>{/each}</select
+      >
     </div>
     {@render wrong('escalation')}
     <span>Group by</span>
-    <div><Editor bind:text={draft.groupBy} language="query" line label="Group alarms by" hint="no groups, or: tags.site" names={attributes} />{@render wrong('group')}</div>
+    <div>
+      <Editor
+        bind:text={draft.groupBy}
+        language="query"
+        line
+        label="Group alarms by"
+        hint="no groups, or: tags.site"
+        names={attributes}
+      />{@render wrong('group')}
+    </div>
     {#if draft.groupBy}
       <label for="least">if</label>
       <div class="row">
-        <input id="least" class="input figure" bind:value={draft.groupAtLeast} inputmode="numeric" placeholder="3">
+        <input id="least" class="input figure" bind:value={draft.groupAtLeast} inputmode="numeric" placeholder="3" />
         <label for="wait">fail within</label>
-        <input id="wait" class="input figure" bind:value={draft.groupWait} placeholder="30s" spellcheck="false">
+        <input id="wait" class="input figure" bind:value={draft.groupWait} placeholder="30s" spellcheck="false" />
       </div>
     {/if}
     <span>Only on</span>
     <div class="days" role="group" aria-label="Days of the schedule. None: every day">
-      {#each WEEK as day (day)}<button type="button" class="btn" aria-pressed={draft.days.includes(day)} onclick={() => toggle(day)}>{capital(day)}</button>{/each}
+      {#each WEEK as day (day)}<button
+          type="button"
+          class="btn"
+          aria-pressed={draft.days.includes(day)}
+          onclick={() => toggle(day)}>{capital(day)}</button
+        >{/each}
     </div>
     <label for="from">from</label>
     <div class="row">
-      <input id="from" class="input figure" bind:value={draft.hoursFrom} placeholder="00:00" spellcheck="false">
+      <input id="from" class="input figure" bind:value={draft.hoursFrom} placeholder="00:00" spellcheck="false" />
       <label for="end">until</label>
-      <input id="end" class="input figure" bind:value={draft.hoursUntil} placeholder="24:00" spellcheck="false">
+      <input id="end" class="input figure" bind:value={draft.hoursUntil} placeholder="24:00" spellcheck="false" />
     </div>
     {#if isScheduled(draft)}
       <label for="zone">in zone</label>
       <div>
         <div class="row">
-          <input id="zone" class="input" bind:value={draft.zone} placeholder={clock.zone} spellcheck="false">
+          <input id="zone" class="input" bind:value={draft.zone} placeholder={clock.zone} spellcheck="false" />
           <label for="tag">or that of tag</label>
-          <input id="tag" class="input" bind:value={draft.zoneTag} placeholder="timezone" spellcheck="false">
+          <input id="tag" class="input" bind:value={draft.zoneTag} placeholder="timezone" spellcheck="false" />
         </div>
         {@render wrong('schedule')}
       </div>
     {/if}
     <span>Values</span>
     <div>
-      <div class="row"><label for="stale">expire after</label><input id="stale" class="input figure" bind:value={draft.staleAfter} placeholder="1h" spellcheck="false"></div>
+      <div class="row">
+        <label for="stale">expire after</label><input
+          id="stale"
+          class="input figure"
+          bind:value={draft.staleAfter}
+          placeholder="1h"
+          spellcheck="false"
+        />
+      </div>
       {@render wrong('staleAfter')}
     </div>
     <label for="source">Source</label>
-    <div><select id="source" class="input" bind:value={draft.source}>{#each SOURCES as name (name)}<option value={name}>{WATCHED[name]}</option>{/each}</select></div>
+    <div>
+      <select id="source" class="input" bind:value={draft.source}
+        >{#each SOURCES as name (name)}<option value={name}>{WATCHED[name]}</option>{/each}</select
+      >
+    </div>
   {:else}
     <span></span>
-    <div><button type="button" class="btn bare" onclick={() => (isMore = true)}>More: desired properties, escalation, groups, schedule, expiry, events</button></div>
+    <div>
+      <button type="button" class="btn bare" onclick={() => (isMore = true)}
+        >More: desired properties, escalation, groups, schedule, expiry, events</button
+      >
+    </div>
   {/if}
 </div>
 
 <style>
-  .say { display: grid; grid-template-columns: 64px minmax(0, 1fr); gap: 8px 10px; align-items: start; }
-  .say > :is(span, label) { font-size: 16px; line-height: 32px; white-space: nowrap; }
-  .row label { white-space: nowrap; font-size: 16px; }
-  .row { flex-wrap: nowrap; }
-  .input { min-height: 32px; }
-  .short { width: auto; flex: none; font-weight: 600; color: var(--accent); }
-  .figure { width: 64px; text-align: center; flex: none; font-weight: 600; color: var(--accent); }
-  .days { display: flex; flex-wrap: wrap; gap: 4px; }
-  .days .btn { min-height: 32px; padding: 0 8px; }
-  .days [aria-pressed="true"] { background: var(--wash); border-color: var(--accent); color: var(--accent); font-weight: 600; }
-  .wrong { color: var(--t1); font-size: 12px; line-height: 17px; margin-top: 4px; overflow-wrap: anywhere; }
-  .btn.bare { white-space: normal; text-align: left; }
-  @media (max-width: 620px) { .row { flex-wrap: wrap; } }
+  .say {
+    display: grid;
+    grid-template-columns: 64px minmax(0, 1fr);
+    gap: 8px 10px;
+    align-items: start;
+  }
+  .say > :is(span, label) {
+    font-size: 16px;
+    line-height: 32px;
+    white-space: nowrap;
+  }
+  .row label {
+    white-space: nowrap;
+    font-size: 16px;
+  }
+  .row {
+    flex-wrap: nowrap;
+  }
+  .input {
+    min-height: 32px;
+  }
+  .short {
+    width: auto;
+    flex: none;
+    font-weight: 600;
+    color: var(--accent);
+  }
+  .figure {
+    width: 64px;
+    text-align: center;
+    flex: none;
+    font-weight: 600;
+    color: var(--accent);
+  }
+  .days {
+    display: flex;
+    flex-wrap: wrap;
+    gap: 4px;
+  }
+  .days .btn {
+    min-height: 32px;
+    padding: 0 8px;
+  }
+  .days [aria-pressed='true'] {
+    background: var(--wash);
+    border-color: var(--accent);
+    color: var(--accent);
+    font-weight: 600;
+  }
+  .wrong {
+    color: var(--t1);
+    font-size: 12px;
+    line-height: 17px;
+    margin-top: 4px;
+    overflow-wrap: anywhere;
+  }
+  .btn.bare {
+    white-space: normal;
+    text-align: left;
+  }
+  @media (max-width: 620px) {
+    .row {
+      flex-wrap: wrap;
+    }
+  }
 </style>

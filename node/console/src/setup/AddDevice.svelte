@@ -21,26 +21,53 @@
   const types = loaded((signal) => hub.types.listTypes({}, { signal }));
   const names = loaded((signal) => hub.cluster.getHub({}, { signal }));
   // A type without topics only labels readings, or decodes a gateway's child.
-  const usable = $derived((types.value?.types ?? []).filter(({ topics }) => topics.length).sort((a, b) => Number(b.name === 'generic') - Number(a.name === 'generic')));
+  const usable = $derived(
+    (types.value?.types ?? [])
+      .filter(({ topics }) => topics.length)
+      .sort((a, b) => Number(b.name === 'generic') - Number(a.name === 'generic')),
+  );
   const type = $derived(usable.find(({ name }) => name === route.get('type')));
   const setup = $derived(type ? setupOf(type) : AZURE);
   const id = $derived(type?.owner || typed.trim());
-  const missing = $derived(!names.value ? 'The address of the hub is not loaded.' : !id ? 'Enter an id first.' : setup.credential === 'selfSigned' && !proof.trim() ? 'Enter the thumbprint first.' : '');
+  const missing = $derived(
+    !names.value
+      ? 'The address of the hub is not loaded.'
+      : !id
+        ? 'Enter an id first.'
+        : setup.credential === 'selfSigned' && !proof.trim()
+          ? 'Enter the thumbprint first.'
+          : '',
+  );
 
   function choose(name: string) {
     [proof, failure] = ['', ''];
     route.set({ type: name });
   }
   async function add() {
-    const { credential } = setup, secret = proof.trim();
+    const { credential } = setup,
+      secret = proof.trim();
     const kind: MessageInitShape<typeof AuthenticationSchema>['kind'] =
-      credential === 'sas' ? { case: credential, value: {} }
-      : credential === 'selfSigned' ? { case: credential, value: { primary: secret.replaceAll(':', '') } }
-      : { case: credential, value: { secret } };
+      credential === 'sas'
+        ? { case: credential, value: {} }
+        : credential === 'selfSigned'
+          ? { case: credential, value: { primary: secret.replaceAll(':', '') } }
+          : { case: credential, value: { secret } };
     try {
-      const device = await hub.devices.createDevice({ id, authentication: { kind }, tags: JSON.stringify({ deviceType: type?.name, ...scopeTags() }) });
+      const device = await hub.devices.createDevice({
+        id,
+        authentication: { kind },
+        tags: JSON.stringify({ deviceType: type?.name, ...scopeTags() }),
+      });
       const given = device.authentication?.kind;
-      made = { id: device.id, secret: given?.case === 'sas' ? given.value.primaryKey || '(you may not see keys)' : given?.case === 'password' || given?.case === 'token' ? given.value.secret || secret : '' };
+      made = {
+        id: device.id,
+        secret:
+          given?.case === 'sas'
+            ? given.value.primaryKey || '(you may not see keys)'
+            : given?.case === 'password' || given?.case === 'token'
+              ? given.value.secret || secret
+              : '',
+      };
       [typed, proof, failure] = ['', '', ''];
     } catch (error) {
       failure = reason(error);
@@ -53,13 +80,18 @@
 {:else}
   <Head answer="What kind of device is it?">
     {#snippet detail()}The device keeps its firmware. Its type tells the hub what its topics and bytes mean.{/snippet}
-    {#snippet actions()}<a class="btn" href="/types?new=1">New type</a><a class="btn" href="/devices">Cancel</a>{/snippet}
+    {#snippet actions()}<a class="btn" href="/types?new=1">New type</a><a class="btn" href="/devices">Cancel</a
+      >{/snippet}
   </Head>
   <Problem error={types.error ?? names.error} again={() => (types.again(), names.again())} />
   <fieldset>
     <legend class="hide">Kind of device</legend>
     {#snippet choice(name: string, title: string, description: string)}
-      <label><input type="radio" name="type" checked={name === (type?.name ?? '')} onchange={() => choose(name)}><span><b>{title}</b> <span class="mid">{short(description, 120)}</span></span></label>
+      <label
+        ><input type="radio" name="type" checked={name === (type?.name ?? '')} onchange={() => choose(name)} /><span
+          ><b>{title}</b> <span class="mid">{short(description, 120)}</span></span
+        ></label
+      >
     {/snippet}
     {@render choice('', AZURE.title, 'Devices made for Azure IoT Hub')}
     {#each usable as each (each.name)}{@render choice(each.name, setupOf(each).title, each.description)}{/each}
@@ -67,13 +99,32 @@
   <section aria-label="Identity">
     {#if type?.owner}<p>The id is <code>{type.owner}</code>, because the topics of this type contain no id.</p>
     {:else}
-      <label class="field">Device id <input class="mono" bind:value={typed} maxlength="128" spellcheck="false" placeholder={setup.example}></label>
+      <label class="field"
+        >Device id <input
+          class="mono"
+          bind:value={typed}
+          maxlength="128"
+          spellcheck="false"
+          placeholder={setup.example}
+        /></label
+      >
       {#if setup.rule}<p class="mid">{setup.rule}</p>{/if}
     {/if}
     {#if setup.credential === 'selfSigned'}
-      <label class="field">SHA-256 thumbprint of its certificate <input class="mono" bind:value={proof} spellcheck="false"></label>
+      <label class="field"
+        >SHA-256 thumbprint of its certificate <input class="mono" bind:value={proof} spellcheck="false" /></label
+      >
     {:else if setup.credential !== 'sas'}
-      <label class="field">Its present {setup.credential}, if you want to keep it <input class="mono" bind:value={proof} spellcheck="false" autocomplete="off" placeholder="The hub generates one"></label>
+      <label class="field"
+        >Its present {setup.credential}, if you want to keep it
+        <input
+          class="mono"
+          bind:value={proof}
+          spellcheck="false"
+          autocomplete="off"
+          placeholder="The hub generates one"
+        /></label
+      >
     {/if}
     {#if failure}<p class="note" role="alert">{failure}</p>{/if}
     <div><Act needs="registry-write" go press={add} off={missing}>Add device</Act></div>
@@ -81,11 +132,42 @@
 {/if}
 
 <style>
-  fieldset { display: grid; grid-template-columns: repeat(auto-fill, minmax(min(100%, 260px), 1fr)); gap: 4px 8px; border: 0; padding: 0; margin: 0 -8px 20px; min-width: 0; }
-  fieldset label { display: flex; gap: 10px; align-items: baseline; padding: 8px; border-radius: 8px; cursor: pointer; overflow-wrap: anywhere; }
-  fieldset label:hover { background: var(--sunk); }
-  fieldset label:has(:checked) { background: var(--wash); }
-  fieldset input { flex: none; accent-color: var(--accent); translate: 0 2px; }
-  b { display: block; font-weight: 600; }
-  section { display: grid; gap: 10px; max-width: 480px; }
+  fieldset {
+    display: grid;
+    grid-template-columns: repeat(auto-fill, minmax(min(100%, 260px), 1fr));
+    gap: 4px 8px;
+    border: 0;
+    padding: 0;
+    margin: 0 -8px 20px;
+    min-width: 0;
+  }
+  fieldset label {
+    display: flex;
+    gap: 10px;
+    align-items: baseline;
+    padding: 8px;
+    border-radius: 8px;
+    cursor: pointer;
+    overflow-wrap: anywhere;
+  }
+  fieldset label:hover {
+    background: var(--sunk);
+  }
+  fieldset label:has(:checked) {
+    background: var(--wash);
+  }
+  fieldset input {
+    flex: none;
+    accent-color: var(--accent);
+    translate: 0 2px;
+  }
+  b {
+    display: block;
+    font-weight: 600;
+  }
+  section {
+    display: grid;
+    gap: 10px;
+    max-width: 480px;
+  }
 </style>

@@ -5,7 +5,8 @@ import { Sql, type SqlColumn } from '../gen/drover/admin/v1/sql_pb';
 import { transport } from '../lib/hub.svelte';
 
 /** A tab keeps no more of a result. */
-const ROWS_MAX = 100_000, CHARACTERS_MAX = 32_000_000;
+const ROWS_MAX = 100_000,
+  CHARACTERS_MAX = 32_000_000;
 
 export const sql = createClient(Sql, transport);
 
@@ -24,9 +25,11 @@ export class Run {
   constructor(statement: string) {
     this.statement = statement;
     const begun = performance.now();
-    this.#read().catch((error: unknown) => {
-      if (this.state === 'running') [this.state, this.error] = ['failed', error];
-    }).finally(() => (this.ms = Math.max(1, Math.round(performance.now() - begun))));
+    this.#read()
+      .catch((error: unknown) => {
+        if (this.state === 'running') [this.state, this.error] = ['failed', error];
+      })
+      .finally(() => (this.ms = Math.max(1, Math.round(performance.now() - begun))));
   }
 
   cancel(): void {

@@ -22,7 +22,11 @@
 
   let { name, types }: { name: string; types: DeviceType[] } = $props();
   const kind = 'codec';
-  const FIRST: Form = { language: 'javascript', source: 'function decodeUplink({ bytes, fPort }) {\n  return { data: { level: bytes[0] } };\n}\n', examples: '' };
+  const FIRST: Form = {
+    language: 'javascript',
+    source: 'function decodeUplink({ bytes, fPort }) {\n  return { data: { level: bytes[0] } };\n}\n',
+    examples: '',
+  };
   let typed = $state('');
   let type = $state('generic');
   /** The edited form, with the version that it was made from. A reload of the codec does not touch it. */
@@ -32,21 +36,38 @@
   const found = loaded((signal) => (name ? hub.definitions.getDefinition({ kind, name }, { signal }) : undefined));
   const chosen = loaded((signal) => hub.types.getType({ name: type }, { signal }));
   const form = $derived(draft ?? (name ? found.value && read(found.value.document) : FIRST));
-  const wanted = $derived(name || typed.trim()), tried = $derived(wanted || 'draft');
+  const wanted = $derived(name || typed.trim()),
+    tried = $derived(wanted || 'draft');
   const format = $derived(`${form?.language === 'protobuf' ? 'protobuf' : 'js'}:${tried}`);
   const isUsed = $derived(['"', ':'].some((end) => chosen.value?.document.includes(`"${format}${end}`)));
   const answer = $derived.by(() => {
     if (!name) return 'A new codec.';
-    if (!found.value) return !found.error ? '' : codeOf(found.error) === Code.NotFound ? `There is no codec ${short(name, 64)}.` : `${short(name, 64)} could not be loaded.`;
+    if (!found.value)
+      return !found.error
+        ? ''
+        : codeOf(found.error) === Code.NotFound
+          ? `There is no codec ${short(name, 64)}.`
+          : `${short(name, 64)} could not be loaded.`;
     return `The codec ${name} is saved.${draft ? ' Your changes are a draft.' : ''}`;
   });
 
   function read(document: string): Form {
-    const { javascript, protobuf = '', examples, description } = JSON.parse(document) as { javascript?: string; protobuf?: string; examples?: unknown[]; description?: string };
-    return { language: javascript === undefined ? 'protobuf' : 'javascript', source: javascript ?? protobuf, examples: examples ? rowwise(JSON.stringify(examples), 1) : '', description };
+    const {
+      javascript,
+      protobuf = '',
+      examples,
+      description,
+    } = JSON.parse(document) as { javascript?: string; protobuf?: string; examples?: unknown[]; description?: string };
+    return {
+      language: javascript === undefined ? 'protobuf' : 'javascript',
+      source: javascript ?? protobuf,
+      examples: examples ? rowwise(JSON.stringify(examples), 1) : '',
+      description,
+    };
   }
   /** The examples stay text, so that the hub names their mistakes. */
-  const write = ({ language, source, examples, description }: Form) => `${JSON.stringify({ [language]: source, description }).slice(0, -1)}${examples.trim() && `,"examples":${examples}`}}`;
+  const write = ({ language, source, examples, description }: Form) =>
+    `${JSON.stringify({ [language]: source, description }).slice(0, -1)}${examples.trim() && `,"examples":${examples}`}}`;
   function edit<Key extends keyof Form>(key: Key, value: Form[Key]) {
     if (form && form[key] !== value) draft = { ...form, [key]: value, etag: draft?.etag ?? found.value?.etag ?? '0' };
   }
@@ -62,43 +83,82 @@
       }
     }
   }
-  const save = () => act(async () => {
-    found.value = await hub.definitions.putDefinition({ kind, name: wanted, document: write(form ?? FIRST), ifMatch: draft?.etag ?? '0' });
-    draft = undefined;
-    if (!name) route.go(`/types?codec=${encodeURIComponent(wanted)}`);
-  });
-  const remove = () => act(async () => {
-    await hub.definitions.deleteDefinition({ kind, name, ifMatch: found.value?.etag ?? '' });
-    route.go('/types');
-  });
+  const save = () =>
+    act(async () => {
+      found.value = await hub.definitions.putDefinition({
+        kind,
+        name: wanted,
+        document: write(form ?? FIRST),
+        ifMatch: draft?.etag ?? '0',
+      });
+      draft = undefined;
+      if (!name) route.go(`/types?codec=${encodeURIComponent(wanted)}`);
+    });
+  const remove = () =>
+    act(async () => {
+      await hub.definitions.deleteDefinition({ kind, name, ifMatch: found.value?.etag ?? '' });
+      route.go('/types');
+    });
 </script>
 
 <Head {answer}>
   {#snippet detail()}A row of a type uses it with <code>"decode": "{short(format, 80)}"</code>.{/snippet}
   {#snippet actions()}
-    {#if found.value && name}<Act needs="cluster-admin" press={() => (isAsked ? remove() : (isAsked = true))}>{isAsked ? `Delete ${name}` : 'Delete'}</Act>{/if}
-    {#if form}<Act needs="cluster-admin" go press={save} off={!wanted ? 'Enter a name first.' : name && !draft ? 'Nothing has changed.' : ''}>Save</Act>{/if}
+    {#if found.value && name}<Act needs="cluster-admin" press={() => (isAsked ? remove() : (isAsked = true))}
+        >{isAsked ? `Delete ${name}` : 'Delete'}</Act
+      >{/if}
+    {#if form}<Act
+        needs="cluster-admin"
+        go
+        press={save}
+        off={!wanted ? 'Enter a name first.' : name && !draft ? 'Nothing has changed.' : ''}>Save</Act
+      >{/if}
   {/snippet}
 </Head>
 <Problem error={found.error ?? chosen.error} again={() => (found.again(), chosen.again())} />
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 {#if form && chosen.value}
-  <Trial name={chosen.value.name} document={isUsed ? '' : JSON.stringify({ up: [{ decode: format }] })} codec={{ name: tried, document: write(form) }}>
+  <Trial
+    name={chosen.value.name}
+    document={isUsed ? '' : JSON.stringify({ up: [{ decode: format }] })}
+    codec={{ name: tried, document: write(form) }}
+  >
     <div class="row">
-      {#if !name}<label class="field grow">Name <input bind:value={typed} maxlength="64" spellcheck="false" placeholder="probe"></label>{/if}
-      <label class="field grow">Language
-        <select bind:value={() => form?.language ?? 'javascript', (now) => edit('language', now)}><option value="javascript">JavaScript</option><option value="protobuf">Protobuf</option></select>
+      {#if !name}<label class="field grow"
+          >Name <input bind:value={typed} maxlength="64" spellcheck="false" placeholder="probe" /></label
+        >{/if}
+      <label class="field grow"
+        >Language
+        <select bind:value={() => form?.language ?? 'javascript', (now) => edit('language', now)}
+          ><option value="javascript">JavaScript</option><option value="protobuf">Protobuf</option></select
+        >
       </label>
-      <label class="field grow">Try it on the type <select bind:value={type}>{#each types as each (each.name)}<option>{each.name}</option>{/each}</select></label>
+      <label class="field grow"
+        >Try it on the type <select bind:value={type}
+          >{#each types as each (each.name)}<option>{each.name}</option>{/each}</select
+        ></label
+      >
     </div>
     <Editor bind:text={() => form?.source ?? '', (now) => edit('source', now)} language="text" label="Source" />
     <p class="mid">Examples, which must pass before the codec is saved</p>
-    <Editor bind:text={() => form?.examples ?? '', (now) => edit('examples', now)} language="json" label="Examples" hint={'[{"hex": "07", "decoded": {"level": 7}}]'} />
-    {#if !isUsed}<p class="dim">{chosen.value.name} does not use this codec, so the trial decodes all its messages with it.</p>{/if}
+    <Editor
+      bind:text={() => form?.examples ?? '', (now) => edit('examples', now)}
+      language="json"
+      label="Examples"
+      hint={'[{"hex": "07", "decoded": {"level": 7}}]'}
+    />
+    {#if !isUsed}<p class="dim">
+        {chosen.value.name} does not use this codec, so the trial decodes all its messages with it.
+      </p>{/if}
   </Trial>
 {/if}
 
 <style>
-  .note { margin-bottom: 12px; overflow-wrap: anywhere; }
-  .row { align-items: end; }
+  .note {
+    margin-bottom: 12px;
+    overflow-wrap: anywhere;
+  }
+  .row {
+    align-items: end;
+  }
 </style>

@@ -20,7 +20,8 @@
     children: Snippet;
   }
   let { name, document, codec, version, children }: Props = $props();
-  const PAUSE = 0.4 * SECOND, LIMIT = 100;
+  const PAUSE = 0.4 * SECOND,
+    LIMIT = 100;
   let source = $state<'stored' | 'text' | 'hex'>('stored');
   let deviceId = $state(route.get('device'));
   let topic = $state('');
@@ -36,7 +37,15 @@
   const tried = loaded(async (signal) => {
     void version;
     const messages = source === 'stored' ? [] : [{ topic, payload: given(), port: port ?? undefined }];
-    const request = { name, document, codecs: codec ? [codec] : [], messages, deviceId: deviceId.trim(), from: stamp((range.at || clock.read()) - range.span), limit: LIMIT };
+    const request = {
+      name,
+      document,
+      codecs: codec ? [codec] : [],
+      messages,
+      deviceId: deviceId.trim(),
+      from: stamp((range.at || clock.read()) - range.span),
+      limit: LIMIT,
+    };
     // While somebody types, only the last draft is tried.
     await new Promise((done) => setTimeout(done, PAUSE));
     signal.throwIfAborted();
@@ -45,8 +54,10 @@
   const urgency = ({ error, changed }: TriedMessage) => (error ? 2 : Number(changed));
   const results = $derived([...(tried.value?.messages ?? [])].sort((a, b) => urgency(b) - urgency(a)));
   const summary = $derived.by(() => {
-    if (!results.length) return 'No stored message in this range. Choose a longer range or a device, or enter a message.';
-    const failed = results.filter(({ error }) => error).length, changed = results.filter(({ changed }) => changed).length;
+    if (!results.length)
+      return 'No stored message in this range. Choose a longer range or a device, or enter a message.';
+    const failed = results.filter(({ error }) => error).length,
+      changed = results.filter(({ changed }) => changed).length;
     const failures = `${failed ? count(failed) : 'None'} ${verb(failed || 1, 'fails', 'fail')}`;
     return `${counted(results.length, 'message')} tried. ${failures}${results[0]?.enqueued ? `, and ${changed ? count(changed) : 'none'} would change` : ''}.`;
   });
@@ -56,22 +67,43 @@
   <div>{@render children()}</div>
   <section aria-label="Trial">
     <div class="row">
-      <label class="field grow">Try it on
-        <select bind:value={source}><option value="stored">Stored messages</option><option value="text">A text</option><option value="hex">Bytes in hex</option></select>
+      <label class="field grow"
+        >Try it on
+        <select bind:value={source}
+          ><option value="stored">Stored messages</option><option value="text">A text</option><option value="hex"
+            >Bytes in hex</option
+          ></select
+        >
       </label>
-      <label class="field grow">Of the device <input class="mono" bind:value={deviceId} spellcheck="false" placeholder="Any of this type"></label>
+      <label class="field grow"
+        >Of the device <input
+          class="mono"
+          bind:value={deviceId}
+          spellcheck="false"
+          placeholder="Any of this type"
+        /></label
+      >
     </div>
     {#if source !== 'stored'}
       <div class="row">
-        <label class="field grow">Topic <input class="mono" bind:value={topic} spellcheck="false"></label>
-        <label class="field port">fPort <input type="number" min="0" max="255" bind:value={port} placeholder="1"></label>
+        <label class="field grow">Topic <input class="mono" bind:value={topic} spellcheck="false" /></label>
+        <label class="field port"
+          >fPort <input type="number" min="0" max="255" bind:value={port} placeholder="1" /></label
+        >
       </div>
-      <label class="field">Payload <textarea class="mono" rows="2" bind:value={payload} spellcheck="false"></textarea></label>
+      <label class="field"
+        >Payload <textarea class="mono" rows="2" bind:value={payload} spellcheck="false"></textarea></label
+      >
     {/if}
     <Problem error={tried.error} />
     {#if tried.value && !tried.error}
-      {#each tried.value.failedExamples as failure, i (i)}<p class="note"><b>An example fails.</b> {short(failure, 400)}</p>{/each}
-      <p role="status"><b>{summary}</b>{#if tried.value.truncated}{' '}<span class="mid">The range has more.</span>{/if}</p>
+      {#each tried.value.failedExamples as failure, i (i)}<p class="note">
+          <b>An example fails.</b>
+          {short(failure, 400)}
+        </p>{/each}
+      <p role="status">
+        <b>{summary}</b>{#if tried.value.truncated}{' '}<span class="mid">The range has more.</span>{/if}
+      </p>
       <ul>
         {#each results as result, i (i)}
           <li>
@@ -81,11 +113,20 @@
               {#if result.enqueued}<span class="dim">{time(ms(result.enqueued) ?? 0, 'exact')}</span>{/if}
             </p>
             <dl>
-              <dt>Payload</dt><dd class="mono">{short(body(result.payload))}</dd>
-              {#if result.error}<dt>Error</dt><dd><b>{short(result.error, 400)}</b></dd>{/if}
-              {#if result.readings}<dt>Readings</dt><dd class="mono">{short(result.readings, 400)}</dd>{/if}
-              {#if result.reported}<dt>Reported</dt><dd class="mono">{short(result.reported, 400)}</dd>{/if}
-              {#if !result.error && !result.readings && !result.reported}<dt>Result</dt><dd>{result.row === undefined ? 'No up row fits.' : `Up row ${result.row + 1} fits, and gives no readings.`}</dd>{/if}
+              <dt>Payload</dt>
+              <dd class="mono">{short(body(result.payload))}</dd>
+              {#if result.error}<dt>Error</dt>
+                <dd><b>{short(result.error, 400)}</b></dd>{/if}
+              {#if result.readings}<dt>Readings</dt>
+                <dd class="mono">{short(result.readings, 400)}</dd>{/if}
+              {#if result.reported}<dt>Reported</dt>
+                <dd class="mono">{short(result.reported, 400)}</dd>{/if}
+              {#if !result.error && !result.readings && !result.reported}<dt>Result</dt>
+                <dd>
+                  {result.row === undefined
+                    ? 'No up row fits.'
+                    : `Up row ${result.row + 1} fits, and gives no readings.`}
+                </dd>{/if}
             </dl>
           </li>
         {/each}
@@ -95,12 +136,38 @@
 </div>
 
 <style>
-  .two { display: grid; grid-template-columns: repeat(auto-fit, minmax(min(100%, 420px), 1fr)); gap: 20px 40px; align-items: start; }
-  .two > * { display: grid; grid-template-columns: minmax(0, 1fr); gap: 10px; overflow-wrap: anywhere; }
-  .two > div :global(.editor) { max-height: 70dvh; }
-  .port { width: 80px; }
-  li { padding: 6px 0; border-top: 1px solid var(--line); }
-  dl { display: grid; grid-template-columns: 64px minmax(0, 1fr); gap: 0 12px; }
-  dt { color: var(--ink3); font-size: 12px; }
-  b { font-weight: 600; }
+  .two {
+    display: grid;
+    grid-template-columns: repeat(auto-fit, minmax(min(100%, 420px), 1fr));
+    gap: 20px 40px;
+    align-items: start;
+  }
+  .two > * {
+    display: grid;
+    grid-template-columns: minmax(0, 1fr);
+    gap: 10px;
+    overflow-wrap: anywhere;
+  }
+  .two > div :global(.editor) {
+    max-height: 70dvh;
+  }
+  .port {
+    width: 80px;
+  }
+  li {
+    padding: 6px 0;
+    border-top: 1px solid var(--line);
+  }
+  dl {
+    display: grid;
+    grid-template-columns: 64px minmax(0, 1fr);
+    gap: 0 12px;
+  }
+  dt {
+    color: var(--ink3);
+    font-size: 12px;
+  }
+  b {
+    font-weight: 600;
+  }
 </style>

@@ -15,7 +15,9 @@
   import Trial from './Trial.svelte';
 
   let { name, types, changed }: { name: string; types: DeviceType[]; changed: () => void } = $props();
-  const FIRST = rowwise('{"own":["{device}/#"],"up":[{"topic":"{device}/data","decode":"json"}],"down":{"*":{"topic":"{device}/set/{name}","encode":"json"}}}');
+  const FIRST = rowwise(
+    '{"own":["{device}/#"],"up":[{"topic":"{device}/data","decode":"json"}],"down":{"*":{"topic":"{device}/set/{name}","encode":"json"}}}',
+  );
   let typed = $state('');
   /** The edited text, with the version that it was made from. A reload of the type does not touch it. */
   let draft = $state.raw<{ text: string; etag: string }>();
@@ -27,14 +29,32 @@
   const stored = $derived(name ? found.value && rowwise(found.value.document) : FIRST);
   const text = $derived(draft?.text ?? stored ?? '');
   const wanted = $derived(name || typed.trim());
-  const off = $derived(!text.trim() ? 'Enter a JSON object.' : name ? (draft ? '' : 'Nothing has changed.') : !wanted ? 'Enter a name first.' : types.some((type) => type.name === wanted) ? 'A type has this name.' : '');
+  const off = $derived(
+    !text.trim()
+      ? 'Enter a JSON object.'
+      : name
+        ? draft
+          ? ''
+          : 'Nothing has changed.'
+        : !wanted
+          ? 'Enter a name first.'
+          : types.some((type) => type.name === wanted)
+            ? 'A type has this name.'
+            : '',
+  );
   const answer = $derived.by(() => {
     if (!name) return 'A new device type.';
-    if (!found.value) return !found.error ? '' : codeOf(found.error) === Code.NotFound ? `There is no type ${short(name, 64)}.` : `${short(name, 64)} could not be loaded.`;
+    if (!found.value)
+      return !found.error
+        ? ''
+        : codeOf(found.error) === Code.NotFound
+          ? `There is no type ${short(name, 64)}.`
+          : `${short(name, 64)} could not be loaded.`;
     return `${name} is ${found.value.problem ? 'not in effect' : found.value.etag ? 'in effect' : 'built in'}.${draft ? ' Your changes are a draft.' : ''}`;
   });
 
-  const edit = (now: string) => (draft = now === stored ? undefined : { text: now, etag: draft?.etag ?? (found.value?.etag || '0') });
+  const edit = (now: string) =>
+    (draft = now === stored ? undefined : { text: now, etag: draft?.etag ?? (found.value?.etag || '0') });
   async function act(run: (force: boolean) => Promise<void>, force = false) {
     [failure, insist, isAsked] = ['', undefined, false];
     try {
@@ -49,38 +69,58 @@
       }
     }
   }
-  const save = () => act(async (force) => {
-    found.value = await hub.types.putType({ name: wanted, document: text, ifMatch: draft?.etag ?? '0', force });
-    draft = undefined;
-    if (!name) route.go(`/types/${encodeURIComponent(wanted)}`);
-  });
-  const remove = () => act(async (force) => {
-    await hub.types.deleteType({ name, ifMatch: found.value?.etag ?? '', force });
-    route.go('/types');
-  });
+  const save = () =>
+    act(async (force) => {
+      found.value = await hub.types.putType({ name: wanted, document: text, ifMatch: draft?.etag ?? '0', force });
+      draft = undefined;
+      if (!name) route.go(`/types/${encodeURIComponent(wanted)}`);
+    });
+  const remove = () =>
+    act(async (force) => {
+      await hub.types.deleteType({ name, ifMatch: found.value?.etag ?? '', force });
+      route.go('/types');
+    });
 </script>
 
 <Head {answer}>
-  {#snippet detail()}{short(found.value?.problem || 'A saved change applies to later messages. Stored messages never change.', 400)}{/snippet}
+  {#snippet detail()}{short(
+      found.value?.problem || 'A saved change applies to later messages. Stored messages never change.',
+      400,
+    )}{/snippet}
   {#snippet actions()}
     {#if found.value && name}
       <a class="btn" href="/devices?q={encodeURIComponent(`deviceType = ${quoted(name)}`)}">Its devices</a>
       {#if found.value.etag}
-        <Act needs="service-connect" press={() => (isAsked ? remove() : (isAsked = true))}>{!isAsked ? 'Delete' : found.value.builtIn ? 'Delete, and use the built-in type' : 'Delete: its devices become generic'}</Act>
+        <Act needs="service-connect" press={() => (isAsked ? remove() : (isAsked = true))}
+          >{!isAsked
+            ? 'Delete'
+            : found.value.builtIn
+              ? 'Delete, and use the built-in type'
+              : 'Delete: its devices become generic'}</Act
+        >
       {/if}
     {/if}
     {#if stored !== undefined}<Act needs="service-connect" go press={save} {off}>Save</Act>{/if}
   {/snippet}
 </Head>
 <Problem error={found.error} again={() => found.again()} />
-{#if failure}<div class="note row" role="alert"><span class="grow">{failure}</span>{#if insist}<Act needs="service-connect" press={() => insist?.()}>Move the topics</Act>{/if}</div>{/if}
+{#if failure}<div class="note row" role="alert">
+    <span class="grow">{failure}</span>{#if insist}<Act needs="service-connect" press={() => insist?.()}
+        >Move the topics</Act
+      >{/if}
+  </div>{/if}
 {#if stored !== undefined}
   <Trial name={wanted || 'draft'} document={draft || !name ? text : ''} version={found.value?.etag}>
-    {#if !name}<label class="field">Name <input bind:value={typed} maxlength="64" spellcheck="false" placeholder="boiler"></label>{/if}
+    {#if !name}<label class="field"
+        >Name <input bind:value={typed} maxlength="64" spellcheck="false" placeholder="boiler" /></label
+      >{/if}
     <Editor bind:text={() => text, edit} language="json" label="The type, as JSON" />
   </Trial>
 {/if}
 
 <style>
-  .note { margin-bottom: 12px; overflow-wrap: anywhere; }
+  .note {
+    margin-bottom: 12px;
+    overflow-wrap: anywhere;
+  }
 </style>

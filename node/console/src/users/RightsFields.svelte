@@ -6,10 +6,31 @@
   const isAdministrator = $derived(rights.role === 'administrator');
 </script>
 
-<label class="field">Role <select bind:value={rights.role}>{#each ROLES as [role] (role)}<option>{role}</option>{/each}</select></label>
-<label class="field">Scope <input class="mono" bind:value={rights.scope} disabled={isAdministrator} spellcheck="false" placeholder={isAdministrator ? 'none' : "none, or tags.site = 'north'"}></label>
-<label class="row"><input type="checkbox" disabled={isAdministrator} bind:checked={() => seesKeys(rights), (sees) => (rights.deviceKeys = sees)}> Sees device keys</label>
+<label class="field"
+  >Role <select bind:value={rights.role}
+    >{#each ROLES as [role] (role)}<option>{role}</option>{/each}</select
+  ></label
+>
+<label class="field"
+  >Scope <input
+    class="mono"
+    bind:value={rights.scope}
+    disabled={isAdministrator}
+    spellcheck="false"
+    placeholder={isAdministrator ? 'none' : "none, or tags.site = 'north'"}
+  /></label
+>
+<label class="row"
+  ><input
+    type="checkbox"
+    disabled={isAdministrator}
+    bind:checked={() => seesKeys(rights), (sees) => (rights.deviceKeys = sees)}
+  /> Sees device keys</label
+>
 
 <style>
-  .row { min-height: 30px; align-self: end; }
+  .row {
+    min-height: 30px;
+    align-self: end;
+  }
 </style>

@@ -42,12 +42,22 @@ export interface Stored<T> {
   document: T;
 }
 
-export const parsed = <T>({ name, etag, document }: Definition): Stored<T> => ({ name, etag, document: JSON.parse(document) as T });
+export const parsed = <T>({ name, etag, document }: Definition): Stored<T> => ({
+  name,
+  etag,
+  document: JSON.parse(document) as T,
+});
 
 export const put = (kind: string, { name, etag, document }: Stored<object>) =>
-  hub.definitions.putDefinition({ kind, name: name.trim(), ifMatch: etag, document: JSON.stringify(document) }, { headers: NO_SECRETS });
+  hub.definitions.putDefinition(
+    { kind, name: name.trim(), ifMatch: etag, document: JSON.stringify(document) },
+    { headers: NO_SECRETS },
+  );
 
 export const seesKeys = ({ role, deviceKeys }: Rights): boolean => role === 'administrator' || Boolean(deviceKeys);
 
 /** An administrator has no scope, and an empty field stands for none. */
-export const cleaned = <T extends Rights>(rights: T): T => ({ ...rights, scope: (rights.role !== 'administrator' && rights.scope?.trim()) || undefined });
+export const cleaned = <T extends Rights>(rights: T): T => ({
+  ...rights,
+  scope: (rights.role !== 'administrator' && rights.scope?.trim()) || undefined,
+});

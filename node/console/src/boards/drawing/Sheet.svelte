@@ -15,7 +15,8 @@
     children: Snippet;
   }
   let { name, height, children }: Props = $props();
-  const asked = $derived(name), found = loaded((signal) => drawing(asked, signal));
+  const asked = $derived(name),
+    found = loaded((signal) => drawing(asked, signal));
   const image = $derived(found.error ? undefined : found.value);
   const ratio = $derived(image?.naturalHeight ? image.naturalWidth / image.naturalHeight : 2);
   let paper = $state<HTMLElement>();
@@ -26,16 +27,43 @@
 {:else if found.error}<Problem error={found.error} again={() => found.again()} />
 {:else if image}
   <div class="sheet" style:width="min(100%, {height * ratio}px)" style:aspect-ratio={ratio}>
-    <div class="paper" class:white={isOnWhite(image)} role="img" aria-label="The drawing {name}" bind:this={paper}></div>
+    <div
+      class="paper"
+      class:white={isOnWhite(image)}
+      role="img"
+      aria-label="The drawing {name}"
+      bind:this={paper}
+    ></div>
     {@render children()}
   </div>
 {:else}<div style:height="{height}px"></div>{/if}
 
 <style>
-  .sheet { position: relative; margin-inline: auto; background: var(--panel); isolation: isolate; }
-  .paper, .paper :global(img) { position: absolute; inset: 0; width: 100%; height: 100%; border-radius: 8px; pointer-events: none; user-select: none; }
-  .paper { background: #fff; }
+  .sheet {
+    position: relative;
+    margin-inline: auto;
+    background: var(--panel);
+    isolation: isolate;
+  }
+  .paper,
+  .paper :global(img) {
+    position: absolute;
+    inset: 0;
+    width: 100%;
+    height: 100%;
+    border-radius: 8px;
+    pointer-events: none;
+    user-select: none;
+  }
+  .paper {
+    background: #fff;
+  }
   /* The white of a drawing becomes the colour of the page. */
-  .white { mix-blend-mode: multiply; }
-  :global([data-theme="dark"]) .white { filter: invert(1) hue-rotate(180deg); mix-blend-mode: screen; }
+  .white {
+    mix-blend-mode: multiply;
+  }
+  :global([data-theme='dark']) .white {
+    filter: invert(1) hue-rotate(180deg);
+    mix-blend-mode: screen;
+  }
 </style>

@@ -19,23 +19,38 @@ type Stored = { svg: string } | { base64: string };
 /** Grows with each upload, so that the tiles of this tab load the new image. */
 const uploads = $state({ count: 0 });
 const invalid = (text: string) => new ConnectError(text, Code.InvalidArgument);
-const tooLarge = () => invalid(`the drawing is too large: an SVG may have ${bytes(SVG_MAX)}, and ${bytes(STORED_MAX)} when compressed. Simplify it, or export it as PNG`);
+const tooLarge = () =>
+  invalid(
+    `the drawing is too large: an SVG may have ${bytes(SVG_MAX)}, and ${bytes(STORED_MAX)} when compressed. Simplify it, or export it as PNG`,
+  );
 
 async function unpacked(compressed: Blob): Promise<Blob> {
   let size = 0;
   const limited = new TransformStream<Uint8Array, Uint8Array>({
     transform: (chunk, out) => ((size += chunk.length) > SVG_MAX ? out.error(tooLarge()) : out.enqueue(chunk)),
   });
-  const content = new Response(compressed.stream().pipeThrough(new DecompressionStream('gzip')).pipeThrough(limited)).blob();
-  return new Blob([await content.catch(() => Promise.reject(size > SVG_MAX ? tooLarge() : invalid('the drawing is damaged: upload it again')))], { type: SVG });
+  const content = new Response(
+    compressed.stream().pipeThrough(new DecompressionStream('gzip')).pipeThrough(limited),
+  ).blob();
+  return new Blob(
+    [
+      await content.catch(() =>
+        Promise.reject(size > SVG_MAX ? tooLarge() : invalid('the drawing is damaged: upload it again')),
+      ),
+    ],
+    { type: SVG },
+  );
 }
 
 async function imageOf(stored: Stored): Promise<HTMLImageElement> {
   if ('svg' in stored) return decoded(new Blob([stored.svg], { type: SVG }));
-  const text = atob(stored.base64), content = new Uint8Array(text.length);
+  const text = atob(stored.base64),
+    content = new Uint8Array(text.length);
   for (let i = 0; i < text.length; i++) content[i] = text.charCodeAt(i);
   // Browsers tell the formats of raster images apart by themselves.
-  return decoded(content[0] === 0x1f ? await unpacked(new Blob([content])) : new Blob([content], { type: 'image/png' }));
+  return decoded(
+    content[0] === 0x1f ? await unpacked(new Blob([content])) : new Blob([content], { type: 'image/png' }),
+  );
 }
 
 async function decoded(content: Blob): Promise<HTMLImageElement> {
@@ -53,7 +68,9 @@ async function decoded(content: Blob): Promise<HTMLImageElement> {
 /** A caller in an effect loads again after an upload. */
 export async function drawing(name: string, signal: AbortSignal): Promise<HTMLImageElement> {
   void uploads.count;
-  return imageOf(JSON.parse((await hub.definitions.getDefinition({ kind: KIND, name }, { signal })).document) as Stored);
+  return imageOf(
+    JSON.parse((await hub.definitions.getDefinition({ kind: KIND, name }, { signal })).document) as Stored,
+  );
 }
 
 function painted(image: HTMLImageElement, width: number, height: number): OffscreenCanvasRenderingContext2D {
@@ -76,10 +93,14 @@ export function isOnWhite(image: HTMLImageElement): boolean {
   }
 }
 
-const encoded = (content: Blob) => new Promise<Stored>((resolve, reject) => {
-  const reader = new FileReader();
-  Object.assign(reader, { onerror: reject, onload: () => resolve({ base64: String(reader.result).split(',').at(-1) ?? '' }) }).readAsDataURL(content);
-});
+const encoded = (content: Blob) =>
+  new Promise<Stored>((resolve, reject) => {
+    const reader = new FileReader();
+    Object.assign(reader, {
+      onerror: reject,
+      onload: () => resolve({ base64: String(reader.result).split(',').at(-1) ?? '' }),
+    }).readAsDataURL(content);
+  });
 
 /** Compresses an SVG, or scales a raster image down, until it fits. */
 async function storedOf(file: File): Promise<Stored> {
@@ -91,10 +112,12 @@ async function storedOf(file: File): Promise<Stored> {
     if (compressed.size > STORED_MAX) throw tooLarge();
     return encoded(compressed);
   }
-  const image = await decoded(file), { naturalWidth: width, naturalHeight: height } = image;
+  const image = await decoded(file),
+    { naturalWidth: width, naturalHeight: height } = image;
   if (file.size <= STORED_MAX) return encoded(file);
   for (const side of SIDES) {
-    const scale = Math.min(1, side / Math.max(width, height)), { canvas } = painted(image, width * scale, height * scale);
+    const scale = Math.min(1, side / Math.max(width, height)),
+      { canvas } = painted(image, width * scale, height * scale);
     // A browser that cannot write WebP writes a PNG.
     for (const type of ['image/webp', 'image/jpeg']) {
       const smaller = await canvas.convertToBlob({ type, quality: 0.8 });

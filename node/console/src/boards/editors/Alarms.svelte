@@ -9,7 +9,10 @@
 
 <div class="fields"><Devices bind:devices={tile.devices} usual={deviceType ? 'the chosen one' : undefined} /></div>
 <div class="fields">
-  <label class="field">Lowest severity
-    <select bind:value={() => tile.severity ?? 'low', (severity) => (tile.severity = severity)}>{#each ALL_SEVERITIES as severity (severity)}<option>{SEVERITIES[severity]}</option>{/each}</select>
+  <label class="field"
+    >Lowest severity
+    <select bind:value={() => tile.severity ?? 'low', (severity) => (tile.severity = severity)}
+      >{#each ALL_SEVERITIES as severity (severity)}<option>{SEVERITIES[severity]}</option>{/each}</select
+    >
   </label>
 </div>

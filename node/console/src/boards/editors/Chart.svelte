@@ -16,4 +16,6 @@
     <button type="button" class="btn bare" onclick={() => lines.splice(i, 1)}>Remove reading</button>
   </div>
 {/each}
-{#if tile.show !== 'figure' && lines.length < LINES_MAX}<p><button type="button" class="btn bare" onclick={add}>Add another reading</button></p>{/if}
+{#if tile.show !== 'figure' && lines.length < LINES_MAX}<p>
+    <button type="button" class="btn bare" onclick={add}>Add another reading</button>
+  </p>{/if}

@@ -12,13 +12,29 @@
   const take = (typed: string) => (devices = typed.trim() === '*' ? '*' : condition(typed));
 </script>
 
-<label class="field wide">Devices <input class="mono" value={devices} onchange={(event) => take(event.currentTarget.value)} placeholder={usual} spellcheck="false" autocomplete="off"></label>
+<label class="field wide"
+  >Devices <input
+    class="mono"
+    value={devices}
+    onchange={(event) => take(event.currentTarget.value)}
+    placeholder={usual}
+    spellcheck="false"
+    autocomplete="off"
+  /></label
+>
 <p class="dim" role="status">
-  {#if !devices || devices === '*'}A condition such as <code>area = 'Dock'</code>, a part of an id, or <code>*</code> for all.
+  {#if !devices || devices === '*'}A condition such as <code>area = 'Dock'</code>, a part of an id, or <code>*</code> for
+    all.
   {:else if matching.error}{reason(matching.error)}
-  {:else if matching.value !== undefined}{counted(matching.value, 'device')} {verb(matching.value, 'matches', 'match')}.{/if}
+  {:else if matching.value !== undefined}{counted(matching.value, 'device')}
+    {verb(matching.value, 'matches', 'match')}.{/if}
 </p>
 
 <style>
-  p { flex: 1 1 240px; min-height: 25px; font-size: 12px; overflow-wrap: anywhere; }
+  p {
+    flex: 1 1 240px;
+    min-height: 25px;
+    font-size: 12px;
+    overflow-wrap: anywhere;
+  }
 </style>

@@ -11,9 +11,14 @@
 <div class="fields">
   <Reading bind:name={tile.latitude} label="Latitude" placeholder="automatic" {where} />
   <Reading bind:name={tile.longitude} label="Longitude" placeholder="automatic" {where} />
-  <label class="row"><input type="checkbox" bind:checked={() => tile.tracks ?? false, (isOn) => (tile.tracks = isOn || undefined)}> Show tracks</label>
+  <label class="row"
+    ><input type="checkbox" bind:checked={() => tile.tracks ?? false, (isOn) => (tile.tracks = isOn || undefined)} /> Show
+    tracks</label
+  >
 </div>
 
 <style>
-  .row { min-height: 30px; }
+  .row {
+    min-height: 30px;
+  }
 </style>

@@ -15,12 +15,26 @@
     placeholder?: string;
   }
   let { name = $bindable(), label = 'Reading', device, module, where, placeholder }: Props = $props();
-  const id = $props.id(), sample = sampleOf(() => where);
+  const id = $props.id(),
+    sample = sampleOf(() => where);
   const newest = loaded((signal) => {
     const deviceId = device || sample.value;
     return deviceId ? hub.readings.getNewestReadings({ deviceId, moduleId: module }, { signal }) : undefined;
   });
 </script>
 
-<label class="field">{label} <input class="mono" bind:value={name} list={id} required={!placeholder} {placeholder} spellcheck="false" autocomplete="off"></label>
-<datalist {id}>{#each newest.value?.readings ?? [] as reading (reading.name)}<option value={reading.name}></option>{/each}</datalist>
+<label class="field"
+  >{label}
+  <input
+    class="mono"
+    bind:value={name}
+    list={id}
+    required={!placeholder}
+    {placeholder}
+    spellcheck="false"
+    autocomplete="off"
+  /></label
+>
+<datalist {id}
+  >{#each newest.value?.readings ?? [] as reading (reading.name)}<option value={reading.name}></option>{/each}</datalist
+>

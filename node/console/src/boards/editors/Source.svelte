@@ -8,4 +8,8 @@
 </script>
 
 <Sender bind:device={source.device} bind:module={source.module} {chosen} />
-<Reading bind:name={() => source.reading, (name) => (source.reading = name ?? '')} device={source.device || chosen} module={source.module} />
+<Reading
+  bind:name={() => source.reading, (name) => (source.reading = name ?? '')}
+  device={source.device || chosen}
+  module={source.module}
+/>

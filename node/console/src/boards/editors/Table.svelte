@@ -10,7 +10,15 @@
 
 <div class="fields"><Devices bind:devices={tile.devices} usual={deviceType ? 'all of the type' : undefined} /></div>
 <div class="fields">
-  {#each tile.readings as _, i (i)}<Reading label="Column {i + 1}" bind:name={() => tile.readings[i], (name) => (tile.readings[i] = name ?? '')} {where} />{/each}
-  {#if tile.readings.length < COLUMNS_MAX}<button type="button" class="btn bare" onclick={() => tile.readings.push('')}>Add a column</button>{/if}
-  {#if tile.readings.length > 1}<button type="button" class="btn bare" onclick={() => tile.readings.pop()}>Remove the last column</button>{/if}
+  {#each tile.readings as _, i (i)}<Reading
+      label="Column {i + 1}"
+      bind:name={() => tile.readings[i], (name) => (tile.readings[i] = name ?? '')}
+      {where}
+    />{/each}
+  {#if tile.readings.length < COLUMNS_MAX}<button type="button" class="btn bare" onclick={() => tile.readings.push('')}
+      >Add a column</button
+    >{/if}
+  {#if tile.readings.length > 1}<button type="button" class="btn bare" onclick={() => tile.readings.pop()}
+      >Remove the last column</button
+    >{/if}
 </div>

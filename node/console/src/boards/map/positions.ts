@@ -8,7 +8,8 @@ import { inNextTask } from '../../lib/paint';
 import { ms, stamp } from '../../lib/time.svelte';
 
 /** Decoding a larger page would be a long task. The first is smaller, because the browser has not optimised the decoder yet. */
-const PAGE = 500, FIRST_PAGE = 100;
+const PAGE = 500,
+  FIRST_PAGE = 100;
 export const MARKERS_MAX = 50_000;
 /** Web Mercator ends here. */
 const LATITUDE_MAX = 85.0511;
@@ -43,18 +44,35 @@ const markerOf = ({ deviceId: id, name, connected, latitude, longitude, time, co
   Object.assign(fix(latitude, longitude, ms(time)), { id, name: name || id, isConnected: connected, coordinates });
 
 /** With only one name, that value is a text with both numbers. */
-export async function markers(devices: string, { latitude, longitude }: Pick<MapTile, 'latitude' | 'longitude'>, signal: AbortSignal): Promise<Marker[]> {
-  const found: Marker[] = [], coordinates = latitude || longitude ? { latitude: latitude || longitude, longitude: longitude || latitude } : undefined;
+export async function markers(
+  devices: string,
+  { latitude, longitude }: Pick<MapTile, 'latitude' | 'longitude'>,
+  signal: AbortSignal,
+): Promise<Marker[]> {
+  const found: Marker[] = [],
+    coordinates =
+      latitude || longitude ? { latitude: latitude || longitude, longitude: longitude || latitude } : undefined;
   let pageToken = '';
   do {
-    const page = await positions.listPositions({ devices, coordinates, pageSize: pageToken ? PAGE : FIRST_PAGE, pageToken }, { signal });
+    const page = await positions.listPositions(
+      { devices, coordinates, pageSize: pageToken ? PAGE : FIRST_PAGE, pageToken },
+      { signal },
+    );
     found.push(...page.positions.map(markerOf));
     pageToken = page.nextPageToken;
   } while (pageToken && found.length < MARKERS_MAX);
   return inNextTask(found);
 }
 
-export async function track({ id: deviceId, coordinates }: Marker, from: number, until: number, signal: AbortSignal): Promise<Fix[]> {
-  const { latitudes, longitudes, timesMs } = await positions.getTrack({ deviceId, coordinates, from: stamp(from), until: stamp(until) }, { signal });
+export async function track(
+  { id: deviceId, coordinates }: Marker,
+  from: number,
+  until: number,
+  signal: AbortSignal,
+): Promise<Fix[]> {
+  const { latitudes, longitudes, timesMs } = await positions.getTrack(
+    { deviceId, coordinates, from: stamp(from), until: stamp(until) },
+    { signal },
+  );
   return latitudes.map((latitude, i) => fix(latitude, longitudes[i] ?? 0, Number(timesMs[i])));
 }

@@ -16,11 +16,18 @@ export class Tracks {
   #asked;
 
   constructor(wanted: () => Marker[]) {
-    const ids = $derived(wanted().map(({ id }) => id).join('/')), round = $derived(range.at || Math.floor(clock.now / RELOAD));
+    const ids = $derived(
+        wanted()
+          .map(({ id }) => id)
+          .join('/'),
+      ),
+      round = $derived(range.at || Math.floor(clock.now / RELOAD));
     const span = $derived(range.span);
     this.#asked = loaded(async (signal) => {
-      void ids, void round;
-      const end = range.at || clock.read(), [from, until] = [end - span, range.at || end + AHEAD], found = new Map<string, Fix[]>();
+      (void ids, void round);
+      const end = range.at || clock.read(),
+        [from, until] = [end - span, range.at || end + AHEAD],
+        found = new Map<string, Fix[]>();
       for (const marker of untrack(wanted)) found.set(marker.id, await track(marker, from, until, signal));
       return found;
     });
@@ -29,7 +36,8 @@ export class Tracks {
     });
     $effect(() => {
       void this.#asked.value;
-      const latest = range.at ? [] : wanted(), all = new Map(untrack(() => this.all));
+      const latest = range.at ? [] : wanted(),
+        all = new Map(untrack(() => this.all));
       for (const marker of latest) {
         const known = all.get(marker.id);
         if (known && marker.at > (known.at(-1)?.at ?? clock.read() - span)) all.set(marker.id, [...known, marker]);
@@ -38,5 +46,7 @@ export class Tracks {
     });
   }
 
-  get error(): unknown { return this.#asked.error; }
+  get error(): unknown {
+    return this.#asked.error;
+  }
 }

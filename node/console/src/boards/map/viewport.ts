@@ -39,13 +39,29 @@ export class Viewport {
   /** `tiles`: the URL template of the tile server, or empty. */
   constructor(element: HTMLElement, tiles: string, events: Events) {
     // Without animations the canvas is always in step with the tiles.
-    const options = { zoomControl: false, attributionControl: false, zoomAnimation: false, fadeAnimation: false, scrollWheelZoom: false, trackResize: false, maxZoom: ZOOM_MAX };
+    const options = {
+      zoomControl: false,
+      attributionControl: false,
+      zoomAnimation: false,
+      fadeAnimation: false,
+      scrollWheelZoom: false,
+      trackResize: false,
+      maxZoom: ZOOM_MAX,
+    };
     const map = (this.#map = leafletMap(element, options).setView([20, 0], 1));
     element.append(this.#dots, this.#canvas);
     scale({ imperial: false }).addTo(map);
     if (tiles) {
       // Public tile servers refuse requests without a referrer. They get the hub's origin, and no path.
-      const layer = tileLayer(tiles, { maxZoom: ZOOM_MAX, noWrap: true, bounds: [[-86, -180], [86, 180]], referrerPolicy: 'origin' }).addTo(map);
+      const layer = tileLayer(tiles, {
+        maxZoom: ZOOM_MAX,
+        noWrap: true,
+        bounds: [
+          [-86, -180],
+          [86, 180],
+        ],
+        referrerPolicy: 'origin',
+      }).addTo(map);
       layer.on('tileload tileerror', ({ type }) => {
         events.failing(!(this.#hasTiles = type === 'tileload'));
         soon(this.#draw);
@@ -62,8 +78,10 @@ export class Viewport {
   show(scene: Scene): void {
     const isNew = !this.#scene.markers.length || scene.tracks.size !== this.#scene.tracks.size;
     this.#scene = scene;
-    const seen = this.#map.getBounds(), [south, west, north, east] = [seen.getSouth(), seen.getWest(), seen.getNorth(), seen.getEast()];
-    const isOutside = ({ latitude, longitude }: Fix) => latitude < south || latitude > north || longitude < west || longitude > east;
+    const seen = this.#map.getBounds(),
+      [south, west, north, east] = [seen.getSouth(), seen.getWest(), seen.getNorth(), seen.getEast()];
+    const isOutside = ({ latitude, longitude }: Fix) =>
+      latitude < south || latitude > north || longitude < west || longitude > east;
     if (this.#isFollowing && (isNew || scene.markers.some(isOutside))) this.showAll();
     soon(this.#draw);
   }
@@ -106,7 +124,14 @@ export class Viewport {
       east = Math.max(east, longitude);
     }
     this.#isFitting = true;
-    if (fixes.length) this.#map.fitBounds([[south, west], [north, east]], { padding: [28, 28], maxZoom, animate: false });
+    if (fixes.length)
+      this.#map.fitBounds(
+        [
+          [south, west],
+          [north, east],
+        ],
+        { padding: [28, 28], maxZoom, animate: false },
+      );
     this.#isFitting = false;
   }
 
@@ -117,7 +142,8 @@ export class Viewport {
 
   /** A cluster opens by zooming in. If its members are at one place, each click selects the next. */
   #click(event: LeafletMouseEvent, select: Events['selected']): void {
-    const members = this.#under(event)?.members ?? [], [first] = members;
+    const members = this.#under(event)?.members ?? [],
+      [first] = members;
     if (this.#map.getZoom() < ZOOM_MAX && members.some(({ x, y }) => x !== first?.x || y !== first.y)) {
       this.#fit(members, ZOOM_MAX);
       this.#isFollowing = false;
@@ -126,7 +152,8 @@ export class Viewport {
 
   /** The first of three steps. They share a frame, unless they take too long. */
   #draw = (): void => {
-    const { x: width, y: height } = this.#map.getSize(), corner = this.#map.getPixelBounds().getTopLeft();
+    const { x: width, y: height } = this.#map.getSize(),
+      corner = this.#map.getPixelBounds().getTopLeft();
     if (!width || !height) return;
     this.#view = { world: 256 * 2 ** this.#map.getZoom(), left: corner.x, top: corner.y, width, height };
     this.#shown = clusters(this.#scene.markers, this.#view);
@@ -137,7 +164,9 @@ export class Viewport {
   #drawDots = (): void => paintDots(this.#dots, this.#shown, this.#view);
 
   #drawMarks = (): void => {
-    const context = this.#canvas.getContext('2d'), view = this.#view, { width, height } = view;
+    const context = this.#canvas.getContext('2d'),
+      view = this.#view,
+      { width, height } = view;
     if (!context) return;
     // On a wall the page is enlarged.
     const ratio = (devicePixelRatio || 1) * (this.#canvas.getBoundingClientRect().width / width || 1);

@@ -14,37 +14,91 @@
   let { tile, where, height }: TileProps<FleetTile> = $props();
   const POINTS = 240;
   const span = $derived(range.span);
-  const summary = polled((signal) => {
-    const condition = where, name = tile.reading, length = span, { at } = range;
-    const ask = async (every: number) => {
-      const until = at || clock.read();
-      return { every, ...(await hub.readings.summarizeFleetReadings({ devices: condition, name, from: stamp(until - length), until: stamp(until), every: { seconds: BigInt(every / SECOND) } }, { signal })) };
-    };
-    // Hourly rollups outlive the messages.
-    return () => ask(step(length, POINTS)).then((found) => (!found.buckets.length && found.messagesKeptFrom && found.every < HOUR && length > HOUR ? ask(HOUR) : found));
-  }, () => Math.min(MINUTE, step(span, POINTS)));
-  const sample = sampleOf(() => where), newest = new Newest(() => (sample.value ? { device: sample.value } : undefined));
+  const summary = polled(
+    (signal) => {
+      const condition = where,
+        name = tile.reading,
+        length = span,
+        { at } = range;
+      const ask = async (every: number) => {
+        const until = at || clock.read();
+        return {
+          every,
+          ...(await hub.readings.summarizeFleetReadings(
+            {
+              devices: condition,
+              name,
+              from: stamp(until - length),
+              until: stamp(until),
+              every: { seconds: BigInt(every / SECOND) },
+            },
+            { signal },
+          )),
+        };
+      };
+      // Hourly rollups outlive the messages.
+      return () =>
+        ask(step(length, POINTS)).then((found) =>
+          !found.buckets.length && found.messagesKeptFrom && found.every < HOUR && length > HOUR ? ask(HOUR) : found,
+        );
+    },
+    () => Math.min(MINUTE, step(span, POINTS)),
+  );
+  const sample = sampleOf(() => where),
+    newest = new Newest(() => (sample.value ? { device: sample.value } : undefined));
 
-  const buckets = $derived(summary.value?.buckets.map(({ start, devices: count, mean, least, greatest }) => ({ start: ms(start) ?? 0, count, mean, least, greatest, last: mean })) ?? []);
+  const buckets = $derived(
+    summary.value?.buckets.map(({ start, devices: count, mean, least, greatest }) => ({
+      start: ms(start) ?? 0,
+      count,
+      mean,
+      least,
+      greatest,
+      last: mean,
+    })) ?? [],
+  );
   const { label, unit, decimals: usual } = $derived(newest.meaning(tile.reading));
   const decimals = $derived(usual ?? digits(buckets.map(({ least }) => least)));
-  const last = $derived(buckets.at(-1)), devices = $derived(summary.value?.devices ?? 0);
+  const last = $derived(buckets.at(-1)),
+    devices = $derived(summary.value?.devices ?? 0);
   /** The next poll may be a minute away, so a bucket is old only after two. */
   const isOld = $derived(last !== undefined && last.start + (summary.value?.every ?? 0) + 2 * MINUTE < range.end);
 </script>
 
 <section>
-  <Heading text={tile.label || `${label}, mean and range`} href="/devices?q={encodeURIComponent(where)}"><span class="dim">{unit}</span></Heading>
+  <Heading text={tile.label || `${label}, mean and range`} href="/devices?q={encodeURIComponent(where)}"
+    ><span class="dim">{unit}</span></Heading
+  >
   <p class="mid cut">
     {#if summary.value?.truncated}<b>Incomplete:</b> only 500 of the matching devices. Narrow the condition.
-    {:else if last}<b>{number(last.least, decimals)}</b> to <b>{number(last.greatest, decimals)}</b> across {last.count < devices ? `${last.count} of ` : ''}{counted(devices, 'device')}{isOld ? ` at ${time(last.start)}` : ''}. The line is their mean.
-    {:else if summary.value}{sample.value === '' ? 'No device matches.' : 'No device has sent this reading in this range.'}{/if}
+    {:else if last}<b>{number(last.least, decimals)}</b> to <b>{number(last.greatest, decimals)}</b> across {last.count <
+      devices
+        ? `${last.count} of `
+        : ''}{counted(devices, 'device')}{isOld ? ` at ${time(last.start)}` : ''}. The line is their mean.
+    {:else if summary.value}{sample.value === ''
+        ? 'No device matches.'
+        : 'No device has sent this reading in this range.'}{/if}
   </p>
   <Problem error={summary.error} />
-  <Chart {label} {unit} {decimals} {buckets} every={summary.value?.every ?? SECOND} keptFrom={ms(summary.value?.messagesKeptFrom)} counts="Devices" height={height - 20} />
+  <Chart
+    {label}
+    {unit}
+    {decimals}
+    {buckets}
+    every={summary.value?.every ?? SECOND}
+    keptFrom={ms(summary.value?.messagesKeptFrom)}
+    counts="Devices"
+    height={height - 20}
+  />
 </section>
 
 <style>
-  p { height: 20px; font-size: 12px; }
-  b { font-weight: 600; color: var(--ink); }
+  p {
+    height: 20px;
+    font-size: 12px;
+  }
+  b {
+    font-weight: 600;
+    color: var(--ink);
+  }
 </style>

@@ -17,7 +17,10 @@
   let width = $state(0);
   const all = untrack(() => sources).map((source) => ({
     source,
-    series: new Series(() => source, () => Math.max(120, Math.round(width / 3))),
+    series: new Series(
+      () => source,
+      () => Math.max(120, Math.round(width / 3)),
+    ),
     newest: new Newest(() => source),
     limits: new Limits(() => (source.module ? undefined : source)),
   }));
@@ -25,12 +28,19 @@
 
   const differs = (of: (source: Source) => string) => new Set(all.map(({ source }) => of(source))).size > 1;
   const senderOf = ({ device, module }: Source) => (module ? `${device}/${module}` : device);
-  const lines = $derived(all.map(({ source, series: { buckets, every, keptFrom }, newest, limits }) => {
-    const meaning = newest.meaning(source.name), sender = (!source.module && newest.name) || senderOf(source);
-    // A line is named by what sets it apart.
-    const label = !differs(senderOf) ? meaning.label : differs(({ name }) => name) ? `${meaning.label}, ${sender}` : sender;
-    return { ...meaning, name: meaning.label, label: short(label, 80), buckets, every, keptFrom, limits: limits.all };
-  }));
+  const lines = $derived(
+    all.map(({ source, series: { buckets, every, keptFrom }, newest, limits }) => {
+      const meaning = newest.meaning(source.name),
+        sender = (!source.module && newest.name) || senderOf(source);
+      // A line is named by what sets it apart.
+      const label = !differs(senderOf)
+        ? meaning.label
+        : differs(({ name }) => name)
+          ? `${meaning.label}, ${sender}`
+          : sender;
+      return { ...meaning, name: meaning.label, label: short(label, 80), buckets, every, keptFrom, limits: limits.all };
+    }),
+  );
   const plots = $derived.by(() => {
     const found: (typeof lines)[] = [];
     for (const line of lines) {
@@ -47,8 +57,16 @@
   <Problem error={all.find(({ series }) => series.error)?.series.error} />
   {#each plots as [first, ...others], i (i)}
     {#if first}
-      {@const limits = first.limits.filter(({ label }) => others.every((other) => other.limits.some((limit) => limit.label === label)))}
-      <Chart {...first} {others} {limits} exported={i === plots.length - 1 ? lines : []} height={Math.max(Math.min(height, PLOT_LEAST), Math.floor(height / plots.length))} />
+      {@const limits = first.limits.filter(({ label }) =>
+        others.every((other) => other.limits.some((limit) => limit.label === label)),
+      )}
+      <Chart
+        {...first}
+        {others}
+        {limits}
+        exported={i === plots.length - 1 ? lines : []}
+        height={Math.max(Math.min(height, PLOT_LEAST), Math.floor(height / plots.length))}
+      />
     {/if}
   {/each}
 </section>

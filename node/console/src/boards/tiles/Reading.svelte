@@ -5,7 +5,13 @@
   import Lines from './Lines.svelte';
 
   let { tile, chosen, height }: TileProps<ChartTile | FigureTile> = $props();
-  const sources = $derived([tile, ...(('lines' in tile && tile.lines) || [])].map(({ device = chosen, module = '', reading }) => ({ device, module, name: reading })));
+  const sources = $derived(
+    [tile, ...(('lines' in tile && tile.lines) || [])].map(({ device = chosen, module = '', reading }) => ({
+      device,
+      module,
+      name: reading,
+    })),
+  );
 </script>
 
 {#if sources.length > 1}<Lines {sources} heading={tile.label} {height} />
