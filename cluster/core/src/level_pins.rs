@@ -26,7 +26,7 @@ const WITH_LIMITS: [&str; 12] = [
     "firmware/report.rs",
     "ids.rs",
     "meta/cluster.rs",
-    "meta/membership.rs",
+    "meta/membership",
     "query/parser.rs",
     "query/statement.rs",
     "query/window.rs",

@@ -1,0 +1,121 @@
+//! The replicas of a group: which nodes have them, and how a move or a rebuild begins and ends.
+
+use std::collections::BTreeSet;
+
+use super::{Departure, Membership, MembershipRefusal, Move, PlannedMove};
+use crate::ids::{LogTime, NodeId, ReplicaId, ShardId};
+use crate::meta::Meta;
+
+/// A damaged replica is rebuilt only if the placement has at least this many: without it the others are still a majority.
+const REPLICAS_TO_REBUILD_MIN: usize = 3;
+
+impl Meta {
+    /// The id of the replica that a node has or is to have of a shard.
+    pub fn replica(&self, shard: ShardId, node: NodeId) -> ReplicaId {
+        ReplicaId::new(node, self.membership.retired(shard, node))
+    }
+
+    /// Whether a node holds a replica of a shard, or is getting one.
+    pub fn hosts(&self, shard: ShardId, node: NodeId) -> bool {
+        let arriving = self.membership.begun(self.group_of(shard));
+        self.placed(shard).contains(&node) || arriving.is_some_and(|m| m.to == node)
+    }
+
+    /// The voters that a shard's group should have: its placement, with the move that is under way already done.
+    pub fn voters(&self, shard: ShardId) -> BTreeSet<ReplicaId> {
+        let placed = self.placement.get(&shard).into_iter().flatten().copied();
+        let mut nodes: BTreeSet<NodeId> = placed.collect();
+        if let Some(under_way) = self.membership.begun(shard).filter(|m| !m.is_cancelled) {
+            under_way.from.map(|from| nodes.remove(&from));
+            nodes.insert(under_way.to);
+        }
+        nodes.into_iter().map(|node| self.replica(shard, node)).collect()
+    }
+
+    /// Whether the group neither moves nor splits, and is not about to.
+    pub fn is_at_rest(&self, first: ShardId) -> bool {
+        !self.membership.moves.contains_key(&first) && self.splitting(first).is_none()
+    }
+}
+
+pub(super) fn plan_moves(meta: &mut Meta, moves: &[PlannedMove]) -> Result<(), MembershipRefusal> {
+    for PlannedMove { shard, from, to } in moves {
+        let placed = meta.placement.get(shard).map_or(&[][..], Vec::as_slice);
+        let fits = meta.is_at_rest(*shard)
+            && meta.members.contains_key(to)
+            && (!placed.contains(to) || from.is_some_and(|from| from != *to))
+            && from.is_none_or(|from| placed.contains(&from));
+        if !fits {
+            return Err(MembershipRefusal::NoSuchMove { shard: *shard });
+        }
+    }
+    let id = meta.version;
+    for PlannedMove { shard, from, to } in moves {
+        let planned = Move { id, from: *from, to: *to, is_cancelled: false, began: None };
+        meta.membership.moves.insert(*shard, planned);
+    }
+    Ok(())
+}
+
+/// Begins the waiting moves whose nodes take part in no other one. Removed nodes do not count: they may be dead and have no work
+/// in a move.
+pub(super) fn begin_moves(meta: &mut Meta, at: LogTime) {
+    let Membership { moves, departures, is_paused, .. } = &mut meta.membership;
+    if *is_paused {
+        return;
+    }
+    let works = |node: &NodeId| departures.get(node) != Some(&Departure::Removed);
+    let nodes = |m: &Move| m.from.into_iter().chain([m.to]).filter(works).collect::<Vec<_>>();
+    let begun = moves.values().filter(|m| m.began.is_some());
+    let mut busy: BTreeSet<NodeId> = begun.flat_map(nodes).collect();
+    for waiting in moves.values_mut().filter(|m| m.began.is_none()) {
+        let needed = nodes(waiting);
+        if needed.iter().all(|node| !busy.contains(node)) {
+            waiting.began = Some(at);
+            busy.extend(needed);
+        }
+    }
+}
+
+pub(super) fn end_move(meta: &mut Meta, shard: ShardId, id: u64) -> Result<(), MembershipRefusal> {
+    let Some(ended) = meta.membership.begun(shard).filter(|m| m.id == id).cloned() else {
+        return Err(MembershipRefusal::NoSuchMove { shard });
+    };
+    meta.membership.moves.remove(&shard);
+    let placed = meta.placement.entry(shard).or_default();
+    if ended.is_cancelled {
+        if !ended.only_leaves(placed) {
+            meta.membership.retire(shard, ended.to);
+        }
+        return Ok(());
+    }
+    ended.arrive(placed);
+    if let Some(from) = ended.from.filter(|from| *from != ended.to) {
+        meta.membership.retire(shard, from);
+    }
+    Ok(())
+}
+
+/// Refused while another replica of the shard moves, or if there are too few: the data of this one may still be needed.
+pub(super) fn rebuild(
+    meta: &mut Meta,
+    shard: ShardId,
+    replica: ReplicaId,
+    at: LogTime,
+) -> Result<(), MembershipRefusal> {
+    let node = replica.node();
+    let placed = meta.placed(shard);
+    let begins = meta.group_of(shard) == shard
+        && meta.is_at_rest(shard)
+        && meta.replica(shard, node) == replica
+        && placed.contains(&node)
+        && placed.len() >= REPLICAS_TO_REBUILD_MIN;
+    if !begins {
+        return Err(MembershipRefusal::NoSuchMove { shard });
+    }
+    let (id, from) = (meta.version, Some(node));
+    let begun = Move { id, from, to: node, is_cancelled: false, began: Some(at) };
+    meta.membership.moves.insert(shard, begun);
+    meta.membership.retire(shard, node);
+    Ok(())
+}

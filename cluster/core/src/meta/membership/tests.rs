@@ -1,0 +1,271 @@
+//! Tests of joins, departures and moves, through the apply of the meta state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::{Departure, JoinToken, Joining, MembershipChange, MembershipRefusal, PlannedMove};
+use crate::ids::{LogTime, NodeId, ReplicaId, ShardId, StoreId};
+use crate::level::FeatureLevel;
+use crate::meta::{self, Member, Meta, MetaChange, MetaRefusal};
+use crate::testing::cluster;
+
+const NOW: LogTime = LogTime::new(1_000);
+
+fn node(number: u32) -> NodeId {
+    NodeId::new(number, 0)
+}
+
+fn change(state: &mut Option<Meta>, change: MembershipChange) -> Result<u64, MembershipRefusal> {
+    change_at(state, change, NOW)
+}
+
+fn change_at(
+    state: &mut Option<Meta>,
+    change: MembershipChange,
+    at: LogTime,
+) -> Result<u64, MembershipRefusal> {
+    let before = state.clone();
+    meta::apply(state, &MetaChange::Membership(change), at).map_err(|refusal| {
+        assert_eq!(*state, before, "a refusal changes nothing");
+        let MetaRefusal::Membership(refusal) = refusal else { panic!("{refusal}") };
+        refusal
+    })
+}
+
+fn add_token(state: &mut Option<Meta>, id: &str) {
+    let (digest, expires) = (Bytes::from_static(b"digest"), NOW.plus_ms(10));
+    let token = JoinToken { digest, expires, used: None };
+    change(state, MembershipChange::AddToken { id: id.to_owned(), token }).expect("there is room");
+}
+
+fn joining(token: &str, number: Option<u32>, key: &'static [u8]) -> MembershipChange {
+    let peer_address = String::from_utf8_lossy(key).into_owned();
+    let member = Member { peer_address, admin_address: String::new(), zone: String::new() };
+    let key_digest = Bytes::from_static(key);
+    let (token, supports) = (token.to_owned(), FeatureLevel::FIRST);
+    let replaces = None;
+    MembershipChange::Join(Joining { token, number, key_digest, member, supports, replaces })
+}
+
+fn first_shard(state: Option<&Meta>) -> ShardId {
+    *state.expect("a cluster").placement.keys().next().expect("a shard")
+}
+
+fn of(state: Option<&Meta>) -> &Meta {
+    state.expect("a cluster")
+}
+
+fn begin(state: &mut Option<Meta>, from: u32, to: u32) -> (ShardId, u64) {
+    let shard = first_shard(state.as_ref());
+    let planned = PlannedMove { shard, from: Some(node(from)), to: node(to) };
+    let expected_version = of(state.as_ref()).version;
+    let moves = vec![planned];
+    change(state, MembershipChange::PlanMoves { expected_version, moves }).expect("it fits");
+    (shard, of(state.as_ref()).membership.moves[&shard].id)
+}
+
+#[test]
+fn a_survivor_is_all_of_the_cluster_and_no_lost_node_is_a_member_again() {
+    let mut before = cluster(4);
+    let level = FeatureLevel::LATEST;
+    before.levels.supported = BTreeMap::from([1, 3].map(|number| (node(number), level)));
+    let mut state = Some(before);
+    begin(&mut state, 1, 4);
+    change(&mut state, MembershipChange::Depart { node: node(2), departure: Departure::Drained })
+        .expect("others are left");
+    let refusal = MembershipRefusal::MemberNotFound { node: node(9) };
+    let recover = |number| MembershipChange::Recover { survivor: node(number) };
+    assert_eq!(change(&mut state, recover(9)), Err(refusal));
+    change(&mut state, recover(3)).expect("it is a member");
+    let meta = of(state.as_ref());
+    assert_eq!(meta.members.keys().copied().collect::<Vec<_>>(), [node(3)]);
+    assert!(meta.placement.values().all(|placed| *placed == [node(3)]), "{:?}", meta.placement);
+    assert_eq!(meta.membership.removed, BTreeSet::from([1, 2, 4].map(node)));
+    assert!(meta.membership.moves.is_empty() && meta.membership.departures.is_empty());
+    assert_eq!(meta.replication_factor, 3, "replicas come back as nodes join");
+    assert_eq!(meta.levels.supported, BTreeMap::from([(node(3), level)]));
+
+    add_token(&mut state, "t");
+    change(&mut state, joining("t", Some(1), b"one")).expect("the number is free");
+    assert!(of(state.as_ref()).members.contains_key(&NodeId::new(1, 1)), "another member");
+}
+
+#[test]
+fn a_token_lets_one_node_in_once_and_the_same_node_again() {
+    let mut state = Some(cluster(3));
+    add_token(&mut state, "t");
+    change(&mut state, joining("t", None, b"four:1")).expect("the token is fresh");
+    assert!(of(state.as_ref()).members.contains_key(&node(4)), "the next number");
+    let members = of(state.as_ref()).members.clone();
+    change(&mut state, joining("t", None, b"four:1")).expect("its answer was lost");
+    assert_eq!(of(state.as_ref()).members, members);
+    let other = change(&mut state, joining("t", None, b"five:1"));
+    assert_eq!(other, Err(MembershipRefusal::TokenUsed { node: node(4) }));
+}
+
+#[test]
+fn an_expired_and_a_foreign_token_let_nobody_in() {
+    let mut state = Some(cluster(3));
+    add_token(&mut state, "t");
+    let late = change_at(&mut state, joining("t", None, b"four:1"), NOW.plus_ms(10));
+    assert_eq!(late, Err(MembershipRefusal::TokenExpired));
+    let foreign = change(&mut state, joining("u", None, b"four:1"));
+    assert_eq!(foreign, Err(MembershipRefusal::TokenUnknown));
+}
+
+#[test]
+fn no_two_nodes_have_one_number_or_one_address() {
+    let mut state = Some(cluster(3));
+    add_token(&mut state, "t");
+    let taken = change(&mut state, joining("t", Some(2), b"four:1"));
+    assert_eq!(taken, Err(MembershipRefusal::NumberTaken { number: 2 }));
+    assert_eq!(
+        change(&mut state, joining("t", Some(0), b"four:1")),
+        Err(MembershipRefusal::NumberTaken { number: 0 })
+    );
+    let address = "node-2:7070".to_owned();
+    assert_eq!(
+        change(&mut state, joining("t", None, b"node-2:7070")),
+        Err(MembershipRefusal::AddressTaken { address })
+    );
+}
+
+#[test]
+fn a_node_that_joins_in_the_place_of_a_dead_one_removes_it() {
+    let mut state = Some(cluster(3));
+    add_token(&mut state, "t");
+    let MembershipChange::Join(joining) = joining("t", None, b"node-2:7070") else {
+        panic!("it joins")
+    };
+    let replaces = Some(node(2));
+    change(&mut state, MembershipChange::Join(Joining { replaces, ..joining }))
+        .expect("nothing else is there");
+    let meta = of(state.as_ref());
+    assert!(meta.members.contains_key(&node(4)) && meta.membership.is_leaving(node(2)));
+}
+
+#[test]
+fn a_member_has_one_store_for_ever() {
+    let mut state = Some(cluster(3));
+    let bind =
+        |number, store| MembershipChange::Bind { node: node(number), store: StoreId::new(store) };
+    for store in [7, 8] {
+        change(&mut state, bind(2, store)).expect("it is a member");
+    }
+    assert_eq!(of(state.as_ref()).membership.stores, BTreeMap::from([(node(2), StoreId::new(7))]));
+    let not_found = MembershipRefusal::MemberNotFound { node: node(9) };
+    assert_eq!(change(&mut state, bind(9, 7)), Err(not_found));
+}
+
+#[test]
+fn a_node_that_was_removed_comes_back_as_another_generation() {
+    let mut state = Some(cluster(4));
+    for shard in of(state.as_ref()).placement.keys().copied().collect::<Vec<_>>() {
+        let meta = state.as_mut().expect("a cluster");
+        meta.placement.insert(shard, vec![node(1), node(2), node(3)]);
+    }
+    let departure = Departure::Removed;
+    change(&mut state, MembershipChange::Depart { node: node(4), departure }).expect("3 stay");
+    change(&mut state, MembershipChange::Forget { node: node(4) }).expect("it holds nothing");
+    add_token(&mut state, "t");
+    change(&mut state, joining("t", Some(4), b"four:1")).expect("the number is free");
+    let members: Vec<NodeId> = of(state.as_ref()).members.keys().copied().collect();
+    assert_eq!(members[3], NodeId::new(4, 1));
+    add_token(&mut state, "u");
+    change(&mut state, joining("u", None, b"five:1")).expect("the token is fresh");
+    assert!(of(state.as_ref()).members.contains_key(&node(5)));
+}
+
+#[test]
+fn a_removal_that_leaves_too_few_nodes_for_the_replicas_is_refused() {
+    let mut state = Some(cluster(4));
+    let departure = Departure::Removed;
+    let remove = |number| MembershipChange::Depart { node: node(number), departure };
+    change(&mut state, remove(1)).expect("three are left");
+    let refusal = MembershipRefusal::TooFewMembers { left: 2, replicas: 3 };
+    assert_eq!(change(&mut state, remove(2)), Err(refusal));
+    assert_eq!(
+        change(&mut state, remove(9)),
+        Err(MembershipRefusal::MemberNotFound { node: node(9) })
+    );
+    assert_eq!(
+        change(&mut state, MembershipChange::Forget { node: node(1) }),
+        Err(MembershipRefusal::StillHolds { node: node(1) })
+    );
+}
+
+#[test]
+fn a_removal_can_be_taken_back_as_long_as_the_node_is_a_member() {
+    let mut state = Some(cluster(4));
+    let departure = Departure::Removed;
+    change(&mut state, MembershipChange::Depart { node: node(4), departure })
+        .expect("three are left");
+    change(&mut state, MembershipChange::Return { node: node(4) }).expect("it is a member");
+    assert!(of(state.as_ref()).staying().any(|stays| stays == node(4)));
+    change(&mut state, MembershipChange::Depart { node: node(4), departure })
+        .expect("three are left");
+    if let Some(meta) = &mut state {
+        meta.placement.values_mut().for_each(|placed| placed.retain(|of| *of != node(4)));
+    }
+    change(&mut state, MembershipChange::Forget { node: node(4) }).expect("it holds nothing");
+    let gone = Err(MembershipRefusal::MemberNotFound { node: node(4) });
+    assert_eq!(change(&mut state, MembershipChange::Return { node: node(4) }), gone);
+}
+
+#[test]
+fn a_move_replaces_a_replica_in_its_place_and_what_it_left_is_void() {
+    let mut state = Some(cluster(4));
+    let shard = first_shard(state.as_ref());
+    let meta = state.as_mut().expect("a cluster");
+    meta.placement.insert(shard, vec![node(1), node(2), node(3)]);
+    let (shard, id) = begin(&mut state, 1, 4);
+    let voters = of(state.as_ref()).voters(shard);
+    assert_eq!(voters, BTreeSet::from([2, 3, 4].map(|n| ReplicaId::first(node(n)))));
+    assert!(of(state.as_ref()).hosts(shard, node(1)) && of(state.as_ref()).hosts(shard, node(4)));
+    change(&mut state, MembershipChange::EndMove { shard, id }).expect("it is under way");
+    assert_eq!(of(state.as_ref()).placement[&shard], [node(4), node(2), node(3)]);
+    assert_eq!(of(state.as_ref()).replica(shard, node(1)), ReplicaId::new(node(1), 1));
+    let again = change(&mut state, MembershipChange::EndMove { shard, id });
+    assert_eq!(again, Err(MembershipRefusal::NoSuchMove { shard }));
+}
+
+#[test]
+fn a_cancelled_move_leaves_the_placement_and_what_it_had_copied_is_void() {
+    let mut state = Some(cluster(4));
+    let shard = first_shard(state.as_ref());
+    let meta = state.as_mut().expect("a cluster");
+    meta.placement.insert(shard, vec![node(1), node(2), node(3)]);
+    let before = of(state.as_ref()).voters(shard);
+    let (shard, id) = begin(&mut state, 1, 4);
+    change(&mut state, MembershipChange::CancelMoves).expect("always");
+    assert!(of(state.as_ref()).membership.is_paused);
+    assert_eq!(of(state.as_ref()).voters(shard), before);
+    change(&mut state, MembershipChange::EndMove { shard, id }).expect("it is under way");
+    assert_eq!(of(state.as_ref()).placement[&shard], [node(1), node(2), node(3)]);
+    assert_eq!(of(state.as_ref()).replica(shard, node(4)), ReplicaId::new(node(4), 1));
+}
+
+#[test]
+fn one_damaged_replica_of_three_is_rebuilt_under_a_new_id_and_a_second_waits() {
+    let mut state = Some(cluster(3));
+    let shard = first_shard(state.as_ref());
+    let rebuild = |number, incarnation| MembershipChange::Rebuild {
+        shard,
+        replica: ReplicaId::new(node(number), incarnation),
+    };
+    change(&mut state, rebuild(2, 0)).expect("two are left");
+    let rebuilt = ReplicaId::new(node(2), 1);
+    assert_eq!(
+        of(state.as_ref()).voters(shard),
+        BTreeSet::from([ReplicaId::first(node(1)), rebuilt, ReplicaId::first(node(3))])
+    );
+    let refusal = Err(MembershipRefusal::NoSuchMove { shard });
+    assert_eq!(change(&mut state, rebuild(3, 0)), refusal, "its data may still be needed");
+    let id = of(state.as_ref()).membership.moves[&shard].id;
+    let placed = of(state.as_ref()).placement[&shard].clone();
+    change(&mut state, MembershipChange::EndMove { shard, id }).expect("it is under way");
+    assert_eq!(of(state.as_ref()).placement[&shard], placed);
+    assert_eq!(of(state.as_ref()).replica(shard, node(2)), rebuilt);
+    assert_eq!(change(&mut state, rebuild(2, 0)), refusal, "that one is gone already");
+}
