@@ -15,6 +15,7 @@
 //! | [`consumers`] | reading a stream from a durable cursor for a sink | the sink's protocol |
 //! | [`hub`] | the handle, with one method per request | how a request is carried out |
 //! | `leader_tasks` | work that runs at the leader of a shard or of the meta group | clients |
+//! | [`features`] | the broker, rules, jobs and others: methods, reads, tasks and state of each | packets, sockets |
 //! | `controllers` | upkeep of the cluster | clients |
 //!
 //! A layer uses only those above it in this table. Every request enters through [`Cluster`]. Beside the layers stand [`admission`],
@@ -31,6 +32,7 @@ pub mod consumers;
 mod controllers;
 mod deferred;
 pub mod error;
+pub mod features;
 pub mod hub;
 mod leader_tasks;
 pub mod metric_list;

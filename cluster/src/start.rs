@@ -17,10 +17,11 @@ use crate::artifacts::Artifacts;
 use crate::clock::{Clock, ClusterClock};
 use crate::config::Config;
 use crate::controllers::{
-    announce, audit, dispatch, drain, heartbeat, leader_balance, replica_moves, scrub, seal,
-    splits, upgrade, zones,
+    announce, dispatch, drain, heartbeat, leader_balance, replica_moves, scrub, seal, splits,
+    upgrade, zones,
 };
 use crate::error::Error;
+use crate::features;
 use crate::hub::Cluster;
 use crate::hub::session::{CLOSING_MAX, close_dropped};
 use crate::leader_tasks;
@@ -29,18 +30,16 @@ use crate::raft::groups::{Groups, GroupsConfig};
 use crate::sessions::deferrals::Deferrals;
 use crate::sessions::flow_control::FlowControl;
 use crate::sessions::layouts::Layouts;
-use crate::sessions::leases::Leases;
 use crate::sessions::live::LiveHub;
 use crate::sessions::liveness::Liveness;
 use crate::sessions::problems::DeviceProblems;
 use crate::sessions::rate_limit::RateLimits;
-use crate::sessions::shares::Shares;
 use crate::sessions::table::Sessions;
-use crate::sessions::trays::Trays;
 use crate::shard::audit::AuditQueue;
 use crate::shard::consumer_states::ConsumerStates;
 use crate::shard::router::Router;
 use crate::shard::shared::Shared;
+use crate::shard::states::States;
 use crate::shard::supervisor::{NodeActor, actor_name, follow_groups};
 use crate::storage::{Storage, state};
 use crate::timer_delay::TimerDelay;
@@ -110,9 +109,7 @@ impl Cluster {
             groups,
             live,
             consumer_states: ConsumerStates::default(),
-            trays: Trays::default(),
-            leases: Leases::default(),
-            shares: Shares::default(),
+            states: States::default(),
             layouts: Layouts::default(),
             occupancy: Mutex::default(),
             reported: Mutex::default(),
@@ -152,8 +149,8 @@ fn start_tasks(cluster: &Cluster) {
     cluster.spawn(leader_balance::run(cluster.detached()));
     cluster.spawn(upgrade::run(cluster.detached()));
     leader_tasks::start(cluster);
+    features::start(cluster);
     cluster.spawn(zones::run(cluster.detached()));
-    cluster.spawn(audit::run(cluster.detached()));
 }
 
 /// The clock, begun from stored data, before there is any contact with another node.

@@ -11,7 +11,7 @@ use std::process::Command;
 use drover_tests::programs::checkout;
 
 /// The layers inside `drover-cluster`, from lowest to highest.
-const CLUSTER_LAYERS: [&str; 13] = [
+const CLUSTER_LAYERS: [&str; 14] = [
     "wire",
     "storage",
     "apply",
@@ -24,6 +24,7 @@ const CLUSTER_LAYERS: [&str; 13] = [
     "consumers",
     "hub",
     "leader_tasks",
+    "features",
     "controllers",
 ];
 /// The packages of the product, from lowest to highest. A package may depend only on those of earlier rows, so no protocol

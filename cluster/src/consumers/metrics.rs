@@ -49,11 +49,11 @@ pub(crate) fn consumer_health(consumers: &[Health]) {
     }
 }
 
-pub(super) fn rules_decided(decisions: usize) {
+pub(crate) fn rules_decided(decisions: usize) {
     counter!(RULES_DECIDED).increment(decisions as u64);
 }
 
-pub(super) fn rules_read(messages: u64, delay_ms: u64) {
+pub(crate) fn rules_read(messages: u64, delay_ms: u64) {
     counter!(RULES_READ).increment(messages);
     histogram!(RULES_DELAY).record(Duration::from_millis(delay_ms));
 }

@@ -4,7 +4,6 @@
 //! note are delivered again; receivers recognise repeats by shard and offset. Without a definition that needs a consumer, nothing
 //! runs and nothing is read.
 
-pub(crate) mod built_in;
 mod catch_up;
 pub(crate) mod consumer;
 mod dead_letters;
@@ -14,7 +13,6 @@ pub(crate) mod filter;
 pub mod metrics;
 pub(crate) mod outlet;
 mod routed;
-pub(crate) mod rules;
 pub(crate) mod twins;
 
 use std::fmt;

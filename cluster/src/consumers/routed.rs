@@ -23,7 +23,7 @@ impl From<StoredMessage> for Routed {
 }
 
 impl Routed {
-    pub(super) fn enriched<'a>(
+    pub(crate) fn enriched<'a>(
         stored: StoredMessage,
         hub: &str,
         enrichments: impl IntoIterator<Item = &'a Enrichment>,

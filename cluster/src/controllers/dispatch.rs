@@ -12,12 +12,12 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::controllers::announce;
+use crate::features;
+use crate::features::broker::reads::AwaitParcel;
+use crate::features::event_hubs::reads::HoldLease;
 use crate::metrics;
 use crate::peers::{Incoming, IncomingQueue, Reply};
-use crate::reads;
 use crate::reads::Listed as _;
-use crate::reads::broker::AwaitParcel;
-use crate::reads::leases::HoldLease;
 use crate::reads::mailboxes::ReadFeedback;
 use crate::reads::streams::ReadStream;
 use crate::shard::methods;
@@ -149,7 +149,7 @@ async fn serve(shared: &Shared, group: GroupId, request: Request) -> Bytes {
         (GroupId::Meta, Request::AuditOutbox) => record::encode(&shared.outbox_here().await),
         (GroupId::Meta, Request::Ranking) => record::encode(&shared.ranking_here().await),
         (GroupId::Shard(shard), Request::Read { number, read }) => {
-            reads::serve_peer(shared, shard, number, read).await
+            features::serve_peer(shared, shard, number, read).await
         }
         _ => failed(Failure::Invalid {
             field: "request".to_owned(),

@@ -4,7 +4,6 @@
 //! another node can continue.
 
 pub(crate) mod announce;
-pub(crate) mod audit;
 pub(crate) mod dispatch;
 pub(crate) mod drain;
 pub(crate) mod heartbeat;

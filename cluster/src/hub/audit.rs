@@ -1,4 +1,4 @@
-//! The audit log: the actor of a request, and methods of the [`Cluster`] handle that record events and read the log.
+//! The audit log: the actor of a request, and methods of the [`Cluster`] handle that record events.
 //!
 //! A protocol runs each request in [`acting`]. The handle reads the actor where it proposes a change, so no handler passes
 //! it on. A spawned task has no actor: that keeps the hub's own work out of the log.
@@ -6,30 +6,23 @@
 use std::sync::Arc;
 
 use drover_core::access;
-use drover_core::audit::{
-    Actor, ActorKind, Audited, Category, Page, Pending, Record, Repeats, Version,
-};
+use drover_core::audit::{Actor, ActorKind, Audited, Category, Pending, Record, Repeats};
 use drover_core::change::Change;
-use drover_core::definitions::Kind;
 use drover_core::document::Object;
 use drover_core::documents::{members, text};
-use drover_core::ids::{DeviceId, GroupId, ShardId};
+use drover_core::ids::{DeviceId, ShardId};
 use drover_core::meta::MetaChange;
 use drover_core::method::MethodName;
 use drover_core::shard_operations::AppendAudit;
 use futures::future::BoxFuture;
 use tokio::task::futures::TaskLocalFuture;
 
-use crate::error::{Error, check_limit, error_of};
+use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::reads::audit::ListVersions;
-pub use crate::reads::audit::ReadAudit;
 use crate::wire::request::Request;
 
 /// Records of events in one entry of the log. Each has about a kilobyte at most.
 const EVENTS_AT_ONCE: usize = 250;
-/// A search returns a page that is not full after this many reads of each shard.
-const ROUNDS_MAX: usize = 4;
 
 tokio::task_local! {
     static ACTOR: Arc<Actor>;
@@ -71,55 +64,6 @@ impl Cluster {
     /// Records that the running request returns secrets. `noun`: such as `device`. `target`: its name, or `*` for a list.
     pub fn record_secret_read(&self, noun: &str, target: &str) {
         self.record_event(Category::Secret, &format!("{noun}.read-secret"), target, &Object::new());
-    }
-
-    /// A page of the whole log. It includes every change that was acknowledged before the first page was requested (P10).
-    ///
-    /// Fails below feature level 7, and if a shard has no leader.
-    pub async fn audit_log(&self, mut read: ReadAudit) -> Result<Page, Error> {
-        let limit = check_limit(read.limit)? as usize;
-        self.prepare_read(read.is_first).await?;
-        let mut entries = Vec::new();
-        for _ in 0..ROUNDS_MAX {
-            let pages = self.read_all(read.clone()).await?.into_iter().map(|(_, page)| page);
-            let page = Page::merge(pages.collect(), limit - entries.len());
-            entries.extend(page.entries);
-            read.before = page.next;
-            if read.before.is_none() || entries.len() == limit {
-                break;
-            }
-        }
-        Ok(Page { entries, next: read.before })
-    }
-
-    /// The same for one shard.
-    pub async fn audit_log_of(&self, shard: ShardId, read: ReadAudit) -> Result<Page, Error> {
-        check_limit(read.limit)?;
-        self.prepare_read(shard == ShardId::FIRST && read.is_first).await?;
-        self.read(shard, read).await
-    }
-
-    /// The earlier versions of a definition, which may be deleted, the newest first. Only the version that `wanted` means and
-    /// the one that followed it have their documents.
-    pub async fn versions(
-        &self,
-        kind: Kind,
-        name: &str,
-        wanted: Option<u64>,
-    ) -> Result<Vec<Version>, Error> {
-        self.check_audit_level()?;
-        self.relay_audit().await?;
-        self.read(ShardId::FIRST, ListVersions { kind, name: name.to_owned(), wanted }).await
-    }
-
-    async fn prepare_read(&self, is_first_page: bool) -> Result<(), Error> {
-        self.check_unscoped()?;
-        self.check_audit_level()?;
-        if is_first_page { self.settle_audit().await } else { Ok(()) }
-    }
-
-    fn check_audit_level(&self) -> Result<(), Error> {
-        self.shared.check_level(access::LEVEL).map_err(|failure| error_of(GroupId::Meta, failure))
     }
 
     /// Whether all members can read records. Until then, changes are made without them.
@@ -176,7 +120,7 @@ impl Cluster {
     }
 
     /// Brings this node's events and the outbox of group 0 to the first shard.
-    pub(super) async fn settle_audit(&self) -> Result<(), Error> {
+    pub(crate) async fn settle_audit(&self) -> Result<(), Error> {
         self.commit_events(Repeats::Now).await?;
         self.relay_audit().await
     }

@@ -127,7 +127,7 @@ impl Cluster {
     }
 
     /// Sends a change to the leader of the meta group.
-    pub(super) async fn ask_meta(
+    pub(crate) async fn ask_meta(
         &self,
         change: MetaChange,
         deadline: Instant,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::change::Condition;
-use drover_core::definitions::{ABSENT, Change, Definition, Guard, Kind, Trust};
+use drover_core::definitions::{ABSENT, Change, Definition, Guard, Kind, Rule, Trust};
 use drover_core::document::Object;
 use drover_core::ids::{Etag, GroupId, ShardId};
 use drover_core::meta::{MetaChange, MetaRefusal};
@@ -18,6 +18,7 @@ use crate::reads::consumers::GetConsumer;
 use crate::storage::consumers::cursor;
 use crate::wire::consumer::ConsumerSummary;
 use crate::wire::request::MetaAnswer;
+use crate::wire::{Invalid, zones};
 
 /// How often a change is repeated when the definition was changed at the same time.
 const ATTEMPTS_MAX: usize = 4;
@@ -156,7 +157,7 @@ impl Cluster {
         self.read(shard, GetConsumer(cursor(definition))).await
     }
 
-    pub(super) fn applied(&self) -> Result<Definitions, Error> {
+    pub(crate) fn applied(&self) -> Result<Definitions, Error> {
         self.meta().ok_or(Error::NotInitialized)?;
         Ok(self.shared.groups.definitions())
     }
@@ -171,7 +172,7 @@ impl Cluster {
             self.check_contact(document)?;
         }
         if let (Kind::Rule, Some(document)) = (change.kind, &change.document) {
-            super::backtest::rule(document)?;
+            parse_rule(document)?;
         }
         self.propose_definition(MetaChange::Define(change, Guard::default())).await
     }
@@ -188,6 +189,14 @@ impl Cluster {
         timeout_at(deadline, newest.wait_for(|seen: &Etag| *seen >= etag)).await.ok();
         Ok(())
     }
+}
+
+/// Reads a rule, and checks what the core cannot.
+pub(crate) fn parse_rule(document: &Object) -> Result<Rule, Error> {
+    let rule = Rule::parse(document)
+        .map_err(|wrong| Error::Invalid { field: wrong.path, problem: wrong.problem })?;
+    zones::check(&rule).map_err(|Invalid { field, problem }| Error::Invalid { field, problem })?;
+    Ok(rule)
 }
 
 /// Whether another change of the same definition came first. A definition that it only refers to is of another kind.

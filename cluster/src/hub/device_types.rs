@@ -26,7 +26,7 @@ impl Cluster {
     }
 
     /// Adds the layout of the device's type to its messages, if that has one.
-    pub(super) async fn with_layout(
+    pub(crate) async fn with_layout(
         &self,
         shard: ShardId,
         device: &DeviceId,

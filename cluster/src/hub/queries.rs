@@ -22,9 +22,9 @@ use crate::wire::json;
 const GROUPS_MAX: usize = 10_000;
 const GROUP_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A page ends when its rows have so many bytes.
-pub(super) const PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub(crate) const PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Rows that are asked of a shard at once for a live query.
-pub(super) const ROWS_AT_ONCE: u32 = 1000;
+pub(crate) const ROWS_AT_ONCE: u32 = 1000;
 
 /// Devices that a live query looks at one by one.
 const TOUCHED_MAX: usize = 1_000;
@@ -245,7 +245,7 @@ pub(super) fn parse(text: &str) -> Result<Query, Error> {
     Query::parse(text).map_err(invalid)
 }
 
-pub(super) fn invalid(problem: impl ToString) -> Error {
+pub(crate) fn invalid(problem: impl ToString) -> Error {
     Error::Invalid { field: "query".to_owned(), problem: problem.to_string() }
 }
 

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use drover_core::access::ProvenDevice;
-use drover_core::broker::{Post, Terms};
+use drover_core::broker::Terms;
 use drover_core::change::{Change, DeviceChange, Message, Refusal, Sender};
 use drover_core::delivery::Delivery;
 use drover_core::device::{Channel, Subscriptions};
@@ -28,7 +27,6 @@ use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use crate::error::{Error, unexpected};
-use crate::hub::broker::Publisher;
 use crate::hub::cluster::Cluster;
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::sessions::table::Closed;
@@ -65,16 +63,16 @@ pub struct OpenSession {
 /// across a change of leader.
 #[derive(Debug)]
 pub struct Session {
-    cluster: Cluster,
-    shard: ShardId,
-    device: DeviceId,
+    pub(crate) cluster: Cluster,
+    pub(crate) shard: ShardId,
+    pub(crate) device: DeviceId,
     epoch: SessionEpoch,
     is_resumed: bool,
     has_will: bool,
-    is_gateway: bool,
+    pub(crate) is_gateway: bool,
     subscriptions: Subscriptions,
     /// `None`: no rate limit is configured.
-    rate_limit: Option<Arc<RateLimit>>,
+    pub(crate) rate_limit: Option<Arc<RateLimit>>,
     /// The end needs no further report.
     is_closed: AtomicBool,
 }
@@ -192,34 +190,6 @@ impl Session {
     pub async fn append(&self, messages: Vec<Message>) -> Result<Offset, Error> {
         let (sender, rate_limit) = (Sender::Session(self.epoch), self.rate_limit.as_deref());
         self.cluster.append(self.shard, &self.device, sender, rate_limit, messages).await
-    }
-
-    /// Commits posts, patches of the reported properties and entries of the session together. Returns the offset of the first
-    /// post without a key. Success: every post is durable at its home.
-    ///
-    /// A patch that the twin refuses, or that changes nothing, is skipped. Any error means that nothing was changed, unless it
-    /// [is unknown](Error::is_unknown). Everything together may have 4 MiB.
-    pub async fn publish(
-        &self,
-        posts: Vec<Post>,
-        reported: Vec<Object>,
-        entries: Vec<(Box<str>, Option<Bytes>)>,
-    ) -> Result<Offset, Error> {
-        let publisher = Publisher {
-            device: &self.device,
-            sender: Sender::Session(self.epoch),
-            is_gateway: self.is_gateway,
-            rate_limit: self.rate_limit.as_deref(),
-        };
-        Box::pin(self.cluster.publish_as(publisher, posts, reported, entries)).await
-    }
-
-    /// The entries of a session that was resumed, sorted by name. A new session has none, and asks no other node.
-    pub async fn entries(&self) -> Result<Vec<(Box<str>, Bytes)>, Error> {
-        if !self.is_resumed {
-            return Ok(Vec::new());
-        }
-        self.cluster.with_permit(self.shard, || self.cluster.session_entries(&self.device)).await
     }
 
     /// The device's twin, linearizable.

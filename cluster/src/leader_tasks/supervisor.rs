@@ -15,12 +15,12 @@ use crate::raft::group::Group;
 use crate::shard::leader::ShardLeader;
 
 /// How soon a new leader starts a task that has work.
-pub(super) const ACTIVE_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const ACTIVE_INTERVAL: Duration = Duration::from_millis(250);
 /// How soon a new leader starts a task that only cleans up after deleted definitions.
-pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Work that runs only at a leader. It can be aborted at any `await`, so it must keep its progress in the log.
-pub(super) trait LeaderTask: Send + 'static {
+pub(crate) trait LeaderTask: Send + 'static {
     /// [`ShardLeader`] or [`MetaLeader`].
     type Leader: Leader;
     /// Identifies an instance of the task, such as one job. To restart an instance, change its key.
@@ -45,15 +45,15 @@ pub(super) trait LeaderTask: Send + 'static {
 }
 
 #[derive(Debug)]
-pub(super) struct Plan<K> {
-    pub(super) keys: BTreeSet<K>,
+pub(crate) struct Plan<K> {
+    pub(crate) keys: BTreeSet<K>,
     /// When to plan again and look for new leaderships, at the latest.
-    pub(super) interval: Duration,
+    pub(crate) interval: Duration,
 }
 
 impl<K: Ord> Plan<K> {
     /// `is_active`: a definition needs the task.
-    pub(super) fn new(keys: impl IntoIterator<Item = K>, is_active: bool) -> Self {
+    pub(crate) fn new(keys: impl IntoIterator<Item = K>, is_active: bool) -> Self {
         let interval = if is_active { ACTIVE_INTERVAL } else { IDLE_INTERVAL };
         Self { keys: keys.into_iter().collect(), interval }
     }
@@ -62,7 +62,7 @@ impl<K: Ord> Plan<K> {
 /// A shard (`None`: the meta group), and the Raft term in which this node leads it.
 type Term = (Option<ShardId>, u64);
 
-pub(super) trait Leader: Clone {
+pub(crate) trait Leader: Clone {
     /// The leaderships of this kind that this node has now.
     fn current(cluster: &Cluster) -> Vec<(Term, Self)>;
 }
@@ -76,14 +76,14 @@ impl Leader for ShardLeader {
 
 /// The meta group, while this node leads it.
 #[derive(Debug, Clone)]
-pub(super) struct MetaLeader {
+pub(crate) struct MetaLeader {
     group: Group,
     term: u64,
 }
 
 impl MetaLeader {
     /// Whether a majority confirms that no other node has led since this term began.
-    pub(super) async fn still_leads(&self) -> bool {
+    pub(crate) async fn still_leads(&self) -> bool {
         self.group.read_barrier().await.is_ok()
             && self.group.leadership().borrow().term == self.term
     }
@@ -102,7 +102,7 @@ type Running<K> = BTreeMap<Term, BTreeMap<K, Option<AbortOnDropHandle<()>>>>;
 
 impl Cluster {
     /// Supervises a task until the node stops.
-    pub(super) fn supervise(&self, task: impl LeaderTask) {
+    pub(crate) fn supervise(&self, task: impl LeaderTask) {
         self.spawn(supervise(self.detached(), task));
     }
 }
@@ -132,7 +132,7 @@ async fn supervise<T: LeaderTask>(cluster: Cluster, mut task: T) {
 }
 
 /// Without a replica of the meta group, this node's definitions are missing or stale. During a restore they are incomplete.
-pub(super) fn has_current_definitions(cluster: &Cluster) -> bool {
+pub(crate) fn has_current_definitions(cluster: &Cluster) -> bool {
     cluster.shared.groups.get(GroupId::Meta).is_some()
         && cluster.meta().is_some_and(|meta| meta.restoring.is_none())
 }

@@ -27,10 +27,10 @@ const CALLS_MAX: usize = 1024;
 
 /// Limits the work of all jobs, configurations and campaigns at a node.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(crate) struct Pace {
     /// When the next step may begin. Tasks get the lock in the order in which they asked.
     next: Mutex<Instant>,
-    pub(super) calls: Semaphore,
+    pub(crate) calls: Semaphore,
 }
 
 impl Default for Pace {
@@ -41,7 +41,7 @@ impl Default for Pace {
 
 impl Pace {
     /// Runs a step when it is its turn.
-    pub(super) async fn paced<T>(&self, step: impl Future<Output = T>) -> T {
+    pub(crate) async fn paced<T>(&self, step: impl Future<Output = T>) -> T {
         let mut next = self.next.lock().await;
         sleep_until(*next).await;
         let began = Instant::now();
@@ -53,21 +53,21 @@ impl Pace {
 
 /// A job or the configurations in one shard.
 #[derive(Debug, Clone)]
-pub(super) struct Worker {
-    pub(super) cluster: Cluster,
-    pub(super) leader: ShardLeader,
-    pub(super) pace: Arc<Pace>,
+pub(crate) struct Worker {
+    pub(crate) cluster: Cluster,
+    pub(crate) leader: ShardLeader,
+    pub(crate) pace: Arc<Pace>,
 }
 
 impl Worker {
-    pub(super) async fn pause_after(&self, error: &Error) {
+    pub(crate) async fn pause_after(&self, error: &Error) {
         debug!(shard = %self.leader.shard, %error, "a job or configuration will try again");
         sleep(RETRY_PAUSE).await;
     }
 }
 
 /// How many twins one step may write with a patch of these parts.
-pub(super) fn twins_per_step<'a>(patch: impl IntoIterator<Item = &'a Object>) -> usize {
+pub(crate) fn twins_per_step<'a>(patch: impl IntoIterator<Item = &'a Object>) -> usize {
     let bytes: usize = patch.into_iter().map(document::json_size).sum();
     (STEP_BYTES_MAX / bytes.max(1)).clamp(1, STEP_TWINS_MAX)
 }

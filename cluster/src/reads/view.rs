@@ -52,7 +52,7 @@ pub(crate) enum ReadError {
 }
 
 impl ReadError {
-    pub(super) fn invalid(field: &str, problem: impl ToString) -> Self {
+    pub(crate) fn invalid(field: &str, problem: impl ToString) -> Self {
         Self::Failed(Failure::Invalid { field: field.to_owned(), problem: problem.to_string() })
     }
 }
@@ -71,9 +71,9 @@ impl From<Refusal> for ReadError {
 
 /// A shard that this node leads.
 pub(crate) struct ShardView<'a> {
-    pub(super) store: &'a dyn Storage,
-    pub(super) shard: ShardId,
-    pub(super) shared: &'a Shared,
+    pub(crate) store: &'a dyn Storage,
+    pub(crate) shard: ShardId,
+    pub(crate) shared: &'a Shared,
     replica: Replica,
     deadline: Instant,
 }
@@ -89,35 +89,35 @@ impl<'a> ShardView<'a> {
     }
 
     /// Returns a device or a module, or refuses the read if there is none.
-    pub(super) fn device(&self, id: &DeviceId) -> Result<Device, ReadError> {
+    pub(crate) fn device(&self, id: &DeviceId) -> Result<Device, ReadError> {
         let found = state::device(self.store, self.shard, id)?.filter(|_| !id.is_client());
         Ok(found.ok_or_else(|| Refusal::not_found(id))?)
     }
 
-    pub(super) fn run<R: Read>(&self, read: &R) -> Response<R::Answer> {
+    pub(crate) fn run<R: Read>(&self, read: &R) -> Response<R::Answer> {
         self.answer(read.run(self))
     }
 
-    pub(super) fn answer<T>(&self, found: Result<T, ReadError>) -> Response<T> {
+    pub(crate) fn answer<T>(&self, found: Result<T, ReadError>) -> Response<T> {
         found.map_err(|error| match error {
             ReadError::Storage(error) => unreadable(&self.replica.group, error),
             ReadError::Failed(failure) => failure,
         })
     }
 
-    pub(super) async fn read_barrier(&self) -> Response<()> {
+    pub(crate) async fn read_barrier(&self) -> Response<()> {
         self.replica.group.read_barrier().await.map_err(failure_of)
     }
 
     /// Asks the device's actor for the encoded twin. `None`: no actor has answered, or there is no such twin.
-    pub(super) async fn twin_of_actor(&self, device: &DeviceId) -> Option<Bytes> {
+    pub(crate) async fn twin_of_actor(&self, device: &DeviceId) -> Option<Bytes> {
         let (reader, answer) = oneshot::channel();
         self.replica.actor.send_message(ShardMsg::ReadTwin(device.clone(), reader)).ok()?;
         answer.await.ok()
     }
 
     /// Fails if this node has stopped leading the shard since the read began.
-    pub(super) fn check_serving(&self) -> Response<()> {
+    pub(crate) fn check_serving(&self) -> Response<()> {
         let is_serving = self.replica.leadership.borrow().serving;
         if is_serving { Ok(()) } else { Err(not_leader(self.shared, self.shard)) }
     }
@@ -125,7 +125,7 @@ impl<'a> ShardView<'a> {
     /// Reads a growing log until the page is not empty, for at most `wait_ms`. `end` selects the end of that log.
     ///
     /// A page with items needs no barrier, because the item at an offset never changes.
-    pub(super) async fn long_poll<P>(
+    pub(crate) async fn long_poll<P>(
         &self,
         wait_ms: u32,
         end: fn(&Growth) -> Offset,

@@ -5,22 +5,16 @@
 pub(crate) mod addresses;
 pub mod back_off;
 pub mod commands;
-pub(crate) mod dealer;
 pub(crate) mod deferrals;
-pub(crate) mod errands;
 pub(crate) mod flow_control;
 pub(crate) mod layouts;
-pub(crate) mod leases;
 pub(crate) mod live;
 pub(crate) mod liveness;
 pub(crate) mod outbox;
 pub(crate) mod problems;
 pub(crate) mod rate_limit;
 pub(crate) mod session_queue;
-pub(crate) mod share_records;
-pub(crate) mod shares;
 pub(crate) mod table;
-pub mod trays;
 
 pub use live::LiveReader;
 pub use session_queue::DELIVERIES_MAX;

@@ -29,7 +29,6 @@ use crate::metrics;
 use crate::raft::Leadership;
 use crate::raft::shard_group::ShardGroup;
 use crate::sessions::addresses::{Address, Addresses, Announced, Moments};
-use crate::sessions::errands::Errands;
 use crate::sessions::live::LiveHub;
 use crate::sessions::liveness::{Liveness, Present};
 use crate::sessions::outbox::Outbox;
@@ -40,6 +39,7 @@ use crate::shard::inbox::{Connected, DeviceMsg, Invocation, Judged, Proposal, Sh
 use crate::shard::mailbox_timer::MailboxTimer;
 use crate::shard::queue::Queue;
 use crate::shard::shared::Shared;
+use crate::shard::wakeups::Errands;
 use crate::storage::state;
 use crate::wire::request::Failure;
 

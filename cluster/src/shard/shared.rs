@@ -20,20 +20,18 @@ use crate::peers::Peers;
 use crate::raft::groups::Groups;
 use crate::sessions::addresses::Moments;
 use crate::sessions::deferrals::Deferrals;
-use crate::sessions::errands::Errands;
 use crate::sessions::flow_control::FlowControl;
 use crate::sessions::layouts::Layouts;
-use crate::sessions::leases::Leases;
 use crate::sessions::live::LiveHub;
 use crate::sessions::liveness::Liveness;
 use crate::sessions::problems::DeviceProblems;
 use crate::sessions::rate_limit::RateLimits;
-use crate::sessions::shares::Shares;
 use crate::sessions::table::{Closed, Sessions};
-use crate::sessions::trays::Trays;
 use crate::shard::audit::AuditQueue;
 use crate::shard::consumer_states::ConsumerStates;
 use crate::shard::router::Router;
+use crate::shard::states::States;
+use crate::shard::wakeups::Errands;
 use crate::storage::Storage;
 use crate::timer_delay::TimerDelay;
 use crate::wire::request::{Failure, Occupancy, Response};
@@ -61,12 +59,7 @@ pub(crate) struct Shared {
     pub(crate) live: LiveHub,
     /// Problems and delays of consumers of this node's shards.
     pub(crate) consumer_states: ConsumerStates,
-    /// The batches that wait for the next message to each contact, while this node sends those.
-    pub(crate) trays: Trays,
-    /// The readers of consumer groups in the shards that this node leads.
-    pub(crate) leases: Leases,
-    /// The shared MQTT subscriptions in the shards that this node leads.
-    pub(crate) shares: Shares,
+    pub(crate) states: States,
     pub(crate) layouts: Layouts,
     /// The size of each shard, as retention has last measured it while this node led the shard.
     pub(crate) occupancy: parking_lot::Mutex<BTreeMap<ShardId, Occupancy>>,
@@ -168,6 +161,11 @@ impl Shared {
 }
 
 impl Shared {
+    /// This node's one value of a feature's type. It is created on first use.
+    pub(crate) fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        self.states.get()
+    }
+
     /// A random number.
     pub(crate) fn draw(&self) -> u64 {
         self.random.lock().random()

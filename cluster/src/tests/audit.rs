@@ -9,7 +9,8 @@ use drover_core::meta::Meta;
 use futures::future::join_all;
 
 use super::*;
-use crate::hub::audit::{ReadAudit, acting};
+use crate::features::audit::ReadAudit;
+use crate::hub::audit::acting;
 use crate::hub::methods::MethodCall;
 use crate::storage::{Batch, Table, Write, audit, keys};
 use crate::wire::record;

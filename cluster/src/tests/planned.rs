@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::commands::command;
 use super::leaders::publish;
 use super::*;
-use crate::hub::subscriptions::StreamFollower;
+use crate::features::broker::StreamFollower;
 
 /// Three nodes with all shards in one group, the leader first. Their disks are so slow that a write is nearly always in flight.
 async fn one_group() -> Vec<Node> {

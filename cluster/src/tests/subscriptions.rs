@@ -5,7 +5,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::*;
-use crate::hub::subscriptions::StreamFollower;
+use crate::features::broker::StreamFollower;
 use crate::wire::selection::{Deal, Selection};
 
 /// Much shorter than the time for which a leader holds the commit index back.

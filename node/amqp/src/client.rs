@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use drover_cluster::Cluster;
-use drover_cluster::hub::built_in::BuiltInEndpoint;
+use drover_cluster::features::event_hubs::BuiltInEndpoint;
 use drover_core::ids::{DeviceId, ShardId};
 use drover_edge::auth::Authenticator;
 use drover_edge::peer::Peer;

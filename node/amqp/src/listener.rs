@@ -9,7 +9,7 @@ use std::time::Duration;
 use drover_base::tls::ServerTls;
 use drover_cluster::Cluster;
 use drover_cluster::admission::{Accepted, ConnectionLimiter};
-use drover_cluster::hub::built_in::BuiltInEndpoint;
+use drover_cluster::features::event_hubs::BuiltInEndpoint;
 use drover_edge::auth::Authenticator;
 use drover_edge::peer::{Peer, tls_handshake};
 use drover_edge::service::stream_guard::Readers;

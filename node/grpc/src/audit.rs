@@ -2,7 +2,7 @@
 
 use drover_base::device_json::Keys;
 use drover_base::document_diff::unified;
-use drover_cluster::hub::audit::ReadAudit;
+use drover_cluster::features::audit::ReadAudit;
 use drover_core::access::Permission;
 use drover_core::audit::{Category, Entry, Filter, Place, Version, has_versions};
 use drover_core::definitions::{Kind, secrets};

@@ -1,6 +1,6 @@
 //! The gRPC service `drover.admin.v1.Configurations`.
 
-use drover_cluster::hub::configurations::ConfigurationReport;
+use drover_cluster::features::configurations::ConfigurationReport;
 use drover_core::definitions::Kind;
 use drover_proto::admin::configurations_server::Configurations;
 use drover_proto::admin::{

@@ -1,6 +1,6 @@
 //! The gRPC service `drover.admin.v1.Jobs`.
 
-use drover_cluster::hub::jobs::JobReport;
+use drover_cluster::features::jobs::JobReport;
 use drover_core::job::Counts;
 use drover_proto::admin::jobs_server::Jobs;
 use drover_proto::admin::{

@@ -8,7 +8,7 @@ use datafusion::error::Result;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
-use drover_cluster::hub::audit::ReadAudit;
+use drover_cluster::features::audit::ReadAudit;
 use drover_cluster::wire::record;
 use drover_core::audit::{Entry, Filter, Page, Place};
 use drover_core::ids::ShardId;

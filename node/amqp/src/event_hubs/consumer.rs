@@ -4,8 +4,7 @@
 
 use std::time::Duration;
 
-use drover_cluster::hub::built_in::{EventPage, Mark};
-use drover_cluster::hub::leases::{Access, Denial};
+use drover_cluster::features::event_hubs::{Access, Denial, EventPage, Mark};
 use drover_core::ids::{LogTime, Offset, ShardId};
 use tokio::task::consume_budget;
 use tokio::time::Instant;

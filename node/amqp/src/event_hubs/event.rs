@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use drover_cluster::consumers::Routed;
-use drover_cluster::hub::built_in::Mark;
+use drover_cluster::features::event_hubs::Mark;
 use drover_cluster::wire::notifications::source_name;
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::message::{Source, StoredMessage};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use drover_cluster::hub::leases::Access;
+use drover_cluster::features::event_hubs::Access;
 use drover_cluster::hub::streams::ReadLimits;
 use drover_cluster::wire::notifications::Notification;
 use drover_core::change::Refusal;

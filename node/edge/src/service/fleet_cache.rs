@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_cluster::hub::moment::Moment;
+use drover_cluster::hub::fleet_history::Moment;
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::LogTime;
 use tokio::sync::Mutex;

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use drover_base::config;
-use drover_cluster::hub::audit::ReadAudit;
+use drover_cluster::features::audit::ReadAudit;
 use drover_cluster::hub::erasure::Former;
 use drover_cluster::hub::streams::ReadLimits;
 use drover_cluster::hub::summaries::ReadSummary;

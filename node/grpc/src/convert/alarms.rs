@@ -1,6 +1,6 @@
 //! Alarms, and tests of rules.
 
-use drover_cluster::hub::backtest::{Comparison, NameCheck};
+use drover_cluster::features::rules::{Comparison, NameCheck};
 use drover_core::alarm::notices::Told;
 use drover_core::alarm::{Alarm, Handling, Note, Severity, Step};
 use drover_core::documents;

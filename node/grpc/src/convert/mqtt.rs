@@ -1,6 +1,6 @@
 //! Converts the users, sessions, retained messages and denials of the broker between protobuf and typed values.
 
-use drover_cluster::hub::broker::{ClientSession, RetainedMessage};
+use drover_cluster::features::broker::{ClientSession, RetainedMessage};
 use drover_cluster::wire::device_problem::DeviceProblem;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drover_cluster::hub::configurations::ConfigurationReport;
+use drover_cluster::features::configurations::ConfigurationReport;
 use drover_cluster::{Cluster, Error};
 use drover_core::access::Permission::{self, RegistryRead, ServiceConnect, ServiceRead};
 use drover_core::change::Condition;

@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use drover_cluster::Error;
-use drover_cluster::hub::jobs::JobReport;
+use drover_cluster::features::jobs::JobReport;
 use drover_core::access::Permission::{ServiceConnect, ServiceRead};
 use drover_core::definitions::{Action, Job, JobStatus, Kind};
 use drover_core::document::{Object, Value};

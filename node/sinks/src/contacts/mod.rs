@@ -8,7 +8,7 @@ mod template;
 use std::sync::Arc;
 
 use drover_cluster::consumers::SinkError;
-use drover_cluster::sessions::trays::{MakeMessenger, Messenger};
+use drover_cluster::features::notifications::{MakeMessenger, Messenger};
 use drover_core::alarm::notices::Notice;
 use drover_core::definitions::{Channel, PASSWORD_IN_URL, Password, Route};
 use drover_core::ids::LogTime;

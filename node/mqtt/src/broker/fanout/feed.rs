@@ -7,7 +7,7 @@ use std::ops::{Bound, Range};
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 
-use drover_cluster::hub::subscriptions::StreamFollower;
+use drover_cluster::features::broker::StreamFollower;
 use drover_cluster::wire::publication::{self, Publication};
 use drover_cluster::wire::subscription::Place;
 use drover_cluster::{Cluster, Error};

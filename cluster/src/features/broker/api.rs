@@ -1,0 +1,297 @@
+//! The broker: methods of the [`Cluster`] handle to publish, and to read retained messages, sessions, children and hints.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_core::access::ProvenDevice;
+use drover_core::broker::{self, Account, Entry, Post, RelayNumber};
+use drover_core::change::{DeviceSpec, Refusal, Sender};
+use drover_core::device::Device;
+use drover_core::document::{Object, json_size};
+use drover_core::ids::{DeviceId, GenerationId, LogTime, NodeId, Offset, ShardId};
+use drover_core::operations::{Create, CreateChild, Publish, Published};
+use drover_core::shard_operations::PutHint;
+use drover_core::twin::check_reported;
+use futures::future::try_join_all;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::reads::{
+    AwaitParcel, CheckQuota, GetHint, ListChildren, ListClients, ReadEntries, ReadRetained,
+    RetainedPage,
+};
+use crate::error::{Error, error_of};
+use crate::hub::cluster::{Cluster, PageStart};
+use crate::hub::session::Session;
+use crate::sessions::rate_limit::{RateLimit, check_rate};
+use crate::shard::serve::serving;
+
+/// Pause before a home is asked again, after an error.
+const AWAIT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The session of a back end.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientSession {
+    /// Its hidden identity.
+    pub id: DeviceId,
+    pub user: String,
+    pub client_id: String,
+    /// `None`: it has no connection.
+    pub connected_since: Option<LogTime>,
+    /// The node of its newest connection.
+    pub node: Option<NodeId>,
+    pub expiry_s: u32,
+    /// `None` while it is connected.
+    pub expires: Option<LogTime>,
+}
+
+impl ClientSession {
+    fn of(Device { id, presence, .. }: Device) -> Option<Self> {
+        let ((user, client_id), session) = (id.client_names()?, presence.session?);
+        Some(Self {
+            id,
+            user,
+            client_id,
+            connected_since: presence.connected_since,
+            node: presence.node,
+            expiry_s: session.expiry_s,
+            expires: presence.ended().map(|ended| session.expires(ended)),
+        })
+    }
+}
+
+/// The identity that publishes, and its limits.
+pub(super) struct Publisher<'a> {
+    pub(super) device: &'a DeviceId,
+    pub(super) sender: Sender,
+    pub(super) is_gateway: bool,
+    pub(super) rate_limit: Option<&'a RateLimit>,
+}
+
+impl Session {
+    /// Commits posts, patches of the reported properties and entries of the session together. Returns the offset of the first
+    /// post without a key. Success: every post is durable at its home.
+    ///
+    /// A patch that the twin refuses, or that changes nothing, is skipped. Any error means that nothing was changed, unless it
+    /// [is unknown](Error::is_unknown). Everything together may have 4 MiB.
+    pub async fn publish(
+        &self,
+        posts: Vec<Post>,
+        reported: Vec<Object>,
+        entries: Vec<(Box<str>, Option<Bytes>)>,
+    ) -> Result<Offset, Error> {
+        let publisher = Publisher {
+            device: &self.device,
+            sender: Sender::Session(self.epoch()),
+            is_gateway: self.is_gateway,
+            rate_limit: self.rate_limit.as_deref(),
+        };
+        Box::pin(self.cluster.publish_as(publisher, posts, reported, entries)).await
+    }
+
+    /// The entries of a session that was resumed, sorted by name. A new session has none, and asks no other node.
+    pub async fn entries(&self) -> Result<Vec<(Box<str>, Bytes)>, Error> {
+        if !self.session_present() {
+            return Ok(Vec::new());
+        }
+        self.cluster.with_permit(self.shard, || self.cluster.session_entries(&self.device)).await
+    }
+}
+
+impl Cluster {
+    /// Fails while the cluster's feature level is below that of the broker.
+    pub fn check_broker(&self) -> Result<(), Error> {
+        let group = self.shared.groups.group_of(ShardId::FIRST);
+        self.shared.check_level(broker::LEVEL).map_err(|failure| error_of(group, failure))
+    }
+
+    /// Whether this node leads the shard of a device.
+    pub fn leads(&self, device: &DeviceId) -> bool {
+        self.shard_of(device).is_ok_and(|shard| serving(&self.shared, shard).is_ok())
+    }
+
+    /// The longest expiry of a session. It is the age at which retention deletes the messages that the session waits for.
+    pub fn session_expiry_s_max(&self) -> u32 {
+        let age_ms = self.shared.config.retention.age_ms_max;
+        age_ms.and_then(|ms| u32::try_from(ms / 1_000).ok()).unwrap_or(u32::MAX)
+    }
+
+    /// Like [`Session::publish`], for a single request.
+    pub async fn publish(
+        &self,
+        proven: &ProvenDevice,
+        posts: Vec<Post>,
+        reported: Vec<Object>,
+    ) -> Result<Offset, Error> {
+        let (device, sender) = (&proven.device, Sender::Request(proven.credentials));
+        let rate_limit = self.shared.rate_limits.of(device, Instant::now());
+        let rate_limit = rate_limit.as_deref();
+        let publisher = Publisher { device, sender, is_gateway: false, rate_limit };
+        Box::pin(self.publish_as(publisher, posts, reported, Vec::new())).await
+    }
+
+    pub(super) async fn publish_as(
+        &self,
+        Publisher { device, sender, is_gateway, rate_limit }: Publisher<'_>,
+        mut posts: Vec<Post>,
+        mut reported: Vec<Object>,
+        entries: Vec<(Box<str>, Option<Bytes>)>,
+    ) -> Result<Offset, Error> {
+        let shards = self.shard_count()?;
+        let shard = ShardId::of(device, shards);
+        reported.retain(|patch| check_reported(patch).is_ok());
+        pay(rate_limit, &posts, &reported)?;
+        if self.shared.groups.has_layouts() && !device.is_client() {
+            self.add_layout(shard, device, &mut posts).await?;
+        }
+        let entries = entries.into_iter().map(|(name, value)| Entry::new(name, value)).collect();
+        let publish = Publish { sender, shards, posts, reported, entries };
+        let elsewhere = publish.claims(device).into_iter().filter(|(home, _)| *home != shard);
+        let checks = elsewhere.map(|(home, claims)| {
+            self.read(home, CheckQuota { account: Account::of(device, is_gateway), claims })
+        });
+        try_join_all(checks.collect::<Vec<_>>()).await?;
+        let Published { first, parcels } =
+            match self.with_permit(shard, || self.ask(device, publish)).await {
+                Err(Error::Refused(Refusal::OutboxFull { home })) => {
+                    return Err(Error::Busy { what: format!("the outbox for shard {home}") });
+                }
+                published => published?,
+            };
+        if !parcels.is_empty() {
+            let waits = parcels.into_iter().map(|(home, last)| self.arrival(shard, home, last));
+            let waits = try_join_all(waits.collect::<Vec<_>>());
+            timeout_at(self.deadline(), waits).await.map_err(|_| Error::Timeout)??;
+        }
+        Ok(first)
+    }
+
+    /// Adds the layout of the device's type to its telemetry.
+    async fn add_layout(
+        &self,
+        shard: ShardId,
+        device: &DeviceId,
+        posts: &mut [Post],
+    ) -> Result<(), Error> {
+        let own: Vec<_> = posts.iter_mut().filter(|post| post.key.is_none()).collect();
+        if !own.is_empty() {
+            let messages = own.iter().map(|post| post.message.clone()).collect();
+            let messages = Box::pin(self.with_layout(shard, device, messages)).await?;
+            for (post, message) in own.into_iter().zip(messages) {
+                post.message = message;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until a home has committed a parcel. The parcel will arrive in any case, so no error may say that nothing changed.
+    async fn arrival(
+        &self,
+        from: ShardId,
+        home: ShardId,
+        number: RelayNumber,
+    ) -> Result<(), Error> {
+        let read = AwaitParcel { from, number, wait_ms: self.bounded_wait(u32::MAX) };
+        loop {
+            match self.read(home, read).await {
+                Ok(true) => return Ok(()),
+                Err(Error::Stopping) => return Err(Error::Timeout),
+                Ok(false) | Err(_) => sleep(AWAIT_PAUSE).await,
+            }
+        }
+    }
+
+    /// The retained messages of a shard that match a valid filter, after the topic `after`. Linearizable.
+    pub async fn retained(
+        &self,
+        shard: ShardId,
+        filter: &str,
+        after: Option<&str>,
+    ) -> Result<RetainedPage, Error> {
+        self.check_broker()?;
+        let read = ReadRetained { filter: filter.to_owned(), after: after.map(str::to_owned) };
+        self.read(shard, read).await
+    }
+
+    /// All entries of the session of a device or of a hidden identity, sorted by name.
+    pub async fn session_entries(&self, id: &DeviceId) -> Result<Vec<(Box<str>, Bytes)>, Error> {
+        self.check_broker()?;
+        let (shard, mut all) = (self.shard_of(id)?, Vec::<(Box<str>, Bytes)>::new());
+        loop {
+            let after = all.last().map(|(name, _)| name.clone());
+            let (page, has_more) =
+                self.read(shard, ReadEntries { session: id.clone(), after }).await?;
+            let page = page.into_iter().map(Entry::into_parts);
+            all.extend(page.filter_map(|(name, value)| Some((name, value?))));
+            if !has_more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// The sessions of one user or of all back ends, and where the next page begins. `limit`: 1 to 1000.
+    pub async fn clients(
+        &self,
+        user: Option<&str>,
+        from: Option<PageStart>,
+        limit: u32,
+    ) -> Result<(Vec<ClientSession>, Option<PageStart>), Error> {
+        self.check_broker()?;
+        let read = |after, limit| ListClients { user: user.map(str::to_owned), after, limit };
+        let (found, next) = self.scan(from, limit, read).await?;
+        Ok((found.into_iter().filter_map(ClientSession::of).collect(), next))
+    }
+
+    /// Registers a child on behalf of its gateway. `spec` has no credential.
+    pub async fn create_child(
+        &self,
+        gateway: Sender,
+        child: &DeviceId,
+        spec: DeviceSpec,
+    ) -> Result<(), Error> {
+        let create = Create { generation: GenerationId::new(self.shared.draw()), spec };
+        self.ask(child, Box::new(CreateChild { gateway, create })).await.map(drop)
+    }
+
+    /// The ids of a gateway's children, sorted.
+    pub async fn children(&self, gateway: &DeviceId) -> Result<Vec<DeviceId>, Error> {
+        self.check_broker()?;
+        let (shard, mut all, mut after) = (self.shard_of(gateway)?, Vec::new(), None);
+        loop {
+            let page = self.read(shard, ListChildren { gateway: gateway.clone(), after }).await?;
+            all.extend(page.items);
+            after = page.next;
+            if after.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Notes which device has the token of this hash. `None` deletes the hint.
+    pub async fn put_hint(&self, hash: [u8; 32], device: Option<DeviceId>) -> Result<(), Error> {
+        self.unscoped().ask_shard(self.shard_of_hint(hash)?, PutHint { hash, device }).await
+    }
+
+    /// The device that may have the token of this hash. Its record decides.
+    pub async fn hint(&self, hash: [u8; 32]) -> Result<Option<DeviceId>, Error> {
+        self.check_broker()?;
+        let shard = self.shard_of_hint(hash)?;
+        self.with_permit(shard, || self.read(shard, GetHint { hash })).await
+    }
+
+    fn shard_of_hint(&self, [a, b, c, d, ..]: [u8; 32]) -> Result<ShardId, Error> {
+        let count = self.shard_count()?;
+        let number = u32::from_be_bytes([a, b, c, d]) % count.get();
+        Ok(ShardId::new(number, count).expect("a remainder is below the count"))
+    }
+}
+
+/// Counts a publish towards the device's rate. Every message of a device has one post without a key, and entries are free.
+fn pay(rate_limit: Option<&RateLimit>, posts: &[Post], reported: &[Object]) -> Result<(), Error> {
+    check_rate(rate_limit, |rate_limit, now| {
+        let own = || posts.iter().filter(|post| post.key.is_none());
+        let count = own().count().max(reported.len()) as u64;
+        let patches = reported.iter().map(json_size).sum::<usize>() as u64;
+        let bytes = own().map(|post| post.message.bytes()).sum::<u64>().max(patches);
+        count == 0 || rate_limit.spend(count, bytes, now)
+    })
+}

@@ -1,0 +1,18 @@
+//! The cluster's side of the MQTT broker: publications, retained messages, sessions and subscriptions.
+
+mod api;
+mod logins;
+pub(crate) mod reads;
+pub(crate) mod subscriptions;
+mod tasks;
+
+pub use api::ClientSession;
+pub use reads::{RetainedMessage, RetainedPage};
+pub use subscriptions::StreamFollower;
+
+use crate::hub::cluster::Cluster;
+
+pub(super) fn start(cluster: &Cluster) {
+    cluster.supervise(tasks::RunBroker);
+    cluster.supervise(logins::RevokeLogins::default());
+}

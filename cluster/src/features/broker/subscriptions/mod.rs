@@ -1,0 +1,9 @@
+//! Subscriptions read the stream. Only shared subscriptions have state at the leader of a shard.
+
+mod api;
+mod dispatcher;
+pub(crate) mod reads;
+mod share_records;
+mod shared_subscriptions;
+
+pub use api::StreamFollower;

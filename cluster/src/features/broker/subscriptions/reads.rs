@@ -1,0 +1,159 @@
+//! Reads for MQTT subscribers: catching up, and the requests of the members of a shared subscription.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use drover_core::change::Change;
+use drover_core::ids::Offset;
+use drover_core::message::StreamPage;
+use drover_core::shard_operations::SavePosition;
+use minicbor::{Decode, Encode};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep_until};
+use tracing::warn;
+
+use super::dispatcher::{Dealer, Ticket};
+use super::share_records::{self, ShareRecords};
+use super::shared_subscriptions::{Dealing, Share, Shares};
+use crate::clock::Clock as _;
+use crate::error::unreadable;
+use crate::reads::{Read, ReadError, ShardView};
+use crate::shard::router::Replica;
+use crate::shard::serve::{change_own, not_leader, serving};
+use crate::storage::{at_length, consumers, selection};
+use crate::wire::request::{Failure, Response};
+use crate::wire::selection::{Deal, Dealt, Selection};
+
+/// Obsolete records of other groups that are removed when a group is loaded.
+const REMOVALS_MAX: usize = 8;
+
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct ReadSelection {
+    #[n(0)]
+    pub(crate) within: Range<Offset>,
+    #[n(1)]
+    pub(crate) selection: Selection,
+}
+
+impl Read for ReadSelection {
+    type Answer = StreamPage;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<StreamPage, ReadError> {
+        Ok(at_length(|| selection::read(view.store, view.shard, &self.within, &self.selection))?)
+    }
+}
+
+impl Read for Deal {
+    type Answer = Dealt;
+
+    /// The answer to a request that is obsolete. A new member must ask again, because the dealer would go back to a wrong cursor.
+    fn run(&self, _: &ShardView<'_>) -> Result<Dealt, ReadError> {
+        let cursor = self.cursor.ok_or(ReadError::Failed(Failure::Unknown))?;
+        Ok(Dealt { messages: Vec::new(), cursor })
+    }
+
+    async fn serve(&self, view: &ShardView<'_>) -> Response<Dealt> {
+        let until = Instant::now() + Duration::from_millis(self.wait_ms.into());
+        let (replica, name) = (serving(view.shared, view.shard)?, share_records::name(&self.group));
+        let shares = view.shared.state::<Shares>();
+        let share = shares.get(view.shard, &name, Instant::now()).ok_or_else(|| Failure::Busy {
+            what: format!("the table of shared subscriptions in shard {}", view.shard),
+        })?;
+        let Some(ticket) = report(self, view, &replica, &share, name).await? else {
+            // The member would ask again at once, until its node learns of the takeover.
+            sleep_until(until).await;
+            return view.run(self);
+        };
+        let (mut end, mut dealt) = (replica.group.stream_end(), share.dealt.subscribe());
+        loop {
+            let seen = *end.borrow_and_update();
+            let mut state = share.state.lock().await;
+            let Some(Dealing { dealer, .. }) = state.as_mut() else { return view.run(self) };
+            let mut has_dealt = dealer.deal();
+            let wanted = dealer.wants().filter(|next| *next < seen);
+            if let Some(next) = wanted {
+                let page = selection::read(view.store, view.shard, &(next..seen), &self.selection);
+                let page = page.map_err(|error| unreadable(&replica.group, error))?;
+                if page.first > next {
+                    let (shard, missed) = (view.shard, page.removed);
+                    warn!(%shard, member = %self.member, missed, "retention has overtaken a shared subscription");
+                }
+                dealer.add(page.messages, page.next);
+                has_dealt |= dealer.deal();
+            }
+            if has_dealt {
+                share.dealt.send_replace(());
+            }
+            dealt.mark_unchanged();
+            let Some(messages) = dealer.collect(&self.member, ticket) else {
+                return view.run(self);
+            };
+            if !messages.is_empty() || Instant::now() >= until {
+                return Ok(Dealt { messages, cursor: dealer.cursor() });
+            }
+            drop(state);
+            if wanted.is_some() {
+                yield_now().await;
+                continue;
+            }
+            tokio::select! {
+                biased;
+                _ = dealt.changed() => {}
+                grown = end.changed() => grown.map_err(|_| not_leader(view.shared, view.shard))?,
+                () = sleep_until(until) => {}
+            }
+        }
+    }
+}
+
+/// Passes a member's report to the dealer, and saves the cursor if that is due. `None`: the member is replaced.
+async fn report(
+    deal: &Deal,
+    view: &ShardView<'_>,
+    replica: &Replica,
+    share: &Share,
+    name: String,
+) -> Response<Option<Ticket>> {
+    let mut state = share.state.lock().await;
+    let term = replica.leadership.borrow().term;
+    let kept = state.take().filter(|it| it.term == term && !it.dealer.is_deserted(Instant::now()));
+    let Dealing { dealer, records, .. } = state.insert(match kept {
+        Some(kept) => kept,
+        None => load(deal, view, replica, name, term).await?,
+    });
+    let Some(ticket) = dealer.hear(deal, Instant::now()) else { return Ok(None) };
+    let now = view.shared.clock.now();
+    for change in records.changes(deal, dealer.cursor(), now) {
+        commit(view, change.clone()).await?;
+        records.committed(change, now);
+    }
+    state.take_if(|it| it.dealer.is_deserted(Instant::now()));
+    Ok(Some(ticket))
+}
+
+async fn load(
+    deal: &Deal,
+    view: &ShardView<'_>,
+    replica: &Replica,
+    name: String,
+    term: u64,
+) -> Response<Dealing> {
+    view.read_barrier().await?;
+    let all = consumers::positions(view.store, view.shard, share_records::PREFIX);
+    let (all, now) =
+        (all.map_err(|error| unreadable(&replica.group, error))?, view.shared.clock.now());
+    let shares = view.shared.state::<Shares>();
+    let is_unused = |it: &&str| !shares.has(view.shard, share_records::group_of(it));
+    let obsolete = share_records::obsolete(&all, now).filter(is_unused).take(REMOVALS_MAX);
+    let obsolete: Vec<String> = obsolete.map(str::to_owned).collect();
+    for consumer in obsolete {
+        commit(view, SavePosition { consumer, next: None }).await?;
+    }
+    let records = ShareRecords::new(name, all);
+    let dealer = Dealer::new(records.cursor(deal, now), *replica.group.stream_end().borrow());
+    Ok(Dealing { term, dealer, records })
+}
+
+async fn commit(view: &ShardView<'_>, change: SavePosition) -> Response<()> {
+    change_own(view.shared, view.shard, &Change::Stream(change.into())).await.map(drop)
+}

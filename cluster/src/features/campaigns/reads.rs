@@ -1,0 +1,96 @@
+//! The read of a campaign's pass: the devices of a shard that match its condition or are a part of it.
+
+use std::time::Duration;
+
+use drover_core::definitions::{Campaign, Definition};
+use drover_core::device::Device;
+use drover_core::firmware::action::CampaignKey;
+use drover_core::firmware::candidate::Candidate;
+use drover_core::firmware::gate::{Windows, observe};
+use drover_core::ids::DeviceId;
+use drover_core::query::Collection;
+use drover_core::query::fleet::Row;
+use minicbor::{Decode, Encode};
+use tokio::time::Instant;
+
+use crate::reads::{Page, Read, ReadError, ShardView};
+use crate::storage::gate::StoredHistory;
+use crate::storage::{self, at_length, state, stream};
+
+/// Devices and modules that one page looks at.
+const SCANNED_MAX: usize = 256;
+/// How long a page may take, so that it holds no thread for long.
+const TIME_MAX: Duration = Duration::from_millis(25);
+
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct ListCandidates {
+    /// The shard's leader may not have this version of the campaign yet.
+    #[n(0)]
+    pub(crate) campaign: Definition,
+    #[n(1)]
+    pub(crate) after: Option<DeviceId>,
+    /// `None`: the gate observes no device.
+    #[n(2)]
+    pub(crate) windows: Option<Windows>,
+}
+
+impl Read for ListCandidates {
+    type Answer = Page<Candidate>;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
+        let campaign = self.campaign.campaign();
+        let campaign = campaign.ok_or_else(|| ReadError::invalid("campaign", "it is none"))?;
+        let (key, until) = (campaign.key(&self.campaign.name), Instant::now() + TIME_MAX);
+        at_length(|| {
+            let after = self.after.as_ref();
+            let devices = state::identities_after(view.store, view.shard, after, SCANNED_MAX)?;
+            let mut page = Page { items: Vec::new(), next: None };
+            for device in devices {
+                page.next = Some(device.id.clone());
+                page.items.extend(self.candidate(view, campaign, &key, device)?);
+                if Instant::now() >= until {
+                    break;
+                }
+            }
+            // An empty last page would cost the pass a further step and its pause.
+            if state::identities_after(view.store, view.shard, page.next.as_ref(), 1)?.is_empty() {
+                page.next = None;
+            }
+            Ok(page)
+        })
+    }
+}
+
+impl ListCandidates {
+    fn candidate(
+        &self,
+        view: &ShardView<'_>,
+        campaign: &Campaign,
+        key: &CampaignKey,
+        mut device: Device,
+    ) -> Result<Option<Candidate>, storage::Error> {
+        let query = campaign.plan.target.query();
+        if device.id.is_module() != (query.collection == Collection::Modules) {
+            return Ok(None);
+        }
+        let Some(twin) = state::twin(view.store, view.shard, &device.id)? else { return Ok(None) };
+        if query.selects_by_activity() {
+            stream::add_activity(view.store, view.shard, &mut device)?;
+        }
+        let row = Row { device: &device, twin: &twin };
+        // A device for which the condition is over its budget does not match.
+        let matches = query.takes(&row) == Ok(true);
+        let membership = twin.updates.as_ref().and_then(|updates| updates.of(key));
+        if !matches && membership.is_none() {
+            return Ok(None);
+        }
+        let mut candidate = Candidate::new(&device, &twin, matches);
+        let observed = self.windows.as_ref().zip(membership);
+        if let Some(window) = observed.and_then(|(windows, member)| windows.of(&candidate, member))
+        {
+            let history = StoredHistory { storage: view.store, shard: view.shard, row };
+            candidate.observed = observe(campaign, row, window, &history)?;
+        }
+        Ok(Some(candidate))
+    }
+}

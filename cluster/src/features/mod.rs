@@ -1,0 +1,106 @@
+//! Features: what the hub offers beyond devices, twins, commands and streams. No lower layer imports them.
+//!
+//! A feature has, as needed, `api.rs` (its methods of [`Cluster`]), `reads.rs`, `tasks.rs` and `state.rs`. It gets its state by
+//! type, from `Shared::state`. Its rules are in the core, and its records in `storage`. This file lists all tasks and reads.
+
+pub mod audit;
+pub mod broker;
+mod campaigns;
+pub mod configurations;
+pub mod event_hubs;
+pub mod jobs;
+pub mod notifications;
+mod routes;
+pub mod rules;
+
+use bytes::Bytes;
+use drover_core::ids::{DeviceId, ShardId};
+
+use crate::hub::cluster::Cluster;
+use crate::reads::{
+    Listed, alarms, consumers, devices, history, mailboxes, positions, readings, registrations,
+    scopes, serve_encoded, streams, summaries,
+};
+use crate::shard::shared::Shared;
+use crate::wire::record;
+use crate::wire::request::Failure;
+
+/// Starts the tasks of features. Two wait for their sinks: see [`Cluster::follow_routes`] and [`Cluster::notify_contacts`].
+pub(crate) fn start(cluster: &Cluster) {
+    rules::start(cluster);
+    jobs::start(cluster);
+    broker::start(cluster);
+    campaigns::start(cluster);
+    configurations::start(cluster);
+    audit::start(cluster);
+}
+
+macro_rules! reads {
+    ($($number:literal => $read:ty $([$subject:tt])?,)+) => {
+        $(impl Listed for $read {
+            const NUMBER: u32 = $number;
+
+            $(fn subject(&self) -> Option<&DeviceId> {
+                Some(&self.$subject)
+            })?
+        })+
+
+        /// Serves a read of a peer, and returns the encoded response.
+        pub(crate) async fn serve_peer(shared: &Shared, shard: ShardId, number: u32, read: Bytes) -> Bytes {
+            match number {
+                $($number => Box::pin(serve_encoded::<$read>(shared, shard, read)).await,)+
+                _ => record::encode(&Err::<(), _>(Failure::of_newer_build("the read is unknown"))),
+            }
+        }
+    };
+}
+
+// Nodes of different builds exchange these numbers: never change or reuse one. The field in brackets is the subject.
+reads! {
+    0 => devices::GetDevice [0],
+    1 => devices::GetCredentials [0],
+    2 => devices::ListDevices,
+    3 => devices::ListModules [0],
+    4 => devices::GetTwin [0],
+    5 => devices::QueryDevices,
+    6 => registrations::GetRegistration,
+    7 => registrations::ListRegistrations,
+    8 => streams::ReadStream,
+    9 => streams::GetStreamState,
+    10 => streams::OffsetAt,
+    11 => streams::ReadHistory [device],
+    12 => readings::NewestReadings [0],
+    13 => readings::ReadSeries [device],
+    14 => mailboxes::ListCommands [device],
+    15 => mailboxes::ReadFeedback,
+    16 => consumers::GetConsumer,
+    17 => consumers::ListDeadLetters,
+    18 => alarms::GetAlarms [0],
+    19 => alarms::ListAlarms,
+    20 => drover_core::job::Read,
+    21 => campaigns::reads::ListCandidates,
+    22 => event_hubs::reads::HoldLease,
+    23 => event_hubs::reads::ReleaseLease,
+    24 => readings::MeasuredOffsets,
+    25 => readings::ReadMeasured [device],
+    26 => positions::ListPositions,
+    30 => summaries::ReadSummary,
+    35 => history::FindStored,
+    36 => history::ListRemembered,
+    37 => history::PlanErasure,
+    38 => history::GetDeviceType [0],
+    39 => history::GetFormer,
+    50 => broker::subscriptions::reads::ReadSelection,
+    51 => crate::wire::selection::Deal,
+    70 => broker::reads::ReadRetained,
+    71 => broker::reads::CheckQuota,
+    72 => broker::reads::AwaitParcel,
+    73 => broker::reads::ReadEntries,
+    74 => broker::reads::ListClients,
+    75 => broker::reads::ListChildren,
+    76 => broker::reads::GetHint,
+    95 => notifications::reads::HandOver,
+    80 => audit::reads::ReadAudit,
+    81 => audit::reads::ListVersions,
+    90 => scopes::Covered,
+}

@@ -1,0 +1,49 @@
+//! Contacts: methods of the [`Cluster`] handle that start their messages, check one before it is stored, and send it a test.
+
+use drover_core::alarm::notices::Notice;
+use drover_core::definitions::{Content, Kind, Route, Spec};
+use drover_core::document::Object;
+
+use super::digest_queues::{MakeMessenger, Messenger, Trays};
+use super::{calls, digests};
+use crate::consumers::SinkError;
+use crate::error::Error;
+use crate::hub::cluster::Cluster;
+
+impl Cluster {
+    /// Lets this node call contacts and send their messages. It also needs [`Cluster::follow_routes`].
+    pub fn notify_contacts(&self, make: MakeMessenger) {
+        self.shared.state::<Trays>().make.get_or_init(|| make);
+        self.supervise(calls::CallContacts);
+        self.supervise(digests::SendDigests);
+    }
+
+    /// Sends a test message from this node, once, even if the contact is paused. The inner error is that of the delivery.
+    pub async fn test_contact(&self, name: &str) -> Result<Result<(), SinkError>, Error> {
+        let definition = self.definition(Kind::Route, name)?;
+        let route = definition.route().filter(|route| route.contact.is_some());
+        let route = route.ok_or_else(|| Error::Invalid {
+            field: "name".to_owned(),
+            problem: format!("the route {name} is not a contact"),
+        })?;
+        let (messenger, now) = (self.messenger(route)?, self.now());
+        Ok(messenger.send(&[Notice::example(now)], now).await)
+    }
+
+    /// Refuses a contact whose addresses, certificates or template cannot work. Other routes pass.
+    pub(crate) fn check_contact(&self, route: &Object) -> Result<(), Error> {
+        if let Ok(content) = Content::read(Kind::Route, route.clone())
+            && let Spec::Route(route) = content.spec()
+            && route.contact.is_some()
+            && self.shared.state::<Trays>().make.get().is_some()
+        {
+            self.messenger(route)?;
+        }
+        Ok(())
+    }
+
+    fn messenger(&self, route: &Route) -> Result<Box<dyn Messenger>, Error> {
+        let invalid = |problem| Error::Invalid { field: "contact".to_owned(), problem };
+        self.shared.state::<Trays>().messenger(route).map_err(invalid)
+    }
+}

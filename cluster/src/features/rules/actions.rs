@@ -1,0 +1,221 @@
+//! What a decision does to a device, as a change of its shard.
+
+use bytes::Bytes;
+use drover_core::definitions::Rule;
+use drover_core::document::Value;
+use drover_core::ids::{CommandId, DeviceId};
+use drover_core::mailbox::{Ack, Expiry, NewCommand};
+use drover_core::operations::{Decide, Raise, Recorded, Verdict};
+use drover_core::rules::{Decision, Timing, Transition, withdrawal};
+
+use super::state::Rules;
+use crate::config::CommandSettings;
+use crate::wire::json;
+use crate::wire::message::Content;
+
+/// The application property that names the rule of an automatic command.
+const RULE: &str = "rule";
+
+/// `group`: that of the device, if it holds a new alarm.
+pub(super) fn decide(
+    decision: &Decision,
+    group: Option<DeviceId>,
+    commands: &CommandSettings,
+    rules: &Rules,
+) -> Option<(DeviceId, Decide)> {
+    let Decision { device, rule, origin, cause, what, .. } = decision;
+    let alarm = |rule: &Rule, text: &str| Raise {
+        severity: rule.severity,
+        text: text.to_owned(),
+        advice: rule.advice.clone(),
+        command: None,
+        desired: None,
+        at_most: rule.at_most,
+        is_halted: rules.is_halted,
+        group: group.clone(),
+    };
+    let with_actions = |rule: &Rule, text: &str| Raise {
+        command: rule.command.as_ref().map(|body| Box::new(command(decision, body, commands))),
+        desired: rule.desired.clone(),
+        ..alarm(rule, text)
+    };
+    let mut cause = *cause;
+    let verdict = match what {
+        Transition::Raise { rule, text, timing } => match timing {
+            Timing::Now => Verdict::Raise(Box::new(with_actions(rule, text))),
+            Timing::Over => Verdict::Raise(Box::new(alarm(rule, text))),
+            Timing::Late(at) => Verdict::RaiseLate(Box::new(alarm(rule, text)), *at, rule.acts()),
+        },
+        Transition::Act(rule) => Verdict::Act(Box::new(with_actions(rule, ""))),
+        Transition::Record { rule, first, periods } => {
+            cause = *first;
+            Verdict::Record(Box::new(Recorded {
+                severity: rule.severity,
+                text: rule.text.clone(),
+                advice: rule.advice.clone(),
+                has_actions: rule.acts(),
+                periods: periods.clone(),
+            }))
+        }
+        Transition::Deescalate => Verdict::Deescalate,
+        Transition::Escalate(severity) => Verdict::Escalate(*severity),
+        Transition::Clear(late) => late.map_or(Verdict::Clear, Verdict::ClearLate),
+        Transition::Withdraw => Verdict::Withdraw(withdrawal(&rules.definitions, *origin).into()),
+        // Its review has taken its place.
+        Transition::Backlog { .. } => return None,
+    };
+    Some((device.clone(), Decide { rule: rule.clone(), origin: *origin, cause, verdict }))
+}
+
+fn command(decision: &Decision, body: &Value, commands: &CommandSettings) -> NewCommand {
+    let property = |name: &str, value: &str| (name.to_owned(), Some(value.to_owned()));
+    let content = Content {
+        body: Bytes::from(json::render_value(body)),
+        system: vec![
+            property("content-type", "application/json"),
+            property("content-encoding", "utf-8"),
+        ],
+        application: vec![property(RULE, &decision.rule)],
+    };
+    NewCommand {
+        id: id(decision),
+        // A newer command of the same rule says what counts now.
+        key: Some(format!("rule/{}", decision.rule)),
+        ack: Ack::None,
+        expiry: Expiry::After { ms: commands.ttl_ms },
+        not_before: None,
+        message: content.encode(),
+        limits: commands.limits,
+    }
+}
+
+/// Each decision has its own time and place, so each command has its own id.
+fn id(decision: &Decision) -> CommandId {
+    let Decision { rule, cause, at, .. } = decision;
+    let id = format!("{rule}.{cause}.{at}");
+    id.parse().expect("the names of definitions and numbers are made of characters for ids")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use drover_core::change::{Change, StreamChange};
+    use drover_core::definitions::{ACTIONS_BYTES_MAX, RULES_MAX, STATES_MAX};
+    use drover_core::ids::{Etag, LogTime, Offset};
+    use drover_core::query::baseline::Baseline;
+    use drover_core::query::baseline::extremes::Extremes;
+    use drover_core::query::rule_condition::Memory;
+    use drover_core::query::window::State;
+    use drover_core::rules::timeline::{Disorder, Stall, Stretch, Timeline};
+    use drover_core::run::{Remembered, Run};
+
+    use super::super::reading::{ACTION_BYTES_AT_ONCE, STATES_AT_ONCE};
+    use super::*;
+    use crate::config::Limits;
+    use crate::wire::record;
+
+    /// Larger than any real offset, etag or time.
+    const LARGE: u64 = 1 << 48;
+
+    fn longest_id() -> DeviceId {
+        DeviceId::from_key(&format!("{0}/{0}", "d".repeat(128))).expect("legal")
+    }
+
+    fn bytes(
+        decisions: Vec<(DeviceId, Decide)>,
+        remembered: Vec<(DeviceId, Vec<Remembered>)>,
+    ) -> usize {
+        let run = Run {
+            number: 0,
+            next: None,
+            until: LogTime::default(),
+            decisions,
+            remembered,
+            saved: None,
+        };
+        record::encode(&Change::Stream(StreamChange::RunRules(Box::new(run)))).len()
+    }
+
+    #[test]
+    fn the_decisions_on_one_message_fit_into_an_entry() {
+        let empty = format!(r#","desired":{{"a":[{}]}}"#, ["[[]]", "1"].repeat(4_000).join(","));
+        for members in ["", r#","command":1"#, r#","group":{"by":"tags.a"}"#, &empty] {
+            let document = json::parse_object(format!(r#"{{"when":"x"{members}}}"#).as_bytes());
+            let rule = Arc::new(Rule::parse(&document.expect("JSON")).expect("a rule"));
+            let group = rule.group.as_ref().map(|_| longest_id());
+            let decision = Decision {
+                device: longest_id(),
+                rule: "r".repeat(64),
+                origin: Etag::new(LARGE),
+                at: LogTime::new(LARGE),
+                cause: Offset::new(LARGE),
+                what: Transition::Raise { rule, text: String::new(), timing: Timing::Now },
+            };
+            let rules = Rules { is_halted: true, ..Rules::default() };
+            let decided =
+                decide(&decision, group, &CommandSettings::default(), &rules).expect("one");
+            let count = (ACTIONS_BYTES_MAX + ACTION_BYTES_AT_ONCE) / decision.action_bytes();
+            let bytes = bytes(vec![decided; count], Vec::new());
+            assert!(bytes <= Limits::default().entry_bytes_max, "{bytes} bytes with {members:.20}");
+        }
+    }
+
+    #[test]
+    fn what_rules_remember_of_one_device_fits_into_an_entry() {
+        let at = LogTime::new(LARGE);
+        let mut baseline = Baseline {
+            at,
+            known: u32::MAX,
+            days: 200,
+            changes: 200,
+            repeats: 60_000,
+            repeats_max: 60_000,
+            extremes: Some(Extremes::default()),
+            ..Baseline::default()
+        };
+        let Baseline { lately, before, step, newest, usual: [low, high], stay, jump, .. } =
+            &mut baseline;
+        for number in [
+            lately,
+            before,
+            step,
+            newest,
+            low,
+            high,
+            &mut stay.today,
+            &mut stay.usual,
+            &mut jump.today,
+            &mut jump.usual,
+        ] {
+            *number = 1.5;
+        }
+        let (message, lag_ms) = ((Offset::new(LARGE), at), LARGE);
+        let disorder = Disorder {
+            stall: Some(Stall { last: at, lag_ms, steady_ms: 1 << 20, total_ms: 1 << 20 }),
+            distrust: None,
+            backlog: Some(Stretch {
+                first: message,
+                last: message,
+                latest: at,
+                oldest: at,
+                samples: 1 << 20,
+            }),
+        };
+        let remembered = |states, disorder| Remembered {
+            rule: Etag::new(LARGE),
+            through: Offset::new(LARGE),
+            at,
+            when: Memory(vec![State::Baseline(Box::new(baseline.clone())); states]),
+            until: Memory::default(),
+            timeline: Some(Timeline { latest: at, lag_s: i32::MAX, disorder }),
+        };
+        let mut devices = vec![(longest_id(), vec![remembered(1, None)]); STATES_AT_ONCE - 1];
+        devices.push((
+            longest_id(),
+            vec![remembered(STATES_MAX / RULES_MAX, Some(disorder)); RULES_MAX],
+        ));
+        let bytes = bytes(Vec::new(), devices);
+        assert!(bytes <= Limits::default().entry_bytes_max, "{bytes} bytes");
+    }
+}

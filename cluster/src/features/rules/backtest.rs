@@ -1,0 +1,93 @@
+//! Back-tests: methods of the [`Cluster`] handle that show what a rule would have done with the stored messages, and how two of its
+//! versions differ. Devices are chosen by their present twins. Nothing is done.
+
+mod columns;
+mod names;
+mod replay;
+
+use drover_core::definitions::{Definition, Kind, Rule, Share};
+use drover_core::document::Object;
+use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::rules::backtest::{Backtest, Backtester};
+
+pub use self::names::NameCheck;
+use self::replay::Replay;
+use crate::error::Error;
+use crate::hub::cluster::Cluster;
+use crate::hub::definitions::parse_rule;
+use crate::wire::zones;
+
+/// What two versions of a rule decide about the same messages.
+#[derive(Debug, Clone)]
+pub struct Comparison {
+    pub since: LogTime,
+    /// The draft, or the canary.
+    pub candidate: Backtest,
+    /// `None`: the canary has no stable version.
+    pub present: Option<Backtest>,
+    /// What a canary would have done on the other devices.
+    pub rest: Option<Backtest>,
+}
+
+/// The messages that are tested. It is fixed first, so that all versions get the same ones.
+struct Period {
+    since: LogTime,
+    until: LogTime,
+    ends: Vec<(ShardId, Offset)>,
+}
+
+impl Cluster {
+    /// Tests a rule on all of its devices, from `since` on. It may be off.
+    pub async fn backtest(&self, document: &Object, since: LogTime) -> Result<Backtest, Error> {
+        self.try_out(&parse_rule(document)?, Share::ALL, &self.period(since).await?).await
+    }
+
+    /// Compares a draft with the rule that is defined; without one, the canary of the rule with its stable version. By default since
+    /// the rule was changed.
+    pub async fn compare_rule(
+        &self,
+        name: &str,
+        draft: Option<&Object>,
+        since: Option<LogTime>,
+    ) -> Result<Comparison, Error> {
+        let Definition { content, changed, .. } = &*self.definition(Kind::Rule, name)?;
+        let (defined, since) = (parse_rule(content.document())?, since.unwrap_or(*changed));
+        let period = self.period(since).await?;
+        if let Some(draft) = draft {
+            let candidate = self.try_out(&parse_rule(draft)?, Share::ALL, &period).await?;
+            let present = Some(self.try_out(&defined, Share::ALL, &period).await?);
+            return Ok(Comparison { since, candidate, present, rest: None });
+        }
+        if !defined.is_enabled || defined.canary == 100 {
+            let problem = format!(
+                "the rule {name} has no canary: switch it on for a part of its devices first"
+            );
+            return Err(Error::Invalid { field: "name".to_owned(), problem });
+        }
+        let share = Share::first(defined.canary);
+        let candidate = self.try_out(&defined, share, &period).await?;
+        let present = match &defined.stable {
+            Some(stable) => Some(self.try_out(stable, share, &period).await?),
+            None => None,
+        };
+        let rest = Some(self.try_out(&defined, Share::after(defined.canary), &period).await?);
+        Ok(Comparison { since, candidate, present, rest })
+    }
+
+    async fn period(&self, since: LogTime) -> Result<Period, Error> {
+        let meta = self.meta().ok_or(Error::NotInitialized)?;
+        let mut period = Period { since, until: self.now(), ends: Vec::new() };
+        for shard in meta.shard_count.shards() {
+            period.ends.push((shard, self.stream_state(shard).await?.next));
+        }
+        Ok(period)
+    }
+
+    async fn try_out(&self, rule: &Rule, share: Share, period: &Period) -> Result<Backtest, Error> {
+        let mut tester = Backtester::new(rule, share, period.since, zones::local_time);
+        for (shard, end) in &period.ends {
+            Replay::new(self, *shard, (*end, period.until), rule, &mut tester).run().await?;
+        }
+        Ok(tester.finish())
+    }
+}

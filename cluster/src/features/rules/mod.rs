@@ -1,0 +1,22 @@
+//! Rules at work: one runner for each shard that this node leads reads the stream, decides, and commits what it has decided.
+//!
+//! `Runner` drives a `Reading`, which has the position in the stream and what the rules remember. Both are lost with the leader.
+//! The next one begins at the committed position, after it has read again what the rules look back at.
+
+mod actions;
+mod backlog;
+mod backtest;
+pub(crate) mod common_alarms;
+mod reading;
+mod runner;
+mod state;
+mod tasks;
+
+pub use backtest::{Comparison, NameCheck};
+
+use crate::hub::cluster::Cluster;
+
+pub(super) fn start(cluster: &Cluster) {
+    cluster.supervise(tasks::RunRules::default());
+    cluster.supervise(common_alarms::CommonAlarms::default());
+}

@@ -1,0 +1,520 @@
+//! A reading of a shard's stream by the rules: where they are, what they remember, and what they have decided.
+
+use std::mem;
+use std::ops::Range;
+use std::sync::Arc;
+
+use drover_core::definitions::Definition;
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::message::StoredMessage;
+use drover_core::query::fleet::Row;
+use drover_core::rules::review::Review;
+use drover_core::rules::{Decision, Engine, Known, Transition};
+use drover_core::run::{Remembered, Saved};
+use drover_core::stream::RulesProgress;
+use drover_proto::record;
+use tracing::warn;
+
+use super::backlog::Telemetry;
+use super::state::Rules;
+use crate::apply::stream_tail::StreamTail;
+use crate::consumers::twins::{Records, Twins};
+use crate::storage::stream::{self, PageLimit};
+use crate::storage::{Error, Storage, rules, state};
+use crate::wire::conditions::{Body, with_item};
+use crate::wire::record::{places, run_messages, source_from_record};
+use crate::wire::zones;
+
+/// Items that are read at once.
+const ITEMS_AT_ONCE: usize = 1_000;
+const BYTES_AT_ONCE: usize = 1024 * 1024;
+/// Devices that are looked at in one go.
+const DEVICES_AT_ONCE: usize = 1_000;
+/// Decisions that are committed together, and the bytes of their actions.
+const DECISIONS_AT_ONCE: usize = 32;
+pub(super) const ACTION_BYTES_AT_ONCE: usize = 64 * 1024;
+/// States of functions over time that are saved together. Each has up to 300 bytes.
+pub(super) const STATES_AT_ONCE: usize = 400;
+
+#[derive(Debug)]
+pub(super) struct Reading<'s> {
+    storage: &'s dyn Storage,
+    tail: StreamTail,
+    shard: ShardId,
+    engine: Engine,
+    twins: Arc<Twins>,
+    /// Whether the feature level allows late alarms.
+    pub(super) has_device_time: bool,
+    /// The number of runs that are committed.
+    pub(super) runs: u64,
+    /// The next item to read.
+    next: Offset,
+    /// From this offset on, the engine decides. What is before it is only read again.
+    live_from: Offset,
+    is_live: bool,
+    /// Up to when the rules have noticed that time has passed.
+    noticed: LogTime,
+    /// The position that was last handed out to be committed, and up to when the rules had noticed time then.
+    committed: Offset,
+    committed_until: LogTime,
+    /// Up to where everything that the rules remember is saved.
+    saved: Saved,
+    /// A rule that looks back has not been saved yet. Until then, it is new to each leader.
+    has_new: bool,
+    /// Items since the last one that concerned a rule.
+    in_vain: usize,
+    passed: Passed,
+    decisions: Vec<Decision>,
+    unmet: Option<Unmet>,
+}
+
+/// Where [`Reading::meet`] continues.
+#[derive(Debug)]
+struct Unmet {
+    among: Among,
+    after: Option<DeviceId>,
+    /// The time from which the rules concern these devices.
+    at: LogTime,
+}
+
+/// The devices that the rules must know from the beginning, in the order in which they meet them.
+#[derive(Debug, Clone, Copy)]
+enum Among {
+    Remembered,
+    /// Their rules may be gone.
+    Alarmed,
+    /// Only if a rule notices silence.
+    All,
+}
+
+/// Decisions to commit, and the position after them.
+#[derive(Debug)]
+pub(super) struct Due {
+    pub(super) next: Offset,
+    pub(super) until: LogTime,
+    pub(super) decisions: Vec<Decision>,
+}
+
+/// A part of the stream that the rules are done with.
+#[derive(Debug)]
+pub(super) struct Passed {
+    pub(super) offsets: Range<Offset>,
+    /// The items that concerned a rule, and the time of the first.
+    pub(super) read: u64,
+    pub(super) oldest: Option<LogTime>,
+}
+
+impl From<Offset> for Passed {
+    fn from(start: Offset) -> Self {
+        Self { offsets: start..start, read: 0, oldest: None }
+    }
+}
+
+impl<'s> Reading<'s> {
+    /// Begins where the last run ended, `progress`. What the rules look back at is read again before. Call [`Self::meet`] first.
+    pub(super) fn begin(
+        storage: &'s dyn Storage,
+        tail: StreamTail,
+        shard: ShardId,
+        rules: &Rules,
+        progress: RulesProgress,
+        now: LogTime,
+    ) -> Result<Self, Error> {
+        let engine = Engine::new(rules.definitions.iter().cloned(), true, zones::local_time)
+            .starting_at(now);
+        let (live_from, noticed) = (progress.next.unwrap_or_default(), progress.until);
+        let looks_back_to = noticed.minus_ms(engine.reach_ms(&[]));
+        let saved = rules::saved(storage, shard)?;
+        let has_saved = engine.remembering().iter().any(|rule| saved.rules.contains(rule));
+        let has_new = engine.remembering().iter().any(|rule| !saved.rules.contains(rule));
+        let known_until = if has_saved { saved.from } else { live_from };
+        // A new rule that looks back a minute must not cost the week of another one.
+        let next = match engine.reach_ms(&saved.rules) {
+            0 => known_until,
+            reach_ms => {
+                let reached = stream::offset_at(storage, shard, noticed.minus_ms(reach_ms))?;
+                known_until.min(reached)
+            }
+        };
+        Ok(Self {
+            storage,
+            tail,
+            shard,
+            engine,
+            twins: Arc::clone(&rules.twins),
+            has_device_time: false,
+            runs: progress.runs,
+            next: next.min(live_from),
+            live_from,
+            is_live: false,
+            noticed,
+            committed: live_from,
+            committed_until: noticed,
+            saved,
+            has_new,
+            in_vain: 0,
+            passed: Passed::from(live_from),
+            decisions: Vec::new(),
+            unmet: Some(Unmet { among: Among::Remembered, after: None, at: looks_back_to }),
+        })
+    }
+
+    /// Looks at the next page of the devices that the rules must know before they read. `false`: there are no more.
+    pub(super) fn meet(&mut self) -> Result<bool, Error> {
+        while let Some(Unmet { among, after, at }) = self.unmet.take() {
+            let (Self { storage, shard, .. }, after) = (&*self, after.as_ref());
+            let (last, next) = match among {
+                Among::Remembered => {
+                    let page = rules::remembered_after(*storage, *shard, after, DEVICES_AT_ONCE)?;
+                    (self.meet_stored(page, at)?, Some(Among::Alarmed))
+                }
+                Among::Alarmed => {
+                    let page = rules::alarms_after(*storage, *shard, after, DEVICES_AT_ONCE)?;
+                    let last = self.meet_stored(page.into_iter().map(|(device, _)| device), at)?;
+                    (last, self.engine.notices_silence().then_some(Among::All))
+                }
+                Among::All => (self.meet_others(after, at)?, None),
+            };
+            if last.is_some() {
+                self.unmet = Some(Unmet { among, after: last, at });
+                return Ok(true);
+            }
+            self.unmet = next.map(|among| Unmet { among, after: None, at });
+        }
+        Ok(false)
+    }
+
+    /// Meets devices that have alarms or memories, and returns the last.
+    fn meet_stored(
+        &mut self,
+        devices: impl IntoIterator<Item = DeviceId>,
+        at: LogTime,
+    ) -> Result<Option<DeviceId>, Error> {
+        let mut last = None;
+        for device in devices {
+            if !self.engine.knows(&device) {
+                self.choose(&device, at, self.live_from)?;
+            }
+            last = Some(device);
+        }
+        Ok(last)
+    }
+
+    /// Meets a page of all devices, and returns the last. Those that are still unknown have neither alarms nor memories.
+    fn meet_others(
+        &mut self,
+        after: Option<&DeviceId>,
+        at: LogTime,
+    ) -> Result<Option<DeviceId>, Error> {
+        let page = state::identities_after(self.storage, self.shard, after, DEVICES_AT_ONCE)?;
+        let nothing = Known::default();
+        for device in &page {
+            if self.engine.knows(&device.id) {
+                continue;
+            }
+            let twin = self.twins.twin(self.storage, self.shard, &device.id)?;
+            let row = twin.as_deref().map(|twin| Row { device, twin });
+            // A device that was disabled could not send.
+            let since = at.max(device.status_updated);
+            let decided = self.engine.choose(&device.id, row, &nothing, since, self.live_from);
+            self.decisions.extend(decided);
+        }
+        Ok(page.last().map(|device| device.id.clone()))
+    }
+
+    /// Passes the next chunks, as long as they are in memory and nothing follows from them. This takes one look for each run.
+    pub(super) fn skip(&mut self) -> Result<(), Error> {
+        while let Some(chunk) = self.tail.at(self.next)
+            && self.is_live
+            && self.decisions.is_empty()
+            && self.due().is_none_or(|due| due.get() > chunk.at_ms)
+            && !chunk.runs.iter().any(|run| self.wants(run))
+        {
+            self.notice(LogTime::new(chunk.at_ms))?;
+            self.pass(chunk.runs.iter().map(places).sum());
+        }
+        Ok(())
+    }
+
+    /// Reads on. Answers whether there may be more to read.
+    pub(super) fn step(&mut self) -> Result<bool, Error> {
+        let now = state::stream(self.storage, self.shard)?;
+        let before = self.next;
+        self.read_tail(now.next.min(before.plus(ITEMS_AT_ONCE as u64)))?;
+        if self.next == before && self.next != now.next {
+            self.read_store()?;
+        }
+        if self.has_enough() {
+            return Ok(true);
+        }
+        if !self.is_live && self.next >= self.live_from {
+            self.go_live()?;
+        }
+        // All that came until then has been read, and what follows is not earlier.
+        if self.is_live && self.next == now.next {
+            self.notice(now.at)?;
+        }
+        let has_more = self.next != before;
+        if !has_more && !self.is_live {
+            let what = format!("the rules of shard {} are ahead of its stream", self.shard);
+            return Err(Error::Corrupt { what });
+        }
+        Ok(has_more && (self.next < now.next || !self.is_live))
+    }
+
+    /// Takes the chunks in memory that begin before `end`.
+    fn read_tail(&mut self, end: Offset) -> Result<(), Error> {
+        while self.is_live
+            && self.next < end
+            && let Some(chunk) = self.tail.at(self.next)
+        {
+            let at = LogTime::new(chunk.at_ms);
+            self.notice(at)?;
+            for run in &chunk.runs {
+                if !self.wants(run) {
+                    self.pass(places(run));
+                    continue;
+                }
+                for stored in run_messages(self.shard, at, self.next, run.clone()) {
+                    self.pass(1);
+                    self.take(&state::decoded("a message", stored)?)?;
+                    if self.has_enough() {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn read_store(&mut self) -> Result<(), Error> {
+        let limit = PageLimit {
+            messages: ITEMS_AT_ONCE,
+            bytes: BYTES_AT_ONCE,
+            sources: self.engine.sources(),
+        };
+        let page = stream::read(self.storage, self.shard, self.next, limit)?;
+        self.in_vain += self.left(page.next) as usize;
+        for stored in &page.messages {
+            if !self.is_live && stored.offset >= self.live_from {
+                self.go_live()?;
+            }
+            self.take(stored)?;
+            if self.has_enough() {
+                self.next = stored.offset.next();
+                return Ok(());
+            }
+        }
+        self.next = page.next;
+        Ok(())
+    }
+
+    fn wants(&self, run: &record::Run) -> bool {
+        self.engine.wants(&run.device, source_from_record(run.source()))
+    }
+
+    fn pass(&mut self, items: u64) {
+        self.next = self.next.plus(items);
+        self.in_vain += items as usize;
+    }
+
+    /// Whether the decisions fill a commit.
+    fn has_enough(&self) -> bool {
+        self.decisions.len() >= DECISIONS_AT_ONCE
+    }
+
+    fn go_live(&mut self) -> Result<(), Error> {
+        self.notice(self.noticed.max(self.engine.now()))?;
+        self.decisions.extend(self.engine.go_live(&self.saved.rules, self.live_from));
+        self.is_live = true;
+        Ok(())
+    }
+
+    fn notice(&mut self, at: LogTime) -> Result<(), Error> {
+        self.noticed = at;
+        self.advance(at, self.next)
+    }
+
+    /// Fires the timers, and reviews the backlogs that have ended.
+    fn advance(&mut self, at: LogTime, cause: Offset) -> Result<(), Error> {
+        let decided = self.engine.advance(at, cause);
+        for together in
+            decided.chunk_by(|one, next| (&one.device, one.at) == (&next.device, next.at))
+        {
+            let (device, mut decisions) = (&together[0].device, together.to_vec());
+            let mut review = Review::of(&self.engine, &mut decisions);
+            if let Some(stretch) = review.stretch()
+                && let Some(records) = self.row(device)?
+            {
+                let Self { storage, shard, .. } = *self;
+                let generation = records.0.generation;
+                Telemetry { storage, shard, device, generation }.review(&mut review, stretch)?;
+                let (recorded, omitted) = review.finish(records.row());
+                decisions.extend(recorded);
+                self.warn_of_omitted(device, omitted);
+            }
+            self.decisions.extend(decisions);
+        }
+        Ok(())
+    }
+
+    fn warn_of_omitted(&self, device: &DeviceId, count: u64) {
+        if count > 0 {
+            warn!(shard = %self.shard, %device, count, "too many alarms have ended at once, and some are not recorded: drover rules test shows them");
+        }
+    }
+
+    fn take(&mut self, stored: &StoredMessage) -> Result<(), Error> {
+        let StoredMessage { device, source, at, offset, generation, .. } = stored;
+        self.advance(*at, *offset)?;
+        self.noticed = if self.is_live { *at } else { self.noticed };
+        if !self.engine.knows(device) || self.engine.chooses_by(*source) {
+            self.choose(device, *at, *offset)?;
+        }
+        self.engine.replay_choice(device, *source, *at, &self.saved.rules);
+        let needs = self.engine.needs(device, *source);
+        if !needs.any {
+            return Ok(());
+        }
+        self.in_vain = 0;
+        if self.is_live {
+            self.passed.read += 1;
+            self.passed.oldest.get_or_insert(*at);
+        }
+        let row = if needs.twin { self.row(device)? } else { None };
+        let row = row.as_ref().map(Records::row);
+        let samples = if self.has_device_time { Body::Samples } else { Body::SamplesAsReceived };
+        let Self { storage, shard, .. } = *self;
+        let decided =
+            with_item(stored, if needs.body { samples } else { Body::Unread }, row, |item| {
+                if self.engine.must_recall(device, item, *at) {
+                    let telemetry = Telemetry { storage, shard, device, generation: *generation };
+                    telemetry.recall(&mut self.engine, (*offset, *at), item.samples[0].time)?;
+                }
+                Ok::<_, Error>(self.engine.take(device, item, *at, *offset))
+            });
+        // An item that this build cannot read tells the rules nothing.
+        self.decisions.extend(decided.transpose()?.into_iter().flatten());
+        Ok(())
+    }
+
+    /// The records of a device as they are now, which may be newer than the item that is read.
+    fn row(&self, device: &DeviceId) -> Result<Option<Records>, Error> {
+        self.twins.read(self.storage, self.shard, device)
+    }
+
+    fn choose(&mut self, device: &DeviceId, at: LogTime, cause: Offset) -> Result<(), Error> {
+        let row = self.row(device)?;
+        let Self { storage, shard, .. } = *self;
+        let known = if self.engine.knows(device) {
+            Known::default()
+        } else {
+            Known {
+                alarms: rules::alarms(storage, shard, device)?,
+                remembered: rules::remembered(storage, shard, device)?,
+            }
+        };
+        let row = row.as_ref().map(Records::row);
+        self.decisions.extend(self.engine.choose(device, row, &known, at, cause));
+        Ok(())
+    }
+
+    /// The group that holds the alarm which this decision raises.
+    pub(super) fn group_of(&self, decision: &Decision) -> Result<Option<DeviceId>, Error> {
+        let Transition::Raise { rule, .. } = &decision.what else { return Ok(None) };
+        let Some(group) = &rule.group else { return Ok(None) };
+        let row = self.row(&decision.device)?;
+        Ok(row.as_ref().and_then(|records| group.of(records.row())))
+    }
+
+    /// Whether any of the last items concerned a rule.
+    pub(super) fn is_concerned(&self) -> bool {
+        self.in_vain < ITEMS_AT_ONCE
+    }
+
+    /// How many items before this offset it has not read.
+    pub(super) fn left(&self, end: Offset) -> u64 {
+        end.get().saturating_sub(self.next.get())
+    }
+
+    /// What it has read since the last call.
+    pub(super) fn take_passed(&mut self) -> Passed {
+        let end = self.next.max(self.live_from);
+        self.passed.offsets.end = end;
+        mem::replace(&mut self.passed, Passed::from(end))
+    }
+
+    pub(super) fn take_over_budget(&mut self) -> Vec<(Arc<Definition>, DeviceId)> {
+        if let Some((device, count)) = self.engine.take_omitted() {
+            self.warn_of_omitted(&device, count);
+        }
+        self.engine.take_over_budget()
+    }
+
+    /// When time alone may have consequences.
+    pub(super) fn due(&self) -> Option<LogTime> {
+        self.engine.due()
+    }
+
+    pub(super) fn has_new(&self) -> bool {
+        self.has_new
+    }
+
+    /// What to save, if the rules remember more than what is saved.
+    pub(super) fn unsaved(&self) -> Option<Saved> {
+        let rules = self.engine.remembering();
+        let is_ahead =
+            self.is_live && (self.has_new || self.next > self.saved.from) && !rules.is_empty();
+        is_ahead.then_some(Saved { from: self.next, rules })
+    }
+
+    /// A part of what the rules remember and is not saved, and whether it is the last.
+    pub(super) fn take_unsaved(&mut self) -> (Vec<(DeviceId, Vec<Remembered>)>, bool) {
+        let (remembered, is_last) = self.engine.take_unsaved(STATES_AT_ONCE);
+        if is_last {
+            (self.saved.from, self.has_new) = (self.next, false);
+        }
+        (remembered, is_last)
+    }
+
+    /// Whether it has come further than what is committed.
+    pub(super) fn is_ahead(&self) -> bool {
+        self.next > self.committed
+    }
+
+    pub(super) fn has_decided(&self) -> bool {
+        !self.decisions.is_empty()
+    }
+
+    /// The first decisions, with all that follow from the same item. The position is before the next decision that is left.
+    pub(super) fn take_due(&mut self) -> Due {
+        let mut bytes = 0;
+        let has_room = |decision: &&Decision| {
+            let before = bytes;
+            bytes += decision.action_bytes();
+            before < ACTION_BYTES_AT_ONCE
+        };
+        let mut count = self.decisions.iter().take(DECISIONS_AT_ONCE).take_while(has_room).count();
+        let is_together = |one: &Decision, next: &Decision| {
+            (&one.device, one.at, one.cause) == (&next.device, next.at, next.cause)
+        };
+        while let [.., last, next] = &self.decisions[..self.decisions.len().min(count + 1)] {
+            if count == self.decisions.len() || !is_together(last, next) {
+                break;
+            }
+            count += 1;
+        }
+        let left = self.decisions.split_off(count);
+        let decisions = mem::replace(&mut self.decisions, left);
+        let (next, until) = match self.decisions.first() {
+            None => (self.next, self.noticed),
+            Some(left) => {
+                (left.cause.min(self.next), left.at.minus_ms(1).max(self.committed_until))
+            }
+        };
+        // While the rules only read again, the position stays.
+        let next = next.max(self.live_from);
+        (self.committed, self.committed_until) = (next, until);
+        Due { next, until, decisions }
+    }
+}

@@ -1,0 +1,249 @@
+//! Runs the rules of one shard, until another node leads it or the rules change.
+
+use std::time::Duration;
+
+use drover_core::change::{Change, StreamChange};
+use drover_core::definitions::Kind;
+use drover_core::ids::LogTime;
+use drover_core::readings;
+use drover_core::run::Run;
+use drover_core::stream::{RulesProgress, Stream};
+use tokio::time::{Instant, sleep};
+use tracing::debug;
+
+use super::actions;
+use super::reading::{Due, Passed, Reading};
+use super::state::Rules;
+use crate::backoff::Backoff;
+use crate::clock::Clock as _;
+use crate::consumers::metrics;
+use crate::error::Error;
+use crate::shard::consumer_states::RULES;
+use crate::shard::leader::ShardLeader;
+use crate::storage::{self, state};
+
+/// How often to read a stream whose last items concerned no rule.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// This many items at once mean that the shard is busy. Then the rules read larger batches, after this pause.
+const BUSY_ITEMS: u64 = 16;
+const BUSY_PAUSE: Duration = Duration::from_millis(5);
+/// How often the position is saved while the rules decide nothing. A new leader reads no more than this again, besides what the
+/// rules look back at.
+const NOTE_EVERY: Duration = Duration::from_secs(2);
+/// How often to save what the rules remember. A new leader reads this much of the stream again.
+const SAVE_EVERY: Duration = Duration::from_secs(20);
+/// The delays before a read or a change that has failed is repeated.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
+
+#[derive(Debug)]
+pub(crate) struct Runner {
+    pub(crate) leader: ShardLeader,
+    pub(crate) rules: Rules,
+}
+
+/// Why a reading has ended.
+enum Ended {
+    /// There are no rules any more, and all of their alarms are cleared.
+    Finished,
+    /// Another run was committed, perhaps one whose answer was lost: begin from what is committed.
+    Overtaken,
+}
+
+impl Runner {
+    pub(crate) async fn run(self) {
+        self.leader.shared.consumer_states.forget_skips(self.leader.shard, Kind::Rule);
+        let mut backoff = BACKOFF;
+        loop {
+            // A new leader may not have applied the last run yet. This also fails if the followers stall, while the term continues.
+            if self.leader.catch_up().await.is_err() {
+                sleep(backoff.next_delay()).await;
+                continue;
+            }
+            match self.read().await {
+                Ok(Ended::Finished) => return,
+                Ok(Ended::Overtaken) => {
+                    debug!(shard = %self.leader.shard, "the rules begin again from the committed state");
+                }
+                Err(error) => {
+                    self.leader.report_unreadable(RULES, &error);
+                    sleep(backoff.next_delay()).await;
+                }
+            }
+        }
+    }
+
+    async fn read(&self) -> Result<Ended, storage::Error> {
+        let store = self.leader.storage();
+        let Stream { rules: progress, next, at: until, .. } =
+            state::stream(store, self.leader.shard)?;
+        if progress.next.is_none() {
+            if !self.rules.any() {
+                return Ok(Ended::Finished);
+            }
+            // The first rules begin here, even if this node fails at once.
+            self.propose(Run { next: Some(next), until, ..run(progress.runs) }).await;
+            return Ok(Ended::Overtaken);
+        }
+        let (mut end, turns) = (self.leader.stream_end(), &self.rules.turns);
+        let mut reading = self.begin(progress).await?;
+        // The first position is noted at once. Otherwise, each of many changes of rules would read the same items again.
+        let (mut note_at, mut saved_at) = (Instant::now(), Instant::now());
+        loop {
+            reading.has_device_time =
+                reading.has_device_time || self.leader.shared.check_level(readings::LEVEL).is_ok();
+            reading.skip()?;
+            let is_busy = reading.left(*end.borrow_and_update()) >= BUSY_ITEMS;
+            let is_due = reading.due().is_some_and(|due| due <= self.leader.shared.clock.now());
+            // Handing this thread's other tasks over takes longer than a few items do.
+            let has_more = if is_busy || is_due {
+                turns.take(|| reading.step()).await
+            } else {
+                reading.step()
+            }?;
+            let is_old = reading.is_ahead() && note_at <= Instant::now();
+            while reading.has_decided() || is_old && reading.is_ahead() {
+                if !self.commit(&mut reading).await? {
+                    return Ok(Ended::Overtaken);
+                }
+                note_at = Instant::now() + NOTE_EVERY;
+            }
+            self.report(&mut reading);
+            if reading.has_new() || saved_at.elapsed() >= SAVE_EVERY {
+                if !self.save(&mut reading).await {
+                    return Ok(Ended::Overtaken);
+                }
+                saved_at = Instant::now();
+            }
+            if has_more {
+                // Others may want to use this thread.
+                tokio::task::yield_now().await;
+                continue;
+            }
+            if !self.rules.any() {
+                // New rules will begin with what comes after them.
+                self.propose(run(reading.runs)).await;
+                return Ok(Ended::Finished);
+            }
+            if !reading.is_concerned() {
+                sleep(LOOK_EVERY).await;
+            } else if is_busy {
+                sleep(BUSY_PAUSE).await;
+            }
+            let is_late = tokio::select! {
+                grown = end.changed() => match grown {
+                    Ok(()) => false,
+                    Err(_) => return Ok(Ended::Finished),
+                },
+                () = self.until_due(&reading) => true,
+                () = sleep(NOTE_EVERY), if reading.is_ahead() => false,
+            };
+            // Without new items, only an entry moves the time of the log.
+            if is_late && !self.commit(&mut reading).await? {
+                return Ok(Ended::Overtaken);
+            }
+        }
+    }
+
+    async fn begin(&self, progress: RulesProgress) -> Result<Reading<'_>, storage::Error> {
+        let Self { leader, rules } = self;
+        let (store, tail, now) =
+            (leader.storage(), leader.stream_tail(), leader.shared.clock.now());
+        let begin = || Reading::begin(store, tail, leader.shard, rules, progress, now);
+        let mut reading = rules.turns.take(begin).await?;
+        while rules.turns.take(|| reading.meet()).await? {
+            // A runner whose term has ended stops here.
+            tokio::task::yield_now().await;
+        }
+        Ok(reading)
+    }
+
+    /// Tells operators how far the rules are. Their decisions are committed.
+    fn report(&self, reading: &mut Reading<'_>) {
+        for (rule, device) in reading.take_over_budget() {
+            self.leader.shared.note_over_budget(self.leader.shard, Kind::Rule, &rule.name, &device);
+        }
+        let Passed { offsets, read, oldest } = reading.take_passed();
+        let delay_ms = oldest.map_or(0, |oldest| self.leader.shared.clock.now().since_ms(oldest));
+        if read > 0 {
+            metrics::rules_read(read, delay_ms);
+        }
+        self.leader
+            .shared
+            .consumer_states
+            .change(self.leader.shard, RULES, |state| state.delays.add(offsets, delay_ms));
+    }
+
+    /// Until time alone may have consequences.
+    async fn until_due(&self, reading: &Reading<'_>) {
+        match reading.due() {
+            Some(due) => {
+                sleep(Duration::from_millis(due.since_ms(self.leader.shared.clock.now()))).await;
+            }
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Commits decisions, or only the position. False: another run was committed before.
+    async fn commit(&self, reading: &mut Reading<'_>) -> Result<bool, storage::Error> {
+        let Due { next, until, decisions } = reading.take_due();
+        let commands = &self.leader.shared.config.commands;
+        let decide = |decision| {
+            let group = reading.group_of(decision)?;
+            Ok(actions::decide(decision, group, commands, &self.rules))
+        };
+        let decisions = decisions.iter().map(decide).collect::<Result<Vec<_>, storage::Error>>()?;
+        let decisions: Vec<_> = decisions.into_iter().flatten().collect();
+        metrics::rules_decided(decisions.len());
+        Ok(self.propose_next(reading, Run { next: Some(next), until, decisions, ..run(0) }).await)
+    }
+
+    /// Saves what the rules remember. False: another run was committed before.
+    async fn save(&self, reading: &mut Reading<'_>) -> bool {
+        let Some(saved) = reading.unsaved() else { return true };
+        loop {
+            let (remembered, is_last) = reading.take_unsaved();
+            let Due { next, until, .. } = reading.take_due();
+            let saved = is_last.then(|| saved.clone());
+            let run = Run { next: Some(next), until, remembered, saved, ..run(0) };
+            let is_committed = self.propose_next(reading, run).await;
+            if is_last || !is_committed {
+                return is_committed;
+            }
+        }
+    }
+
+    async fn propose_next(&self, reading: &mut Reading<'_>, mut run: Run) -> bool {
+        run.downgrade(|level| self.leader.shared.check_level(level).is_ok());
+        let number = reading.runs;
+        reading.runs = number.wrapping_add(1);
+        self.propose(Run { number, ..run }).await
+    }
+
+    /// Proposes a run until it is answered. A repeat has no effect: it is refused, because the run is committed already.
+    async fn propose(&self, run: Run) -> bool {
+        let change = Change::Stream(StreamChange::RunRules(Box::new(run)));
+        let mut backoff = BACKOFF;
+        loop {
+            match self.leader.propose(&change).await {
+                Ok(()) => return true,
+                Err(Error::Refused(_)) => return false,
+                Err(error) => {
+                    debug!(shard = %self.leader.shard, %error, "decisions of rules are not committed yet");
+                    sleep(backoff.next_delay()).await;
+                }
+            }
+        }
+    }
+}
+
+/// A run that ends the rules, unless it is given a position.
+fn run(number: u64) -> Run {
+    Run {
+        number,
+        next: None,
+        until: LogTime::default(),
+        decisions: Vec::new(),
+        remembered: Vec::new(),
+        saved: None,
+    }
+}

@@ -1,0 +1,60 @@
+//! The state that the runners of a node share.
+
+use std::sync::Arc;
+
+use drover_core::definitions::{Definition, Kind};
+use drover_core::ids::Etag;
+use tokio::sync::Semaphore;
+
+use crate::apply::definitions::Definitions;
+use crate::consumers::twins::Twins;
+use crate::storage::at_length;
+
+/// The rules of the cluster, as a runner uses them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Rules {
+    pub(super) definitions: Vec<Arc<Definition>>,
+    /// No rule may send commands or change twins.
+    pub(super) is_halted: bool,
+    /// The runners of all shards share them.
+    pub(super) twins: Arc<Twins>,
+    pub(super) turns: Turns,
+}
+
+/// Limits the runners of a node that work at length. A thread for each shard would starve the heartbeats, and each election would
+/// start the same work at another node.
+#[derive(Debug, Clone)]
+pub(super) struct Turns(Arc<Semaphore>);
+
+impl Default for Turns {
+    /// One for each core, and at least two, so that one slow shard does not stop the others.
+    fn default() -> Self {
+        let cores = std::thread::available_parallelism().map_or(0, usize::from);
+        Self(Arc::new(Semaphore::new(cores.max(2))))
+    }
+}
+
+impl Turns {
+    pub(super) async fn take<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _turn = self.0.acquire().await;
+        at_length(work)
+    }
+}
+
+impl Rules {
+    pub(crate) fn update(&mut self, definitions: &Definitions) {
+        self.definitions = definitions.all_of(Kind::Rule);
+        self.is_halted = !definitions.all_of(Kind::Halt).is_empty();
+    }
+
+    /// Whether any rule is on.
+    pub(crate) fn any(&self) -> bool {
+        let rules = self.definitions.iter().filter_map(|definition| definition.rule());
+        rules.into_iter().any(|rule| rule.is_enabled)
+    }
+
+    /// Tells whether a runner has these rules.
+    pub(crate) fn versions(&self) -> (Vec<Etag>, bool) {
+        (self.definitions.iter().map(|definition| definition.etag).collect(), self.is_halted)
+    }
+}

@@ -1,0 +1,30 @@
+//! Runs the rules in each shard. Without rules, the runner only clears the alarms of deleted ones, and ends.
+
+use drover_core::ids::Etag;
+use futures::future::BoxFuture;
+
+use super::runner::Runner;
+use super::state::Rules;
+use crate::hub::cluster::Cluster;
+use crate::leader_tasks::supervisor::{LeaderTask, Plan};
+use crate::shard::leader::ShardLeader;
+
+#[derive(Debug, Default)]
+pub(super) struct RunRules {
+    rules: Rules,
+}
+
+impl LeaderTask for RunRules {
+    type Leader = ShardLeader;
+    /// The versions of the rules, and whether they are halted.
+    type Key = (Vec<Etag>, bool);
+
+    fn plan(&mut self, cluster: &Cluster) -> Plan<Self::Key> {
+        self.rules.update(&cluster.shared.groups.definitions());
+        Plan::new([self.rules.versions()], self.rules.any())
+    }
+
+    fn run(&self, _: Cluster, leader: ShardLeader, _: Self::Key) -> BoxFuture<'static, ()> {
+        Box::pin(Runner { leader, rules: self.rules.clone() }.run())
+    }
+}
