@@ -90,7 +90,7 @@ impl Cluster {
             artifacts: Artifacts::new(&config, &storage, &peers, &groups),
             sessions: Sessions::default(),
             deferrals: Deferrals::default(),
-            errands: Arc::default(),
+            wakeups: Arc::default(),
             liveness: Arc::new(Liveness::new(started)),
             moments: Arc::default(),
             timer_delay: TimerDelay::default(),

@@ -28,14 +28,14 @@ use crate::shard::summary::summary;
 use crate::wire::delivery::HeartbeatAnswer;
 use crate::wire::record::{self, Record};
 use crate::wire::request::{Failure, Reported, Request, decode_request};
-use crate::wire::selection::Deal;
+use crate::wire::selection::MemberPoll;
 
 /// Reads that wait as long as clients want. Each kind has its own limit, so that other reads go on (P6).
 const LONG_POLLS: [u32; 5] = [
     ReadStream::NUMBER,
     ReadFeedback::NUMBER,
     HoldLease::NUMBER,
-    Deal::NUMBER,
+    MemberPoll::NUMBER,
     AwaitParcel::NUMBER,
 ];
 /// A reader of the whole hub keeps a long poll waiting in each shard, and one node may lead all shards. So their limit is this many

@@ -91,7 +91,7 @@ reads! {
     38 => history::GetDeviceType [0],
     39 => history::GetFormer,
     50 => broker::subscriptions::reads::ReadSelection,
-    51 => crate::wire::selection::Deal,
+    51 => crate::wire::selection::MemberPoll,
     70 => broker::reads::ReadRetained,
     71 => broker::reads::CheckQuota,
     72 => broker::reads::AwaitParcel,

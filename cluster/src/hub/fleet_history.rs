@@ -38,7 +38,7 @@ type OpenAlarms = BTreeMap<(ShardId, DeviceId), Vec<Alarm>>;
 
 /// All devices and modules as they were at one time.
 #[derive(Debug)]
-pub struct Moment {
+pub struct PastFleet {
     pub at: LogTime,
     /// Devices of which something is not known any more.
     pub incomplete: u64,
@@ -52,26 +52,26 @@ pub struct Moment {
 impl Cluster {
     /// Reads how the fleet was. Refused if a shard does not keep its events since then, if more than 20,000 devices have changed
     /// since, or if the twins have more than 128 MiB.
-    pub async fn moment(&self, at: LogTime) -> Result<Moment, Error> {
+    pub async fn fleet_at(&self, at: LogTime) -> Result<PastFleet, Error> {
         let at = self.not_ahead(at)?;
         let shards = self.shard_count()?;
         let (rows, alarms) = (BTreeMap::new(), self.open_alarms().await?);
-        let mut moment = Moment { at, incomplete: 0, rows, alarms, bytes: 0 };
+        let mut past = PastFleet { at, incomplete: 0, rows, alarms, bytes: 0 };
         let mut changed = BTreeSet::new();
         for shard in shards.shards() {
             // The present comes first: a device that changes during this read is then found in the stream.
-            self.add_present(&mut moment, shard).await?;
-            self.find_changed(&moment, shard, &mut changed).await?;
+            self.add_present(&mut past, shard).await?;
+            self.find_changed(&past, shard, &mut changed).await?;
         }
         let tell = |device: DeviceId| async move { (self.past(&device, at).await, device) };
         let mut told = stream::iter(changed).map(tell).buffer_unordered(CHANGED_AT_ONCE);
         while let Some((then, device)) = told.next().await {
             let shard = self.shard_of(&device)?;
-            moment.remove(shard, &device);
+            past.remove(shard, &device);
             let (row, is_complete) = match then {
                 Ok(then) => {
                     let alarms = then.alarms.iter().map(|open| (*open.alarm).clone());
-                    moment.alarms.insert((shard, device.clone()), alarms.collect());
+                    past.alarms.insert((shard, device.clone()), alarms.collect());
                     (PastRow::told(&device, &then), then.unknown.is_empty())
                 }
                 Err(Error::Refused(Refusal::PastNotKept { .. })) => {
@@ -79,15 +79,15 @@ impl Cluster {
                 }
                 Err(Error::Refused(Refusal::DeviceAbsentThen { .. })) => {
                     let open = self.common_alarms(&device, at).await?;
-                    moment.alarms.insert((shard, device), open);
+                    past.alarms.insert((shard, device), open);
                     continue;
                 }
                 Err(error) => return Err(error),
             };
-            moment.incomplete += u64::from(!is_complete);
-            moment.insert(shard, device, &row)?;
+            past.incomplete += u64::from(!is_complete);
+            past.insert(shard, device, &row)?;
         }
-        Ok(moment)
+        Ok(past)
     }
 
     /// The alarms that were open, if this is the name of a group.
@@ -117,14 +117,14 @@ impl Cluster {
         }
     }
 
-    async fn add_present(&self, moment: &mut Moment, shard: ShardId) -> Result<(), Error> {
+    async fn add_present(&self, past: &mut PastFleet, shard: ShardId) -> Result<(), Error> {
         for all in ["SELECT * FROM devices", "SELECT * FROM devices.modules"] {
             let mut after = None;
             loop {
                 let page = self.query_shard(all, shard, after, PAGE).await?;
                 for Found { device, row } in page.rows {
-                    let row = PastRow::unchanged(parsed(shard, &row).await?, moment.at);
-                    moment.insert(shard, device, &row)?;
+                    let row = PastRow::unchanged(parsed(shard, &row).await?, past.at);
+                    past.insert(shard, device, &row)?;
                 }
                 after = page.next;
                 if after.is_none() {
@@ -138,20 +138,20 @@ impl Cluster {
     /// Adds the devices of a shard that may have been different at that moment.
     async fn find_changed(
         &self,
-        moment: &Moment,
+        past: &PastFleet,
         shard: ShardId,
         changed: &mut BTreeSet<DeviceId>,
     ) -> Result<(), Error> {
-        let mut next = self.offset_at(shard, moment.at.next()).await?;
+        let mut next = self.offset_at(shard, past.at.next()).await?;
         let stream = self.stream_state(shard).await?;
-        if moment.at < self.stream_kept_from(shard).await? {
+        if past.at < self.stream_kept_from(shard).await? {
             return Err(untold("not all events since then are kept: ask for a later time"));
         }
         let limits =
             ReadLimits { messages_max: PAGE, bytes_max: 1 << 20, wait_ms: 0, sources: TELLING };
         let mut is_whole = true;
         while next < stream.next {
-            if let Some((senders, end)) = self.changed_in_segment(shard, next, moment.at) {
+            if let Some((senders, end)) = self.changed_in_segment(shard, next, past.at) {
                 changed.extend(senders);
                 next = end;
             } else {
@@ -160,7 +160,7 @@ impl Cluster {
                 if is_whole && page.removed > 0 {
                     // What retention has removed may have been an event of any device.
                     changed.extend(
-                        moment.rows.get(&shard).into_iter().flat_map(BTreeMap::keys).cloned(),
+                        past.rows.get(&shard).into_iter().flat_map(BTreeMap::keys).cloned(),
                     );
                     is_whole = false;
                 }
@@ -200,7 +200,7 @@ impl Cluster {
     }
 }
 
-impl Moment {
+impl PastFleet {
     /// Like [`Cluster::query`].
     pub async fn query(
         &self,

@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_core::broker::Errand;
+use drover_core::broker::Wakeup;
 use drover_core::change::Effect;
 use drover_core::delivery::{Delivery, EndReason};
 use drover_core::event::{Event, Happened};
@@ -39,7 +39,7 @@ use crate::shard::inbox::{Connected, DeviceMsg, Invocation, Judged, Proposal, Sh
 use crate::shard::mailbox_timer::MailboxTimer;
 use crate::shard::queue::Queue;
 use crate::shard::shared::Shared;
-use crate::shard::wakeups::Errands;
+use crate::shard::wakeups::Wakeups;
 use crate::storage::state;
 use crate::wire::request::Failure;
 
@@ -62,7 +62,7 @@ pub(crate) struct ShardState {
     shard: ShardId,
     limits: Limits,
     live: LiveHub,
-    errands: Arc<Errands>,
+    wakeups: Arc<Wakeups>,
     context: Arc<DeviceContext>,
     leadership: Leadership,
     active: BTreeMap<DeviceId, Active>,
@@ -181,7 +181,7 @@ impl ShardState {
             shard,
             limits,
             live: shared.live.clone(),
-            errands: Arc::clone(&shared.errands),
+            wakeups: Arc::clone(&shared.wakeups),
             context: Arc::new(context),
             leadership: Leadership::default(),
             active: BTreeMap::new(),
@@ -309,7 +309,7 @@ impl ShardState {
                 Effect::FeedbackAppended { .. }
                 | Effect::MailboxMoved { .. }
                 | Effect::Published { .. } => {}
-                Effect::Errand(errand) => self.errands.wake(errand, self.shard),
+                Effect::Wakeup(wakeup) => self.wakeups.wake(wakeup, self.shard),
                 Effect::EndSessions { device, live } => {
                     self.end_older(&device, live, &connected);
                 }
@@ -456,7 +456,7 @@ impl ShardState {
             if !was.serving || was.term != leadership.term {
                 self.disconnects.look(&self.context);
                 self.follow_time_regression();
-                self.resume_errands();
+                self.resume_wakeups();
             }
             self.mailbox_timer.set(myself, &self.context, LogTime::default());
         } else {
@@ -480,11 +480,11 @@ impl ShardState {
     }
 
     /// Continues the broker's work of former leaders.
-    fn resume_errands(&self) {
+    fn resume_wakeups(&self) {
         let stream = state::stream(&*self.context.storage, self.shard);
         if stream.is_ok_and(|stream| stream.broker.is_some()) {
-            self.errands.wake(Errand::Relay, self.shard);
-            self.errands.wake(Errand::Timers, self.shard);
+            self.wakeups.wake(Wakeup::Relay, self.shard);
+            self.wakeups.wake(Wakeup::Timers, self.shard);
         }
     }
 

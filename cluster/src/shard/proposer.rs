@@ -252,7 +252,7 @@ fn note(effect: &Effect, growth: &mut Growth, wanted: Sources) -> bool {
         | Effect::CommandsDue { .. }
         | Effect::TimeSetBack { .. }
         | Effect::Reachable { .. }
-        | Effect::Errand(_)
+        | Effect::Wakeup(_)
         | Effect::Notify(_) => return true,
     }
     false

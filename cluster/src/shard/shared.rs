@@ -31,7 +31,7 @@ use crate::shard::audit::AuditQueue;
 use crate::shard::consumer_states::ConsumerStates;
 use crate::shard::router::Router;
 use crate::shard::states::States;
-use crate::shard::wakeups::Errands;
+use crate::shard::wakeups::Wakeups;
 use crate::storage::Storage;
 use crate::timer_delay::TimerDelay;
 use crate::wire::request::{Failure, Occupancy, Response};
@@ -52,7 +52,7 @@ pub(crate) struct Shared {
     pub(crate) router: Router,
     pub(crate) sessions: Sessions,
     pub(crate) deferrals: Deferrals,
-    pub(crate) errands: Arc<Errands>,
+    pub(crate) wakeups: Arc<Wakeups>,
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) moments: Arc<Moments>,
     pub(crate) timer_delay: TimerDelay,

@@ -1,4 +1,4 @@
-//! What subscribers need from the cluster: prompt commits at followers, and dealers that leave room for other requests.
+//! What subscribers need from the cluster: prompt commits at followers, and dispatchers that leave room for other requests.
 
 use drover_core::ids::SessionEpoch;
 use futures::future::join_all;
@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::features::broker::StreamFollower;
-use crate::wire::selection::{Deal, Selection};
+use crate::wire::selection::{MemberPoll, Selection};
 
 /// Much shorter than the time for which a leader holds the commit index back.
 const PROMPT: Duration = Duration::from_millis(20);
@@ -37,8 +37,8 @@ async fn only_a_follower_with_subscribers_learns_of_a_commit_at_once() {
     assert!(longest_wait().await > PROMPT);
 }
 
-fn joining(member: &str) -> Deal {
-    Deal {
+fn joining(member: &str) -> MemberPoll {
+    MemberPoll {
         group: "workers".to_owned(),
         selection: Selection { keys: vec![], sources: Sources::PUBLICATIONS, filter: None },
         member: DeviceId::client("app", member),
@@ -59,16 +59,18 @@ async fn waiting_members_take_no_permits_and_a_replaced_one_gets_no_wrong_cursor
     let (cluster, device) = (&nodes[0].cluster, id("pump"));
     create(cluster, &device).await;
     let shard = shard(cluster, &device);
-    let members = (0..64).map(|number| cluster.deal(shard, joining(&number.to_string())));
+    let members =
+        (0..64).map(|number| cluster.poll_dispatcher(shard, joining(&number.to_string())));
     let other = async {
         sleep(Duration::from_secs(1)).await;
         cluster.stream_state(shard).await
     };
-    let (dealt, other) = tokio::join!(join_all(members), other);
+    let (dispatched, other) = tokio::join!(join_all(members), other);
     let end = other.expect("the node has room").next;
-    assert!(dealt.iter().all(Result::is_ok), "{dealt:?}");
+    assert!(dispatched.iter().all(Result::is_ok), "{dispatched:?}");
 
-    let replaced = Deal { epoch: SessionEpoch::new(1), ..joining("0") };
-    let cursor = cluster.deal(shard, replaced).await.ok().map(|dealt| dealt.cursor);
+    let replaced = MemberPoll { epoch: SessionEpoch::new(1), ..joining("0") };
+    let cursor =
+        cluster.poll_dispatcher(shard, replaced).await.ok().map(|dispatched| dispatched.cursor);
     assert!(cursor.is_none_or(|cursor| cursor == end), "{cursor:?} is not {end}");
 }

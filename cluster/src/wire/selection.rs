@@ -34,9 +34,9 @@ impl Selection {
     }
 }
 
-/// A member of a shared subscription reports to the dealer of a shard, and asks for messages. It can be repeated.
+/// A member of a shared subscription reports to the dispatcher of a shard, and asks for messages. It can be repeated.
 #[derive(Debug, Clone, Encode, Decode)]
-pub struct Deal {
+pub struct MemberPoll {
     /// Identifies the group: the user, the name and the filter.
     #[n(0)]
     pub group: String,
@@ -69,10 +69,10 @@ pub struct Deal {
     pub wait_ms: u32,
 }
 
-/// The answer to a [`Deal`].
+/// The answer to a [`MemberPoll`].
 #[derive(Debug, Clone, Encode, Decode)]
 #[cbor(context_bound = "Input")]
-pub struct Dealt {
+pub struct Dispatched {
     #[n(0)]
     pub messages: Vec<StoredMessage>,
     /// The group's lowest open offset.

@@ -14,7 +14,7 @@ pub mod topic;
 mod tests;
 
 pub use post::{Post, Retain};
-pub use records::{BrokerRecords, BrokerWrite, Errand, Timer};
+pub use records::{BrokerRecords, BrokerWrite, Timer, Wakeup};
 pub use relay::{Outbox, Parcel, RelayNumber, Relays};
 pub use retained::{Account, Claim, Holdings, Retained, Usage};
 pub use session::{Entry, Login, SessionState, Terms};

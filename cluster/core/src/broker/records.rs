@@ -46,9 +46,9 @@ pub enum Timer {
     Retained(#[n(0)] String),
 }
 
-/// The broker's work for the leader of a shard.
+/// The task of the broker that has work at the leader of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Errand {
+pub enum Wakeup {
     Relay,
     Timers,
 }

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use crate::broker::{BrokerWrite, Errand};
+use crate::broker::{BrokerWrite, Wakeup};
 use crate::device::Device;
 use crate::ids::{DeviceId, LogTime};
 use crate::mailbox::Needs;
@@ -95,7 +95,7 @@ fn tidy_broker(subject: &mut Subject<'_>, existed: bool, due_before: Option<LogT
     let due = subject.device().ok().and_then(|device| device.presence.session_due());
     if due != due_before {
         subject.write_broker(BrokerWrite::Timer(due_before, due));
-        subject.tell(due.map(|_| Effect::Errand(Errand::Timers)));
+        subject.tell(due.map(|_| Effect::Wakeup(Wakeup::Timers)));
     }
     if existed && subject.device().is_err() && !subject.id.is_client() {
         subject.write_broker(BrokerWrite::DropSession);

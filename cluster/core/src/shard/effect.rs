@@ -1,6 +1,6 @@
 //! The effects of a change: the messages that apply asks the leader to send.
 
-use crate::broker::Errand;
+use crate::broker::Wakeup;
 use crate::document::Object;
 use crate::event::Happened;
 use crate::ids::{DeviceId, LogTime, Offset, SessionEpoch, Version};
@@ -32,7 +32,7 @@ pub enum Effect {
     /// Publications were appended; `next` is the new end of the stream.
     Published { next: Offset },
     /// An outbox has new parcels, or there is a new timer.
-    Errand(Errand),
+    Wakeup(Wakeup),
     /// Tell live readers what happened to a device.
     Notify(Happened),
 }

@@ -39,7 +39,7 @@ impl LeaderTask for RevokeLogins {
 
     fn plan(&mut self, cluster: &Cluster) -> Plan<Vec<Etag>> {
         let users: Vec<_> = cluster.trust().mqtt_users.values().map(|user| user.etag).collect();
-        self.is_used |= !users.is_empty() || !cluster.shared.errands.used().is_empty();
+        self.is_used |= !users.is_empty() || !cluster.shared.wakeups.used().is_empty();
         Plan::new(self.is_used.then_some(users), false)
     }
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use drover_core::broker::{Errand, RelayNumber, Timer};
+use drover_core::broker::{RelayNumber, Timer, Wakeup};
 use drover_core::ids::ShardId;
 use drover_core::shard_operations::{Relay, RunTimers, TrimOutboxes};
 use futures::future::BoxFuture;
@@ -39,24 +39,24 @@ pub(super) struct RunBroker;
 
 impl LeaderTask for RunBroker {
     type Leader = ShardLeader;
-    type Key = Errand;
+    type Key = Wakeup;
     const USES_DEFINITIONS: bool = false;
 
-    fn plan(&mut self, cluster: &Cluster) -> Plan<Errand> {
-        let used = cluster.shared.errands.used();
+    fn plan(&mut self, cluster: &Cluster) -> Plan<Wakeup> {
+        let used = cluster.shared.wakeups.used();
         let is_active = !used.is_empty();
         Plan::new(used, is_active)
     }
 
     async fn woken(cluster: &Cluster) {
-        cluster.shared.errands.added.notified().await;
+        cluster.shared.wakeups.added.notified().await;
     }
 
-    fn run(&self, cluster: Cluster, leader: ShardLeader, key: Errand) -> BoxFuture<'static, ()> {
-        let woken = cluster.shared.errands.watch(key, leader.shard);
+    fn run(&self, cluster: Cluster, leader: ShardLeader, key: Wakeup) -> BoxFuture<'static, ()> {
+        let woken = cluster.shared.wakeups.watch(key, leader.shard);
         match key {
-            Errand::Relay => relay_all(cluster, leader, woken).boxed(),
-            Errand::Timers => run_timers(cluster, leader, woken).boxed(),
+            Wakeup::Relay => relay_all(cluster, leader, woken).boxed(),
+            Wakeup::Timers => run_timers(cluster, leader, woken).boxed(),
         }
     }
 }

@@ -4,7 +4,7 @@ use drover_core::alarm::notices::Notice;
 use drover_core::definitions::{Content, Kind, Route, Spec};
 use drover_core::document::Object;
 
-use super::digest_queues::{MakeMessenger, Messenger, Trays};
+use super::digest_queues::{DigestQueues, MakeMessenger, Messenger};
 use super::{calls, digests};
 use crate::consumers::SinkError;
 use crate::error::Error;
@@ -13,7 +13,7 @@ use crate::hub::cluster::Cluster;
 impl Cluster {
     /// Lets this node call contacts and send their messages. It also needs [`Cluster::follow_routes`].
     pub fn notify_contacts(&self, make: MakeMessenger) {
-        self.shared.state::<Trays>().make.get_or_init(|| make);
+        self.shared.state::<DigestQueues>().make.get_or_init(|| make);
         self.supervise(calls::CallContacts);
         self.supervise(digests::SendDigests);
     }
@@ -35,7 +35,7 @@ impl Cluster {
         if let Ok(content) = Content::read(Kind::Route, route.clone())
             && let Spec::Route(route) = content.spec()
             && route.contact.is_some()
-            && self.shared.state::<Trays>().make.get().is_some()
+            && self.shared.state::<DigestQueues>().make.get().is_some()
         {
             self.messenger(route)?;
         }
@@ -44,6 +44,6 @@ impl Cluster {
 
     fn messenger(&self, route: &Route) -> Result<Box<dyn Messenger>, Error> {
         let invalid = |problem| Error::Invalid { field: "contact".to_owned(), problem };
-        self.shared.state::<Trays>().messenger(route).map_err(invalid)
+        self.shared.state::<DigestQueues>().messenger(route).map_err(invalid)
     }
 }

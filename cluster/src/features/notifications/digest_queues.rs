@@ -1,6 +1,6 @@
-//! Trays: where the batches of all shards wait for the next message to a contact, so that a flood becomes one digest.
+//! Digest queues: where the batches of all shards wait for the next message to a contact, so that a flood becomes one digest.
 //!
-//! Only the node that sends a contact's messages has its tray. It is in memory: a consumer keeps its batch until the outcome
+//! Only the node that sends a contact's messages has its queue. It is in memory: a consumer keeps its batch until the outcome
 //! arrives, and offers it to the next sender if this one fails.
 
 use std::collections::BTreeMap;
@@ -36,28 +36,28 @@ pub(crate) type Outcome = Result<u32, SinkError>;
 pub(crate) type Offer = (ShardId, Arc<[Notice]>);
 
 #[derive(Default)]
-pub(crate) struct Trays {
+pub(crate) struct DigestQueues {
     /// Unset in a node that runs no routes.
     pub(crate) make: OnceLock<MakeMessenger>,
-    by_contact: Mutex<BTreeMap<String, Weak<Tray>>>,
+    by_contact: Mutex<BTreeMap<String, Weak<DigestQueue>>>,
 }
 
-impl fmt::Debug for Trays {
+impl fmt::Debug for DigestQueues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Trays").finish_non_exhaustive()
+        f.debug_struct("DigestQueues").finish_non_exhaustive()
     }
 }
 
-impl Trays {
-    /// The tray exists until its sender drops it.
-    pub(crate) fn open(&self, contact: &str) -> Arc<Tray> {
-        let (tray, mut all) = (Arc::default(), self.by_contact.lock());
-        all.retain(|_, tray| tray.strong_count() > 0);
-        all.insert(contact.to_owned(), Arc::downgrade(&tray));
-        tray
+impl DigestQueues {
+    /// The queue exists until its sender drops it.
+    pub(crate) fn open(&self, contact: &str) -> Arc<DigestQueue> {
+        let (queue, mut all) = (Arc::default(), self.by_contact.lock());
+        all.retain(|_, queue| queue.strong_count() > 0);
+        all.insert(contact.to_owned(), Arc::downgrade(&queue));
+        queue
     }
 
-    pub(crate) fn get(&self, contact: &str) -> Option<Arc<Tray>> {
+    pub(crate) fn get(&self, contact: &str) -> Option<Arc<DigestQueue>> {
         self.by_contact.lock().get(contact)?.upgrade()
     }
 
@@ -68,7 +68,7 @@ impl Trays {
 
 /// Has at most one batch of each shard, which limits its memory.
 #[derive(Debug, Default)]
-pub(crate) struct Tray(watch::Sender<BTreeMap<ShardId, Batch>>);
+pub(crate) struct DigestQueue(watch::Sender<BTreeMap<ShardId, Batch>>);
 
 #[derive(Debug)]
 struct Batch {
@@ -76,7 +76,7 @@ struct Batch {
     outcome: Option<Outcome>,
 }
 
-impl Tray {
+impl DigestQueue {
     /// Waits for the outcome of a batch. The caller may give up and offer the same batch again: it keeps its place.
     pub(crate) async fn offer(&self, shard: ShardId, notices: &[Notice]) -> Option<Outcome> {
         self.0.send_modify(|batches| {

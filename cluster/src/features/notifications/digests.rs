@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
-use super::digest_queues::{Messenger, Offer, Tray, Trays};
+use super::digest_queues::{DigestQueue, DigestQueues, Messenger, Offer};
 use crate::backoff::Backoff;
 use crate::consumers::SinkError;
 use crate::hub::cluster::Cluster;
@@ -50,9 +50,9 @@ impl LeaderTask for SendDigests {
 async fn serve(cluster: &Cluster, name: &str) {
     let definition = cluster.definition(Kind::Route, name).ok();
     let Some(route) = definition.as_ref().and_then(|it| it.route()) else { return };
-    let trays = cluster.shared.state::<Trays>();
-    let messenger = trays.messenger(route).unwrap_or_else(|problem| Box::new(Broken(problem)));
-    let (tray, every) = (trays.open(name), Duration::from_secs(route.every_s.into()));
+    let queues = cluster.shared.state::<DigestQueues>();
+    let messenger = queues.messenger(route).unwrap_or_else(|problem| Box::new(Broken(problem)));
+    let (queue, every) = (queues.open(name), Duration::from_secs(route.every_s.into()));
     let is_forgetful = route.contact.as_ref().is_some_and(|it| it.channel == Channel::Alertmanager);
     let now = || cluster.now();
     let (mut pauses, mut refresh_at) = (Backoff::new(PAUSE_MIN.min(every), every), Instant::now());
@@ -66,20 +66,20 @@ async fn serve(cluster: &Cluster, name: &str) {
                 }
                 refresh_at = Instant::now() + every;
             }
-            () = tray.filled() => send_paced(&tray, &*messenger, &mut pauses, &now).await,
+            () = queue.filled() => send_paced(&queue, &*messenger, &mut pauses, &now).await,
         }
     }
 }
 
-/// Sends what is in the tray, and pauses. If nothing arrives during two pauses after a success, the next pause is the shortest again.
+/// Sends what is in the queue, and pauses. If nothing arrives during two pauses after a success, the next pause is the shortest again.
 async fn send_paced(
-    tray: &Tray,
+    queue: &DigestQueue,
     messenger: &dyn Messenger,
     pauses: &mut Backoff,
     now: &(dyn Fn() -> LogTime + Sync),
 ) {
     sleep(GATHER).await;
-    let (offers, began) = (tray.waiting(), Instant::now());
+    let (offers, began) = (queue.waiting(), Instant::now());
     let (mut parts, mut has_failed) = (vec![&offers[..]], false);
     while let Some(part) = parts.pop() {
         let outcome = send(messenger, part, now()).await;
@@ -91,15 +91,15 @@ async fn send_paced(
                     let (first, second) = part.split_at(part.len() / 2);
                     parts.extend([second, first]);
                 } else {
-                    tray.settle(part, &Err(SinkError::Unavailable(problem)));
+                    queue.settle(part, &Err(SinkError::Unavailable(problem)));
                 }
             }
-            outcome => tray.settle(part, &outcome),
+            outcome => queue.settle(part, &outcome),
         }
     }
     let pause = pauses.next_delay();
     sleep(pause.saturating_sub(GATHER)).await;
-    if timeout(pause, tray.filled()).await.is_err() && !has_failed {
+    if timeout(pause, queue.filled()).await.is_err() && !has_failed {
         pauses.reset();
     }
 }
@@ -178,14 +178,14 @@ mod tests {
 
     /// 32 shards offer a batch for each rule, one after the other, as consumers do. Returns all attempts.
     async fn run(down: Duration, rules: fn(u32) -> Vec<&'static str>) -> Vec<(u64, Option<usize>)> {
-        let (tray, began) = (&Tray::default(), Instant::now());
+        let (queue, began) = (&DigestQueue::default(), Instant::now());
         let server = Server { began, down, attempts: Mutex::default() };
         let consume = |shard: ShardId| async move {
             for rule in rules(shard.number()) {
                 let mut batch = vec![Notice::example(LogTime::default()); 3];
                 batch[0].alarm.rule = rule.to_owned();
                 loop {
-                    match timeout(Duration::from_secs(5), tray.offer(shard, &batch)).await {
+                    match timeout(Duration::from_secs(5), queue.offer(shard, &batch)).await {
                         Ok(Some(Err(SinkError::Unavailable(_)))) => {
                             sleep(Duration::from_secs(30)).await;
                         }
@@ -198,8 +198,8 @@ mod tests {
         let sender = async {
             let mut pauses = Backoff::new(PAUSE_MIN, Duration::from_mins(1));
             loop {
-                tray.filled().await;
-                send_paced(tray, &server, &mut pauses, &LogTime::default).await;
+                queue.filled().await;
+                send_paced(queue, &server, &mut pauses, &LogTime::default).await;
             }
         };
         let shards = ShardCount::new(32).expect("a count").shards();

@@ -7,11 +7,11 @@ use drover_core::ids::ShardId;
 use minicbor::{Decode, Encode};
 use tokio::time::{sleep, timeout};
 
-use super::digest_queues::{Outcome, Trays};
+use super::digest_queues::{DigestQueues, Outcome};
 use crate::reads::{Read, ReadError, ShardView};
 use crate::wire::request::Response;
 
-/// A new leader opens its trays within this time.
+/// A new leader opens its queues within this time.
 const OPENING: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Encode, Decode)]
@@ -36,11 +36,11 @@ impl Read for HandOver {
     }
 
     async fn serve(&self, view: &ShardView<'_>) -> Response<Self::Answer> {
-        let Some(tray) = view.shared.state::<Trays>().get(&self.contact) else {
+        let Some(queue) = view.shared.state::<DigestQueues>().get(&self.contact) else {
             sleep(OPENING).await;
             return view.run(self);
         };
         let wait = Duration::from_millis(self.wait_ms.into());
-        Ok(timeout(wait, tray.offer(self.shard, &self.notices)).await.ok().flatten())
+        Ok(timeout(wait, queue.offer(self.shard, &self.notices)).await.ok().flatten())
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_cluster::hub::fleet_history::Moment;
+use drover_cluster::hub::fleet_history::PastFleet;
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::LogTime;
 use tokio::sync::Mutex;
@@ -15,7 +15,7 @@ const KEPT_MAX: usize = 2;
 const KEPT_FOR: Duration = Duration::from_mins(2);
 
 /// The time that was asked for, and the answer. A refusal is kept, too: it costs as much.
-type Kept = (LogTime, Result<Arc<Moment>, Error>);
+type Kept = (LogTime, Result<Arc<PastFleet>, Error>);
 
 /// Cheap to clone.
 #[derive(Debug, Clone)]
@@ -30,14 +30,14 @@ impl FleetCache {
         Self { cluster, kept: Arc::default() }
     }
 
-    pub async fn at(&self, at: LogTime) -> Result<Arc<Moment>, Error> {
+    pub async fn at(&self, at: LogTime) -> Result<Arc<PastFleet>, Error> {
         let mut kept = self.kept.lock().await;
         if let Some((_, known)) = kept.iter().find(|(asked, _)| *asked == at) {
             return known.clone();
         }
-        let moment = Box::pin(self.cluster.moment(at)).await.map(Arc::new);
-        if matches!(moment, Ok(_) | Err(Error::Refused(_))) {
-            kept.push_front((at, moment.clone()));
+        let past = Box::pin(self.cluster.fleet_at(at)).await.map(Arc::new);
+        if matches!(past, Ok(_) | Err(Error::Refused(_))) {
+            kept.push_front((at, past.clone()));
             kept.truncate(KEPT_MAX);
             let all = Arc::clone(&self.kept);
             tokio::spawn(async move {
@@ -45,6 +45,6 @@ impl FleetCache {
                 all.lock().await.retain(|(asked, _)| *asked != at);
             });
         }
-        moment
+        past
     }
 }

@@ -7,7 +7,7 @@ use minicbor::{Decode, Decoder, Encode};
 
 use super::{Facts, Operation, firmware, properties};
 use crate::broker::{
-    self, Account, BrokerWrite, Claim, Entry, Errand, Parcel, Post, RelayNumber, Retain, Retained,
+    self, Account, BrokerWrite, Claim, Entry, Parcel, Post, RelayNumber, Retain, Retained, Wakeup,
 };
 use crate::device::{Device, Sender};
 use crate::document::{self, Object};
@@ -173,7 +173,7 @@ impl Subject<'_> {
                 parcels.insert(home, number);
             }
         }
-        self.tell((!parcels.is_empty()).then_some(Effect::Errand(Errand::Relay)));
+        self.tell((!parcels.is_empty()).then_some(Effect::Wakeup(Wakeup::Relay)));
         parcels
     }
 
@@ -188,7 +188,7 @@ impl Subject<'_> {
                 expires: retain.expires,
                 message: post.message.clone(),
             });
-            self.tell(retain.expires.map(|_| Effect::Errand(Errand::Timers)));
+            self.tell(retain.expires.map(|_| Effect::Wakeup(Wakeup::Timers)));
             self.write_broker(BrokerWrite::Retain(retain.topic.clone(), retained));
         }
     }

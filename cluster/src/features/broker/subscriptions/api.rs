@@ -23,7 +23,7 @@ use crate::reads::streams::GetStreamState;
 use crate::shard::serve::local_page;
 use crate::storage::{at_length, selection};
 use crate::wire::record;
-use crate::wire::selection::{Deal, Dealt, Selection};
+use crate::wire::selection::{Dispatched, MemberPoll, Selection};
 use crate::wire::subscription::{self, Lag};
 
 /// A follower waits this long for its own replica. Then it asks the leader, because the replica may be cut off.
@@ -119,13 +119,17 @@ impl Cluster {
         self.read(shard, ReadSelection { within, selection }).await
     }
 
-    /// Reports to the dealer of a shared subscription, and returns the member's next messages. The rules are in `dispatcher`.
+    /// Reports to the dispatcher of a shared subscription, and returns the member's next messages. The rules are in `dispatcher`.
     ///
-    /// Members wait here all the time. So a deal keeps none of the node's permits, and the caller limits their number (P6).
-    pub async fn deal(&self, shard: ShardId, deal: Deal) -> Result<Dealt, Error> {
+    /// Members wait here all the time. So a poll keeps none of the node's permits, and the caller limits their number (P6).
+    pub async fn poll_dispatcher(
+        &self,
+        shard: ShardId,
+        poll: MemberPoll,
+    ) -> Result<Dispatched, Error> {
         drop(self.enter(0)?);
-        let deal = Deal { wait_ms: self.bounded_wait(deal.wait_ms), ..deal };
-        Box::pin(reads::route(&self.shared, shard, &deal, self.deadline())).await
+        let poll = MemberPoll { wait_ms: self.bounded_wait(poll.wait_ms), ..poll };
+        Box::pin(reads::route(&self.shared, shard, &poll, self.deadline())).await
     }
 
     /// Publishes an answer for a back end's connection, if that is still the live one. The caller need not keep its session.

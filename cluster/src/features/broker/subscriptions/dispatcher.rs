@@ -1,7 +1,7 @@
-//! The dealer of a shared subscription in one shard: decides which member gets which message.
+//! The dispatcher of a shared subscription in one shard: decides which member gets which message.
 //!
 //! It is only in the memory of the shard's leader, and members repeat their state in each request. A new leader begins at the
-//! group's cursor, so it deals open messages again.
+//! group's cursor, so it dispatches open messages again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use drover_core::ids::{DeviceId, Offset, SessionEpoch};
 use drover_core::message::{Source, StoredMessage};
 use tokio::time::Instant;
 
-use crate::wire::selection::Deal;
+use crate::wire::selection::MemberPoll;
 
 /// A member whose node has not asked for this long has left. Nodes ask every two seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
@@ -23,10 +23,10 @@ const BYTES_MAX: usize = 8 << 20;
 const MEMBER_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
-pub(crate) struct Dealer {
+pub(crate) struct Dispatcher {
     /// The next offset to read.
     next: Offset,
-    /// Where the dealer began, if it knew no cursor. An older member may still bring one.
+    /// Where the dispatcher began, if it knew no cursor. An older member may still bring one.
     guess: Option<Offset>,
     cards: BTreeMap<Offset, Card>,
     members: BTreeMap<DeviceId, Member>,
@@ -63,7 +63,7 @@ impl Member {
     }
 }
 
-impl Dealer {
+impl Dispatcher {
     /// Begins at the group's cursor, or without one at the end of the stream.
     pub(crate) fn new(cursor: Option<Offset>, end: Offset) -> Self {
         Self {
@@ -86,25 +86,25 @@ impl Dealer {
     }
 
     /// Takes the report of a member. `None`: a newer connection of its session has replaced it.
-    pub(crate) fn hear(&mut self, deal: &Deal, now: Instant) -> Option<Ticket> {
-        if self.members.get(&deal.member).is_some_and(|member| member.epoch > deal.epoch) {
+    pub(crate) fn hear(&mut self, poll: &MemberPoll, now: Instant) -> Option<Ticket> {
+        if self.members.get(&poll.member).is_some_and(|member| member.epoch > poll.epoch) {
             return None;
         }
-        if let Some(cursor) = deal.cursor
+        if let Some(cursor) = poll.cursor
             && self.guess.is_some_and(|guess| cursor < guess)
         {
             (self.next, self.guess) = (cursor, None);
         }
-        for offset in &deal.done {
+        for offset in &poll.done {
             self.cards.remove(offset);
         }
         self.requests += 1;
-        let (ticket, room) = (Ticket(self.requests), deal.room as usize);
-        let member = Member { epoch: deal.epoch, ticket, asked_at: now, room, open: 0, bytes: 0 };
-        self.members.insert(deal.member.clone(), member);
+        let (ticket, room) = (Ticket(self.requests), poll.room as usize);
+        let member = Member { epoch: poll.epoch, ticket, asked_at: now, room, open: 0, bytes: 0 };
+        self.members.insert(poll.member.clone(), member);
         self.members.retain(|id, member| {
             (member.open, member.bytes) = (0, 0);
-            now < member.asked_at + SILENCE_MAX && !(deal.is_leaving && *id == deal.member)
+            now < member.asked_at + SILENCE_MAX && !(poll.is_leaving && *id == poll.member)
         });
         for (offset, card) in &mut self.cards {
             let Some(member) = card.holder.as_ref().and_then(|id| self.members.get_mut(id)) else {
@@ -114,7 +114,7 @@ impl Dealer {
             member.open += 1;
             member.bytes += card.stored.message.0.len();
             // An answer may have been lost.
-            card.is_sent &= member.ticket != ticket || deal.holds.binary_search(offset).is_ok();
+            card.is_sent &= member.ticket != ticket || poll.holds.binary_search(offset).is_ok();
         }
         Some(ticket)
     }
@@ -141,13 +141,13 @@ impl Dealer {
     /// Assigns waiting messages to members with room, in turns. Returns whether it has assigned any.
     ///
     /// A device stays with one member while it has open messages, which keeps its order.
-    pub(crate) fn deal(&mut self) -> bool {
+    pub(crate) fn dispatch(&mut self) -> bool {
         let is_ordered = |card: &Card| card.stored.source != Source::Publications;
         let held = self.cards.values().filter(|card| is_ordered(card));
         let mut holders: BTreeMap<DeviceId, DeviceId> = held
             .filter_map(|card| Some((card.stored.device.clone(), card.holder.clone()?)))
             .collect();
-        let mut has_dealt = false;
+        let mut has_dispatched = false;
         for card in self.cards.values_mut().filter(|card| card.holder.is_none()) {
             let free = || self.members.iter().filter(|(_, it)| it.has_room()).map(|(id, _)| id);
             let Some(in_turn) =
@@ -166,9 +166,9 @@ impl Dealer {
                 self.turn = Some(id.clone());
                 holders.extend(is_ordered(card).then(|| (card.stored.device.clone(), id.clone())));
             }
-            (card.holder, has_dealt) = (Some(id), true);
+            (card.holder, has_dispatched) = (Some(id), true);
         }
-        has_dealt
+        has_dispatched
     }
 
     /// The messages of a member that it has not received yet. `None`: this request is obsolete.
@@ -192,9 +192,9 @@ pub(super) mod tests {
     use super::*;
     use crate::wire::selection::Selection;
 
-    pub(crate) fn request(member: &str, done: &[u64], holds: &[u64]) -> Deal {
+    pub(crate) fn request(member: &str, done: &[u64], holds: &[u64]) -> MemberPoll {
         let offsets = |numbers: &[u64]| numbers.iter().copied().map(Offset::new).collect();
-        Deal {
+        MemberPoll {
             group: "workers".to_owned(),
             selection: Selection { keys: vec![], sources: Sources::ALL, filter: None },
             member: member.parse().expect("an id"),
@@ -209,8 +209,8 @@ pub(super) mod tests {
         }
     }
 
-    /// A dealer with the members `a` and `b`, and a message of each of these devices.
-    fn dealer(source: Source, devices: &[&str], now: Instant) -> Dealer {
+    /// A dispatcher with the members `a` and `b`, and a message of each of these devices.
+    fn dispatcher(source: Source, devices: &[&str], now: Instant) -> Dispatcher {
         let stored = |(device, offset): (&&str, u64)| StoredMessage {
             shard: ShardId::FIRST,
             offset: Offset::new(offset),
@@ -222,63 +222,71 @@ pub(super) mod tests {
             source,
             message: Message(Bytes::new()),
         };
-        let mut dealer = Dealer::new(Some(Offset::new(0)), Offset::new(0));
+        let mut dispatcher = Dispatcher::new(Some(Offset::new(0)), Offset::new(0));
         for member in ["a", "b"] {
-            dealer.hear(&request(member, &[], &[]), now);
+            dispatcher.hear(&request(member, &[], &[]), now);
         }
-        dealer
+        dispatcher
             .add(devices.iter().zip(0..).map(stored).collect(), Offset::new(devices.len() as u64));
-        dealer
+        dispatcher
     }
 
-    fn ask(dealer: &mut Dealer, deal: Deal, now: Instant) -> Vec<u64> {
-        let ticket = dealer.hear(&deal, now).expect("the live connection");
-        dealer.deal();
-        let dealt = dealer.collect(&deal.member, ticket).unwrap_or_default();
-        dealt.iter().map(|stored| stored.offset.get()).collect()
+    fn ask(dispatcher: &mut Dispatcher, poll: MemberPoll, now: Instant) -> Vec<u64> {
+        let ticket = dispatcher.hear(&poll, now).expect("the live connection");
+        dispatcher.dispatch();
+        let dispatched = dispatcher.collect(&poll.member, ticket).unwrap_or_default();
+        dispatched.iter().map(|stored| stored.offset.get()).collect()
     }
 
     #[test]
-    fn publications_go_round_and_those_of_a_lost_answer_or_member_are_dealt_again() {
+    fn publications_go_round_and_those_of_a_lost_answer_or_member_are_dispatched_again() {
         let now = Instant::now();
-        let mut dealer = dealer(Source::Publications, &["jobs"; 5], now);
-        assert_eq!(ask(&mut dealer, request("a", &[], &[]), now), [0, 2]);
-        assert_eq!(ask(&mut dealer, request("b", &[], &[]), now), [1, 3]);
-        assert_eq!(ask(&mut dealer, request("b", &[], &[]), now), [1, 3], "the answer was lost");
-        assert_eq!(ask(&mut dealer, request("b", &[1], &[3]), now), [4]);
-        assert_eq!(dealer.cursor().get(), 0);
+        let mut dispatcher = dispatcher(Source::Publications, &["jobs"; 5], now);
+        assert_eq!(ask(&mut dispatcher, request("a", &[], &[]), now), [0, 2]);
+        assert_eq!(ask(&mut dispatcher, request("b", &[], &[]), now), [1, 3]);
+        assert_eq!(
+            ask(&mut dispatcher, request("b", &[], &[]), now),
+            [1, 3],
+            "the answer was lost"
+        );
+        assert_eq!(ask(&mut dispatcher, request("b", &[1], &[3]), now), [4]);
+        assert_eq!(dispatcher.cursor().get(), 0);
         let later = now + SILENCE_MAX;
-        assert_eq!(ask(&mut dealer, request("b", &[3, 4], &[]), later), [0, 2]);
-        assert!(ask(&mut dealer, request("b", &[0], &[2]), later).is_empty());
-        assert_eq!(dealer.cursor().get(), 2);
+        assert_eq!(ask(&mut dispatcher, request("b", &[3, 4], &[]), later), [0, 2]);
+        assert!(ask(&mut dispatcher, request("b", &[0], &[2]), later).is_empty());
+        assert_eq!(dispatcher.cursor().get(), 2);
     }
 
     #[test]
     fn a_device_stays_with_its_member_until_that_leaves() {
         let now = Instant::now();
-        let mut dealer = dealer(Source::Telemetry, &["pump", "pump", "pump", "fan"], now);
-        assert_eq!(ask(&mut dealer, request("a", &[], &[]), now), [0, 1]);
-        assert_eq!(ask(&mut dealer, request("b", &[], &[]), now), [3]);
-        ask(&mut dealer, Deal { is_leaving: true, ..request("a", &[0], &[1]) }, now);
-        assert_eq!(ask(&mut dealer, request("b", &[3], &[]), now), [1, 2]);
+        let mut dispatcher = dispatcher(Source::Telemetry, &["pump", "pump", "pump", "fan"], now);
+        assert_eq!(ask(&mut dispatcher, request("a", &[], &[]), now), [0, 1]);
+        assert_eq!(ask(&mut dispatcher, request("b", &[], &[]), now), [3]);
+        ask(&mut dispatcher, MemberPoll { is_leaving: true, ..request("a", &[0], &[1]) }, now);
+        assert_eq!(ask(&mut dispatcher, request("b", &[3], &[]), now), [1, 2]);
     }
 
     #[test]
     fn only_the_newest_request_of_the_newest_connection_counts() {
         let now = Instant::now();
-        let mut dealer = dealer(Source::Telemetry, &["pump"], now);
+        let mut dispatcher = dispatcher(Source::Telemetry, &["pump"], now);
         let old = request("a", &[], &[]);
-        let ticket = dealer.hear(&old, now).expect("the live connection");
-        assert_eq!(ask(&mut dealer, Deal { epoch: SessionEpoch::new(2), ..old.clone() }, now), [0]);
-        assert_eq!(dealer.collect(&old.member, ticket), None);
-        assert_eq!(dealer.hear(&Deal { is_leaving: true, ..old }, now), None);
+        let ticket = dispatcher.hear(&old, now).expect("the live connection");
+        assert_eq!(
+            ask(&mut dispatcher, MemberPoll { epoch: SessionEpoch::new(2), ..old.clone() }, now),
+            [0]
+        );
+        assert_eq!(dispatcher.collect(&old.member, ticket), None);
+        assert_eq!(dispatcher.hear(&MemberPoll { is_leaving: true, ..old }, now), None);
     }
 
     #[test]
     fn a_new_leader_goes_back_for_a_member_that_knows_the_cursor() {
-        let (mut dealer, now) = (Dealer::new(None, Offset::new(9)), Instant::now());
-        dealer.hear(&request("new", &[], &[]), now);
-        dealer.hear(&Deal { cursor: Some(Offset::new(4)), ..request("old", &[], &[]) }, now);
-        assert_eq!(dealer.wants(), Some(Offset::new(4)));
+        let (mut dispatcher, now) = (Dispatcher::new(None, Offset::new(9)), Instant::now());
+        dispatcher.hear(&request("new", &[], &[]), now);
+        dispatcher
+            .hear(&MemberPoll { cursor: Some(Offset::new(4)), ..request("old", &[], &[]) }, now);
+        assert_eq!(dispatcher.wants(), Some(Offset::new(4)));
     }
 }

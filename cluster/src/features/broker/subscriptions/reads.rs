@@ -12,9 +12,9 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use super::dispatcher::{Dealer, Ticket};
+use super::dispatcher::{Dispatcher, Ticket};
 use super::share_records::{self, ShareRecords};
-use super::shared_subscriptions::{Dealing, Share, Shares};
+use super::shared_subscriptions::{Dispatching, SharedSubscription, SharedSubscriptions};
 use crate::clock::Clock as _;
 use crate::error::unreadable;
 use crate::reads::{Read, ReadError, ShardView};
@@ -22,7 +22,7 @@ use crate::shard::router::Replica;
 use crate::shard::serve::{change_own, not_leader, serving};
 use crate::storage::{at_length, consumers, selection};
 use crate::wire::request::{Failure, Response};
-use crate::wire::selection::{Deal, Dealt, Selection};
+use crate::wire::selection::{Dispatched, MemberPoll, Selection};
 
 /// Obsolete records of other groups that are removed when a group is loaded.
 const REMOVALS_MAX: usize = 8;
@@ -43,19 +43,19 @@ impl Read for ReadSelection {
     }
 }
 
-impl Read for Deal {
-    type Answer = Dealt;
+impl Read for MemberPoll {
+    type Answer = Dispatched;
 
-    /// The answer to a request that is obsolete. A new member must ask again, because the dealer would go back to a wrong cursor.
-    fn run(&self, _: &ShardView<'_>) -> Result<Dealt, ReadError> {
+    /// The answer to a request that is obsolete. A new member must ask again, because the dispatcher would go back to a wrong cursor.
+    fn run(&self, _: &ShardView<'_>) -> Result<Dispatched, ReadError> {
         let cursor = self.cursor.ok_or(ReadError::Failed(Failure::Unknown))?;
-        Ok(Dealt { messages: Vec::new(), cursor })
+        Ok(Dispatched { messages: Vec::new(), cursor })
     }
 
-    async fn serve(&self, view: &ShardView<'_>) -> Response<Dealt> {
+    async fn serve(&self, view: &ShardView<'_>) -> Response<Dispatched> {
         let until = Instant::now() + Duration::from_millis(self.wait_ms.into());
         let (replica, name) = (serving(view.shared, view.shard)?, share_records::name(&self.group));
-        let shares = view.shared.state::<Shares>();
+        let shares = view.shared.state::<SharedSubscriptions>();
         let share = shares.get(view.shard, &name, Instant::now()).ok_or_else(|| Failure::Busy {
             what: format!("the table of shared subscriptions in shard {}", view.shard),
         })?;
@@ -64,13 +64,15 @@ impl Read for Deal {
             sleep_until(until).await;
             return view.run(self);
         };
-        let (mut end, mut dealt) = (replica.group.stream_end(), share.dealt.subscribe());
+        let (mut end, mut dispatched) = (replica.group.stream_end(), share.dispatched.subscribe());
         loop {
             let seen = *end.borrow_and_update();
             let mut state = share.state.lock().await;
-            let Some(Dealing { dealer, .. }) = state.as_mut() else { return view.run(self) };
-            let mut has_dealt = dealer.deal();
-            let wanted = dealer.wants().filter(|next| *next < seen);
+            let Some(Dispatching { dispatcher, .. }) = state.as_mut() else {
+                return view.run(self);
+            };
+            let mut has_dispatched = dispatcher.dispatch();
+            let wanted = dispatcher.wants().filter(|next| *next < seen);
             if let Some(next) = wanted {
                 let page = selection::read(view.store, view.shard, &(next..seen), &self.selection);
                 let page = page.map_err(|error| unreadable(&replica.group, error))?;
@@ -78,18 +80,18 @@ impl Read for Deal {
                     let (shard, missed) = (view.shard, page.removed);
                     warn!(%shard, member = %self.member, missed, "retention has overtaken a shared subscription");
                 }
-                dealer.add(page.messages, page.next);
-                has_dealt |= dealer.deal();
+                dispatcher.add(page.messages, page.next);
+                has_dispatched |= dispatcher.dispatch();
             }
-            if has_dealt {
-                share.dealt.send_replace(());
+            if has_dispatched {
+                share.dispatched.send_replace(());
             }
-            dealt.mark_unchanged();
-            let Some(messages) = dealer.collect(&self.member, ticket) else {
+            dispatched.mark_unchanged();
+            let Some(messages) = dispatcher.collect(&self.member, ticket) else {
                 return view.run(self);
             };
             if !messages.is_empty() || Instant::now() >= until {
-                return Ok(Dealt { messages, cursor: dealer.cursor() });
+                return Ok(Dispatched { messages, cursor: dispatcher.cursor() });
             }
             drop(state);
             if wanted.is_some() {
@@ -98,7 +100,7 @@ impl Read for Deal {
             }
             tokio::select! {
                 biased;
-                _ = dealt.changed() => {}
+                _ = dispatched.changed() => {}
                 grown = end.changed() => grown.map_err(|_| not_leader(view.shared, view.shard))?,
                 () = sleep_until(until) => {}
             }
@@ -106,43 +108,44 @@ impl Read for Deal {
     }
 }
 
-/// Passes a member's report to the dealer, and saves the cursor if that is due. `None`: the member is replaced.
+/// Passes a member's report to the dispatcher, and saves the cursor if that is due. `None`: the member is replaced.
 async fn report(
-    deal: &Deal,
+    poll: &MemberPoll,
     view: &ShardView<'_>,
     replica: &Replica,
-    share: &Share,
+    share: &SharedSubscription,
     name: String,
 ) -> Response<Option<Ticket>> {
     let mut state = share.state.lock().await;
     let term = replica.leadership.borrow().term;
-    let kept = state.take().filter(|it| it.term == term && !it.dealer.is_deserted(Instant::now()));
-    let Dealing { dealer, records, .. } = state.insert(match kept {
+    let kept =
+        state.take().filter(|it| it.term == term && !it.dispatcher.is_deserted(Instant::now()));
+    let Dispatching { dispatcher, records, .. } = state.insert(match kept {
         Some(kept) => kept,
-        None => load(deal, view, replica, name, term).await?,
+        None => load(poll, view, replica, name, term).await?,
     });
-    let Some(ticket) = dealer.hear(deal, Instant::now()) else { return Ok(None) };
+    let Some(ticket) = dispatcher.hear(poll, Instant::now()) else { return Ok(None) };
     let now = view.shared.clock.now();
-    for change in records.changes(deal, dealer.cursor(), now) {
+    for change in records.changes(poll, dispatcher.cursor(), now) {
         commit(view, change.clone()).await?;
         records.committed(change, now);
     }
-    state.take_if(|it| it.dealer.is_deserted(Instant::now()));
+    state.take_if(|it| it.dispatcher.is_deserted(Instant::now()));
     Ok(Some(ticket))
 }
 
 async fn load(
-    deal: &Deal,
+    poll: &MemberPoll,
     view: &ShardView<'_>,
     replica: &Replica,
     name: String,
     term: u64,
-) -> Response<Dealing> {
+) -> Response<Dispatching> {
     view.read_barrier().await?;
     let all = consumers::positions(view.store, view.shard, share_records::PREFIX);
     let (all, now) =
         (all.map_err(|error| unreadable(&replica.group, error))?, view.shared.clock.now());
-    let shares = view.shared.state::<Shares>();
+    let shares = view.shared.state::<SharedSubscriptions>();
     let is_unused = |it: &&str| !shares.has(view.shard, share_records::group_of(it));
     let obsolete = share_records::obsolete(&all, now).filter(is_unused).take(REMOVALS_MAX);
     let obsolete: Vec<String> = obsolete.map(str::to_owned).collect();
@@ -150,8 +153,9 @@ async fn load(
         commit(view, SavePosition { consumer, next: None }).await?;
     }
     let records = ShareRecords::new(name, all);
-    let dealer = Dealer::new(records.cursor(deal, now), *replica.group.stream_end().borrow());
-    Ok(Dealing { term, dealer, records })
+    let dispatcher =
+        Dispatcher::new(records.cursor(poll, now), *replica.group.stream_end().borrow());
+    Ok(Dispatching { term, dispatcher, records })
 }
 
 async fn commit(view: &ShardView<'_>, change: SavePosition) -> Response<()> {

@@ -9,7 +9,7 @@ use drover_core::ids::{LogTime, Offset};
 use drover_core::shard_operations::SavePosition;
 use ring::digest::{SHA256, digest};
 
-use crate::wire::selection::Deal;
+use crate::wire::selection::MemberPoll;
 
 /// The names of all records begin with this.
 pub(crate) const PREFIX: &str = "share/";
@@ -69,21 +69,26 @@ impl ShareRecords {
     }
 
     /// Where the group continues when this is its only connected member. `None`: the group is new.
-    pub(crate) fn cursor(&self, deal: &Deal, now: LogTime) -> Option<Offset> {
-        let own = self.record_of(deal);
+    pub(crate) fn cursor(&self, poll: &MemberPoll, now: LogTime) -> Option<Offset> {
+        let own = self.record_of(poll);
         let mut others = self.records.iter().filter(|(record, _)| **record != own);
-        let is_alive = deal.cursor.is_some() || others.any(|it| needs(it, &self.name, now));
-        self.records.get(&self.name).copied().filter(|_| is_alive).max(deal.cursor)
+        let is_alive = poll.cursor.is_some() || others.any(|it| needs(it, &self.name, now));
+        self.records.get(&self.name).copied().filter(|_| is_alive).max(poll.cursor)
     }
 
     /// The changes to commit after a request, in this order.
-    pub(crate) fn changes(&self, deal: &Deal, cursor: Offset, now: LogTime) -> Vec<SavePosition> {
-        let (own, mut changes) = (self.record_of(deal), Vec::new());
+    pub(crate) fn changes(
+        &self,
+        poll: &MemberPoll,
+        cursor: Offset,
+        now: LogTime,
+    ) -> Vec<SavePosition> {
+        let (own, mut changes) = (self.record_of(poll), Vec::new());
         let stored = self.records.get(&own).copied();
-        let until = Offset::new(now.plus_ms(u64::from(deal.keep_s) * 1_000).get());
-        let wanted = if deal.keep_s == 0 {
+        let until = Offset::new(now.plus_ms(u64::from(poll.keep_s) * 1_000).get());
+        let wanted = if poll.keep_s == 0 {
             None
-        } else if deal.is_leaving {
+        } else if poll.is_leaving {
             Some(until)
         } else {
             stored.filter(|stored| *stored > until).or(Some(until.plus(RENEW_EVERY_MS)))
@@ -93,7 +98,7 @@ impl ShareRecords {
         if wanted != stored {
             changes.push(SavePosition { consumer: own, next: wanted });
         }
-        let is_urgent = deal.is_leaving || deal.cursor.is_none() || !changes.is_empty();
+        let is_urgent = poll.is_leaving || poll.cursor.is_none() || !changes.is_empty();
         let is_due = is_urgent || now.since_ms(self.saved_at) >= SAVE_EVERY_MS;
         let next = is_needed.then_some(cursor);
         if is_due && self.records.get(&self.name).copied() != next {
@@ -110,8 +115,8 @@ impl ShareRecords {
         };
     }
 
-    fn record_of(&self, deal: &Deal) -> String {
-        format!("{}/{}", self.name, hash(deal.member.as_str()))
+    fn record_of(&self, poll: &MemberPoll) -> String {
+        format!("{}/{}", self.name, hash(poll.member.as_str()))
     }
 }
 
@@ -126,7 +131,7 @@ mod tests {
         let (start, cursor) = (LogTime::new(1_000), Offset::new(7));
         let (new, leaving) = (request("b", &[], &[]), request("a", &[], &[]));
         assert!(records.changes(&new, cursor, start).is_empty(), "no member is persistent");
-        let leaving = Deal { keep_s: 60, is_leaving: true, ..leaving };
+        let leaving = MemberPoll { keep_s: 60, is_leaving: true, ..leaving };
         for change in records.changes(&leaving, cursor, start) {
             records.committed(change, start);
         }
@@ -134,9 +139,9 @@ mod tests {
         assert_eq!([early, late].map(|now| records.cursor(&new, now)), [Some(cursor), None]);
         assert_eq!([early, late].map(|now| obsolete(&records.records, now).count()), [0, 2]);
         assert_eq!(records.cursor(&leaving, early), None, "its only member has started clean");
-        let resumed = Deal { cursor: Some(Offset::new(2)), ..leaving };
+        let resumed = MemberPoll { cursor: Some(Offset::new(2)), ..leaving };
         assert_eq!(records.cursor(&resumed, early), Some(cursor));
-        let removed = records.changes(&Deal { keep_s: 0, ..resumed }, cursor, early);
+        let removed = records.changes(&MemberPoll { keep_s: 0, ..resumed }, cursor, early);
         assert_eq!(removed.iter().map(|it| it.next).collect::<Vec<_>>(), [None, None]);
     }
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::dispatcher::Dealer;
+use super::dispatcher::Dispatcher;
 use super::share_records::ShareRecords;
 
 /// Groups in one shard. Each may keep some megabytes of open messages.
@@ -18,31 +18,36 @@ const GROUPS_MAX: usize = 1_000;
 const UNUSED_MAX: Duration = Duration::from_secs(30);
 
 /// Each group has the time of its last request.
-type Groups = BTreeMap<String, (Arc<Share>, Instant)>;
+type Groups = BTreeMap<String, (Arc<SharedSubscription>, Instant)>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Shares(Mutex<BTreeMap<ShardId, Groups>>);
+pub(crate) struct SharedSubscriptions(Mutex<BTreeMap<ShardId, Groups>>);
 
 /// One group in one shard.
 #[derive(Debug, Default)]
-pub(crate) struct Share {
+pub(crate) struct SharedSubscription {
     /// `None`: no member is connected.
-    pub(crate) state: tokio::sync::Mutex<Option<Dealing>>,
+    pub(crate) state: tokio::sync::Mutex<Option<Dispatching>>,
     /// Wakes waiting requests after messages were assigned.
-    pub(crate) dealt: watch::Sender<()>,
+    pub(crate) dispatched: watch::Sender<()>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Dealing {
+pub(crate) struct Dispatching {
     /// The Raft term in which it was loaded.
     pub(crate) term: u64,
-    pub(crate) dealer: Dealer,
+    pub(crate) dispatcher: Dispatcher,
     pub(crate) records: ShareRecords,
 }
 
-impl Shares {
+impl SharedSubscriptions {
     /// Finds or adds a group. `None`: the shard has too many.
-    pub(crate) fn get(&self, shard: ShardId, name: &str, now: Instant) -> Option<Arc<Share>> {
+    pub(crate) fn get(
+        &self,
+        shard: ShardId,
+        name: &str,
+        now: Instant,
+    ) -> Option<Arc<SharedSubscription>> {
         let mut shards = self.0.lock();
         if let Some((share, used)) = shards.get_mut(&shard).and_then(|it| it.get_mut(name)) {
             *used = now;

@@ -78,8 +78,8 @@ pub(super) enum Route {
     /// From no stream: its topics are between a connection and the hub.
     Private,
     Feeds,
-    /// From the dealers of a shared subscription.
-    Dealers,
+    /// From the dispatchers of a shared subscription.
+    Dispatchers,
 }
 
 #[derive(Debug)]
@@ -114,7 +114,7 @@ impl Filter {
             Route::Private
         } else if text.starts_with(SHARE) && identity.is_client() {
             options.qos = options.qos.min(1);
-            Route::Dealers
+            Route::Dispatchers
         } else {
             Route::Feeds
         };
@@ -156,7 +156,7 @@ impl Filter {
         }
     }
 
-    /// What a dealer selects for it.
+    /// What a dispatcher selects for it.
     pub(super) fn selection(&self) -> Selection {
         let keys = self.key.iter().cloned().collect();
         if !self.is_hub() {
@@ -208,7 +208,11 @@ impl Filters {
         let limits = [
             (self.0.len(), all_max, "filters"),
             (count(Filter::is_wide), WIDE_FILTERS_MAX, "filters that read all shards"),
-            (count(|it| it.route == Route::Dealers), SHARED_FILTERS_MAX, "shared subscriptions"),
+            (
+                count(|it| it.route == Route::Dispatchers),
+                SHARED_FILTERS_MAX,
+                "shared subscriptions",
+            ),
         ];
         let reached = limits.into_iter().find(|(count, limit, _)| count >= limit);
         reached.map_or(Ok(()), |(_, limit, kind)| Err(Reason::TooMany { limit, kind }))
@@ -265,7 +269,7 @@ mod tests {
         assert_eq!(shared[0].key.as_ref().map(DeviceId::as_str), Some("pump"));
         assert_eq!(
             shared.map(|it| (it.route, it.options.qos)),
-            [(Route::Dealers, 1), (Route::Feeds, 2)]
+            [(Route::Dispatchers, 1), (Route::Feeds, 2)]
         );
         for text in ["$share/g", "$share//a", "$share/+/a", "$share/g/", "$share/g/#/a"] {
             assert_eq!(check(text).map_err(Reason::code), Err(0x8F), "{text}");

@@ -1,6 +1,6 @@
-//! The member's side of shared subscriptions. For each filter and shard, a task asks the dealer and reports acknowledgements.
+//! The member's side of shared subscriptions. For each filter and shard, a task asks the dispatcher and reports acknowledgements.
 //!
-//! The dealer is at the shard's leader. It gives the open messages of a member that leaves to the others.
+//! The dispatcher is at the shard's leader. It gives the open messages of a member that leaves to the others.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use drover_cluster::Cluster;
-use drover_cluster::wire::selection::Deal;
+use drover_cluster::wire::selection::MemberPoll;
 use drover_core::broker::topic::matches;
 use drover_core::ids::{Offset, ShardId};
 use drover_core::message::StoredMessage;
@@ -26,7 +26,7 @@ use super::inbox::Inbox;
 use super::item::{HUB, Item};
 use super::retry::PAUSE;
 
-/// A member asks at least this often. The dealer takes a much longer silence for its end.
+/// A member asks at least this often. The dispatcher takes a much longer silence for its end.
 const WAIT: Duration = Duration::from_secs(2);
 /// When everything is acknowledged, a waiting request gets this long before a new one reports that.
 const GRACE: Duration = Duration::from_millis(20);
@@ -42,7 +42,7 @@ pub(super) struct Groups {
     memberships: BTreeMap<Arc<str>, Membership>,
 }
 
-/// Dealt messages on their way to the subscriber.
+/// Dispatched messages on their way to the subscriber.
 #[derive(Debug)]
 struct Hand {
     inbox: Arc<Inbox>,
@@ -71,11 +71,11 @@ struct Seat {
 #[derive(Debug, Default)]
 struct Cards {
     holds: BTreeSet<Offset>,
-    /// Not confirmed by the dealer yet.
+    /// Not confirmed by the dispatcher yet.
     done: Vec<Offset>,
 }
 
-/// A message that was dealt to this member. Unless it is finished, another member gets it later.
+/// A message that was dispatched to this member. Unless it is finished, another member gets it later.
 #[derive(Debug)]
 pub(super) struct Claim {
     seat: Arc<Seat>,
@@ -102,22 +102,22 @@ impl Groups {
         Self { hand, memberships: BTreeMap::new() }
     }
 
-    /// Begins to ask the dealers of these shards, each with its request.
+    /// Begins to ask the dispatchers of these shards, each with its request.
     pub(super) fn join(
         &mut self,
         cluster: &Cluster,
         filter: &Arc<str>,
-        deals: impl Iterator<Item = (ShardId, Deal)>,
+        polls: impl Iterator<Item = (ShardId, MemberPoll)>,
         allowed: Seats,
     ) {
         let mut seats = Vec::new();
-        for (shard, deal) in deals {
+        for (shard, poll) in polls {
             let (cards, finished, leave) = Default::default();
-            let (filter, keep_s) = (Arc::clone(filter), AtomicU32::new(deal.keep_s));
+            let (filter, keep_s) = (Arc::clone(filter), AtomicU32::new(poll.keep_s));
             let seat = Arc::new(Seat { filter, cards, finished, leave, keep_s });
             let hand = Arc::clone(&self.hand);
             let member =
-                Member { cluster: cluster.clone(), shard, deal, seat: Arc::clone(&seat), hand };
+                Member { cluster: cluster.clone(), shard, poll, seat: Arc::clone(&seat), hand };
             seats.push((seat, tokio::spawn(member.run())));
         }
         self.memberships.insert(Arc::clone(filter), Membership { seats, _allowed: allowed });
@@ -175,7 +175,7 @@ struct Member {
     cluster: Cluster,
     shard: ShardId,
     /// The parts of a request that last.
-    deal: Deal,
+    poll: MemberPoll,
     seat: Arc<Seat>,
     hand: Arc<Hand>,
 }
@@ -187,8 +187,8 @@ impl Member {
             self.hand.is_silent.store(true, Ordering::Relaxed);
             self.hand.inbox.wake();
         }
-        let last = Deal { is_leaving: true, ..self.request() };
-        if let Err(error) = self.cluster.deal(self.shard, last).await {
+        let last = MemberPoll { is_leaving: true, ..self.request() };
+        if let Err(error) = self.cluster.poll_dispatcher(self.shard, last).await {
             debug!(shard = %self.shard, %error, "a member could not leave its group, and will time out");
         }
     }
@@ -196,7 +196,7 @@ impl Member {
     async fn until_silent(&mut self) {
         let (mut acknowledgements, mut active_at) = (0, Instant::now());
         while active_at.elapsed() < SILENCE_MAX {
-            if self.held() >= self.deal.room as usize {
+            if self.held() >= self.poll.room as usize {
                 timeout(WAIT, self.seat.finished.notified()).await.ok();
             }
             let now = self.hand.acknowledgements.load(Ordering::Relaxed);
@@ -213,13 +213,13 @@ impl Member {
         self.seat.cards.lock().holds.len()
     }
 
-    fn request(&self) -> Deal {
+    fn request(&self) -> MemberPoll {
         let cards = self.seat.cards.lock();
-        Deal {
+        MemberPoll {
             keep_s: self.seat.keep_s.load(Ordering::Relaxed),
             done: cards.done.clone(),
             holds: cards.holds.iter().copied().collect(),
-            ..self.deal.clone()
+            ..self.poll.clone()
         }
     }
 
@@ -230,23 +230,23 @@ impl Member {
         let wait_ms = if has_room { WAIT.as_millis() as u32 } else { 0 };
         let answer = tokio::select! {
             biased;
-            answer = self.cluster.deal(self.shard, Deal { wait_ms, ..request }) => answer,
+            answer = self.cluster.poll_dispatcher(self.shard, MemberPoll { wait_ms, ..request }) => answer,
             () = self.until_all_finished(reported) => return,
         };
         match answer {
-            Ok(dealt) => {
+            Ok(dispatched) => {
                 self.seat.cards.lock().done.drain(..reported);
-                self.deal.cursor = Some(dealt.cursor);
-                self.take(&dealt.messages);
+                self.poll.cursor = Some(dispatched.cursor);
+                self.take(&dispatched.messages);
             }
             Err(error) => {
-                debug!(shard = %self.shard, %error, "a member cannot reach its dealer, and will try again");
+                debug!(shard = %self.shard, %error, "a member cannot reach its dispatcher, and will try again");
                 sleep(PAUSE).await;
             }
         }
     }
 
-    /// Completes when the dealer holds back messages only because it has not heard of the last acknowledgements.
+    /// Completes when the dispatcher holds back messages only because it has not heard of the last acknowledgements.
     async fn until_all_finished(&self, reported: usize) {
         while self.held() > 0 || self.seat.cards.lock().done.len() == reported {
             self.seat.finished.notified().await;
@@ -258,7 +258,7 @@ impl Member {
         let filter = plain_filter(&self.seat.filter);
         let item = if filter.starts_with(HUB) { Item::of_hub } else { Item::published };
         for stored in messages {
-            // A new leader deals open messages again.
+            // A new leader dispatches open messages again.
             if !self.seat.cards.lock().holds.insert(stored.offset) {
                 continue;
             }

@@ -148,7 +148,7 @@ impl Subscriber {
     pub fn acknowledged(&mut self, packet_id: u16) {
         match self.window.close(packet_id) {
             Some(Open::Published { .. } | Open::Released) => self.note_change(),
-            Some(Open::Dealt(claim)) => claim.finish(),
+            Some(Open::Dispatched(claim)) => claim.finish(),
             Some(Open::Lent) => {}
             None => return,
         }
@@ -245,7 +245,7 @@ impl Subscriber {
             let pulled = if source < self.tracks.len() {
                 self.pull_track(source)
             } else {
-                self.pull_dealt()
+                self.pull_dispatched()
             };
             let is_idle = matches!(pulled, Pulled::Nothing);
             let is_over = is_idle || self.turn.1 >= TURN_MAX;
@@ -290,13 +290,13 @@ impl Subscriber {
         Pulled::Delivery(delivery)
     }
 
-    fn pull_dealt(&mut self) -> Pulled {
+    fn pull_dispatched(&mut self) -> Pulled {
         let Some(groups) = &self.groups else { return Pulled::Nothing };
         let Some((item, claim)) = groups.pop() else { return Pulled::Nothing };
         let mut delivery =
             self.addressed_by(claim.filter(), &item).and_then(|it| self.permitted(it));
         if let Some(delivery) = delivery.as_mut().filter(|delivery| delivery.qos > 0) {
-            delivery.packet_id = self.window.open(Open::Dealt(claim));
+            delivery.packet_id = self.window.open(Open::Dispatched(claim));
         } else {
             claim.finish();
             groups.note_progress();

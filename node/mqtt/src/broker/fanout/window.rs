@@ -27,8 +27,8 @@ pub(super) enum Open {
     Published { qos: u8, address: Address },
     /// Waits for PUBCOMP.
     Released,
-    /// From a shared subscription. Its dealer remembers it.
-    Dealt(Claim),
+    /// From a shared subscription. Its dispatcher remembers it.
+    Dispatched(Claim),
     /// The id is lent to another sender.
     Lent,
 }
@@ -100,7 +100,7 @@ impl Window {
                 Some(OpenDelivery { packet_id, qos: *qos, message: Some(address.clone()) })
             }
             Open::Released => Some(OpenDelivery { packet_id, qos: 2, message: None }),
-            Open::Dealt(_) | Open::Lent => None,
+            Open::Dispatched(_) | Open::Lent => None,
         };
         all.into_iter().filter_map(saved).collect()
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drover_cluster::Error;
-use drover_cluster::wire::selection::Deal;
+use drover_cluster::wire::selection::MemberPoll;
 use drover_cluster::wire::subscription::{Options, Place, Replay, SHARE};
 use drover_core::ids::{ShardCount, ShardId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -101,7 +101,7 @@ impl Subscriber {
         }
         self.filters.check_room(&filter, is_device)?;
         let seats = || self.allowance.seats(filter.shards(count).len()).ok_or(Reason::NoSeats);
-        let seats = (filter.route == Route::Dealers).then(seats).transpose()?;
+        let seats = (filter.route == Route::Dispatchers).then(seats).transpose()?;
         Ok((filter, seats))
     }
 
@@ -229,12 +229,14 @@ impl Subscriber {
 
     /// Joins the group of a new shared subscription in all its shards. Its starts become the group's cursors.
     pub(super) async fn join(&mut self, filter: &mut Filter, seats: Seats) -> Result<(), Error> {
-        let (cluster, deal) = (&self.node.cluster, &Deal { room: 0, ..self.deal(filter) });
+        let (cluster, poll) =
+            (&self.node.cluster, &MemberPoll { room: 0, ..self.member_poll(filter) });
         let mut joins = Vec::new();
         for &(shard, _) in &filter.starts {
             joins.push(async move {
-                let dealt = Box::pin(patiently(|| cluster.deal(shard, deal.clone()))).await?;
-                Ok::<_, Error>((shard, Place::of(dealt.cursor)))
+                let dispatched =
+                    Box::pin(patiently(|| cluster.poll_dispatcher(shard, poll.clone()))).await?;
+                Ok::<_, Error>((shard, Place::of(dispatched.cursor)))
             });
         }
         let starts: Vec<_> = stream::iter(joins).buffered(READS_AT_ONCE).try_collect().await?;
@@ -244,14 +246,14 @@ impl Subscriber {
     }
 
     pub(super) fn ask_dealers(&mut self, filter: &Filter, seats: Seats) {
-        let deal = self.deal(filter);
+        let poll = self.member_poll(filter);
         let groups =
             self.groups.get_or_insert_with(|| Box::new(Groups::new(Arc::clone(&self.inbox))));
-        let deals = filter.starts.iter().map(|&(shard, start)| {
+        let polls = filter.starts.iter().map(|&(shard, start)| {
             let cursor = (start != Place::END).then(|| start.offset());
-            (shard, Deal { cursor, ..deal.clone() })
+            (shard, MemberPoll { cursor, ..poll.clone() })
         });
-        groups.join(&self.node.cluster, &filter.text, deals, seats);
+        groups.join(&self.node.cluster, &filter.text, polls, seats);
     }
 
     /// How long a group keeps its messages for this member after the connection.
@@ -260,8 +262,8 @@ impl Subscriber {
     }
 
     /// The first request of a member.
-    fn deal(&self, filter: &Filter) -> Deal {
-        Deal {
+    fn member_poll(&self, filter: &Filter) -> MemberPoll {
+        MemberPoll {
             group: format!("{}\0{}", self.rights.user().unwrap_or_default(), filter.text),
             selection: filter.selection(),
             member: self.session.device().clone(),
