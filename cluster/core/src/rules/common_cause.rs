@@ -1,7 +1,7 @@
 //! One alarm for a common cause (`docs/decisions/0026`).
 //!
 //! A pure planner: the held alarms of all shards and the alarms of their groups go in, decisions come out. Each decision names the
-//! state that it is about, so a repeated one has no effect. Carrying them out is the work of `leader_tasks::common_alarms`.
+//! state that it is about, so a repeated one has no effect. Carrying them out is the work of `features::rules::common_alarms`.
 
 #[cfg(test)]
 mod tests;

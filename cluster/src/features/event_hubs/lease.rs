@@ -1,4 +1,4 @@
-//! Leases: a reader's right to read a shard for its consumer group. The rules are in `sessions::leases`.
+//! Leases: a reader's right to read a shard for its consumer group. The rules are in `state`.
 
 use std::time::Duration;
 
