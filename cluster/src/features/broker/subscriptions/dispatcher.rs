@@ -17,7 +17,7 @@ use crate::wire::selection::MemberPoll;
 /// A member whose node has not asked for this long has left. Nodes ask every two seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
 /// Limits of the messages that are open or wait for a member.
-const CARDS_MAX: usize = 4_096;
+const ENTRIES_MAX: usize = 4_096;
 const BYTES_MAX: usize = 8 << 20;
 /// The open messages of a member exceed this by one message at most.
 const MEMBER_BYTES_MAX: usize = 1 << 20;
@@ -28,7 +28,7 @@ pub(crate) struct Dispatcher {
     next: Offset,
     /// Where the dispatcher began, if it knew no cursor. An older member may still bring one.
     guess: Option<Offset>,
-    cards: BTreeMap<Offset, Card>,
+    entries: BTreeMap<Offset, Entry>,
     members: BTreeMap<DeviceId, Member>,
     /// The member that got the last message.
     turn: Option<DeviceId>,
@@ -37,7 +37,7 @@ pub(crate) struct Dispatcher {
 
 /// A message that is not acknowledged yet.
 #[derive(Debug)]
-struct Card {
+struct Entry {
     stored: StoredMessage,
     holder: Option<DeviceId>,
     is_sent: bool,
@@ -69,7 +69,7 @@ impl Dispatcher {
         Self {
             next: cursor.map_or(end, |cursor| cursor.min(end)),
             guess: cursor.is_none().then_some(end),
-            cards: BTreeMap::new(),
+            entries: BTreeMap::new(),
             members: BTreeMap::new(),
             turn: None,
             requests: 0,
@@ -78,7 +78,7 @@ impl Dispatcher {
 
     /// The lowest offset that is not acknowledged.
     pub(crate) fn cursor(&self) -> Offset {
-        self.cards.keys().next().map_or(self.next, |first| self.next.min(*first))
+        self.entries.keys().next().map_or(self.next, |first| self.next.min(*first))
     }
 
     pub(crate) fn is_deserted(&self, now: Instant) -> bool {
@@ -96,7 +96,7 @@ impl Dispatcher {
             (self.next, self.guess) = (cursor, None);
         }
         for offset in &poll.done {
-            self.cards.remove(offset);
+            self.entries.remove(offset);
         }
         self.requests += 1;
         let (ticket, room) = (Ticket(self.requests), poll.room as usize);
@@ -106,24 +106,25 @@ impl Dispatcher {
             (member.open, member.bytes) = (0, 0);
             now < member.asked_at + SILENCE_MAX && !(poll.is_leaving && *id == poll.member)
         });
-        for (offset, card) in &mut self.cards {
-            let Some(member) = card.holder.as_ref().and_then(|id| self.members.get_mut(id)) else {
-                (card.holder, card.is_sent) = (None, false);
+        for (offset, entry) in &mut self.entries {
+            let Some(member) = entry.holder.as_ref().and_then(|id| self.members.get_mut(id)) else {
+                (entry.holder, entry.is_sent) = (None, false);
                 continue;
             };
             member.open += 1;
-            member.bytes += card.stored.message.0.len();
+            member.bytes += entry.stored.message.0.len();
             // An answer may have been lost.
-            card.is_sent &= member.ticket != ticket || poll.holds.binary_search(offset).is_ok();
+            entry.is_sent &= member.ticket != ticket || poll.holds.binary_search(offset).is_ok();
         }
         Some(ticket)
     }
 
     /// Where to read on, if a member could take more.
     pub(crate) fn wants(&self) -> Option<Offset> {
-        let bytes = || self.cards.values().map(|card| card.stored.message.0.len()).sum::<usize>();
+        let bytes =
+            || self.entries.values().map(|entry| entry.stored.message.0.len()).sum::<usize>();
         let has_room = self.members.values().any(Member::has_room);
-        (has_room && self.cards.len() < CARDS_MAX && bytes() < BYTES_MAX).then_some(self.next)
+        (has_room && self.entries.len() < ENTRIES_MAX && bytes() < BYTES_MAX).then_some(self.next)
     }
 
     /// Adds the selected messages before `next`.
@@ -131,9 +132,9 @@ impl Dispatcher {
         for stored in messages {
             // The message is a view, which would keep its whole chunk in memory.
             let message = Message(Bytes::copy_from_slice(&stored.message.0));
-            let card =
-                Card { stored: StoredMessage { message, ..stored }, holder: None, is_sent: false };
-            self.cards.entry(card.stored.offset).or_insert(card);
+            let entry =
+                Entry { stored: StoredMessage { message, ..stored }, holder: None, is_sent: false };
+            self.entries.entry(entry.stored.offset).or_insert(entry);
         }
         self.next = self.next.max(next);
     }
@@ -142,31 +143,32 @@ impl Dispatcher {
     ///
     /// A device stays with one member while it has open messages, which keeps its order.
     pub(crate) fn dispatch(&mut self) -> bool {
-        let is_ordered = |card: &Card| card.stored.source != Source::Publications;
-        let held = self.cards.values().filter(|card| is_ordered(card));
+        let is_ordered = |entry: &Entry| entry.stored.source != Source::Publications;
+        let held = self.entries.values().filter(|entry| is_ordered(entry));
         let mut holders: BTreeMap<DeviceId, DeviceId> = held
-            .filter_map(|card| Some((card.stored.device.clone(), card.holder.clone()?)))
+            .filter_map(|entry| Some((entry.stored.device.clone(), entry.holder.clone()?)))
             .collect();
         let mut has_dispatched = false;
-        for card in self.cards.values_mut().filter(|card| card.holder.is_none()) {
+        for entry in self.entries.values_mut().filter(|entry| entry.holder.is_none()) {
             let free = || self.members.iter().filter(|(_, it)| it.has_room()).map(|(id, _)| id);
             let Some(in_turn) =
                 free().find(|id| Some(*id) > self.turn.as_ref()).or_else(|| free().next())
             else {
                 break;
             };
-            let bound = holders.get(&card.stored.device).filter(|_| is_ordered(card));
+            let bound = holders.get(&entry.stored.device).filter(|_| is_ordered(entry));
             let (id, is_bound) = (bound.unwrap_or(in_turn).clone(), bound.is_some());
             let Some(member) = self.members.get_mut(&id).filter(|it| it.has_room()) else {
                 continue;
             };
             member.open += 1;
-            member.bytes += card.stored.message.0.len();
+            member.bytes += entry.stored.message.0.len();
             if !is_bound {
                 self.turn = Some(id.clone());
-                holders.extend(is_ordered(card).then(|| (card.stored.device.clone(), id.clone())));
+                holders
+                    .extend(is_ordered(entry).then(|| (entry.stored.device.clone(), id.clone())));
             }
-            (card.holder, has_dispatched) = (Some(id), true);
+            (entry.holder, has_dispatched) = (Some(id), true);
         }
         has_dispatched
     }
@@ -174,11 +176,11 @@ impl Dispatcher {
     /// The messages of a member that it has not received yet. `None`: this request is obsolete.
     pub(crate) fn collect(&mut self, id: &DeviceId, ticket: Ticket) -> Option<Vec<StoredMessage>> {
         self.members.get(id).filter(|member| member.ticket == ticket)?;
-        let cards = self.cards.values_mut();
-        let unsent = cards.filter(|card| !card.is_sent && card.holder.as_ref() == Some(id));
-        let send = |card: &mut Card| {
-            card.is_sent = true;
-            card.stored.clone()
+        let entries = self.entries.values_mut();
+        let unsent = entries.filter(|entry| !entry.is_sent && entry.holder.as_ref() == Some(id));
+        let send = |entry: &mut Entry| {
+            entry.is_sent = true;
+            entry.stored.clone()
         };
         Some(unsent.map(send).collect())
     }

@@ -38,13 +38,13 @@ pub(super) const ROOM_MAX: u16 = 256;
 /// The shared subscriptions of one connection.
 #[derive(Debug)]
 pub(super) struct Groups {
-    hand: Arc<Hand>,
+    intake: Arc<Intake>,
     memberships: BTreeMap<Arc<str>, Membership>,
 }
 
 /// Dispatched messages on their way to the subscriber.
 #[derive(Debug)]
-struct Hand {
+struct Intake {
     inbox: Arc<Inbox>,
     queue: Mutex<VecDeque<(Arc<Item>, Claim)>>,
     acknowledgements: AtomicU64,
@@ -62,14 +62,14 @@ struct Membership {
 #[derive(Debug)]
 struct Seat {
     filter: Arc<str>,
-    cards: Mutex<Cards>,
+    offsets: Mutex<Offsets>,
     finished: Notify,
     leave: CancellationToken,
     keep_s: AtomicU32,
 }
 
 #[derive(Debug, Default)]
-struct Cards {
+struct Offsets {
     holds: BTreeSet<Offset>,
     /// Not confirmed by the dispatcher yet.
     done: Vec<Offset>,
@@ -88,9 +88,9 @@ impl Claim {
     }
 
     pub(super) fn finish(self) {
-        let mut cards = self.seat.cards.lock();
-        cards.holds.remove(&self.offset);
-        cards.done.push(self.offset);
+        let mut offsets = self.seat.offsets.lock();
+        offsets.holds.remove(&self.offset);
+        offsets.done.push(self.offset);
         self.seat.finished.notify_one();
     }
 }
@@ -98,8 +98,8 @@ impl Claim {
 impl Groups {
     pub(super) fn new(inbox: Arc<Inbox>) -> Self {
         let (queue, acknowledgements, is_silent) = Default::default();
-        let hand = Arc::new(Hand { inbox, queue, acknowledgements, is_silent });
-        Self { hand, memberships: BTreeMap::new() }
+        let intake = Arc::new(Intake { inbox, queue, acknowledgements, is_silent });
+        Self { intake, memberships: BTreeMap::new() }
     }
 
     /// Begins to ask the dispatchers of these shards, each with its request.
@@ -112,12 +112,12 @@ impl Groups {
     ) {
         let mut seats = Vec::new();
         for (shard, poll) in polls {
-            let (cards, finished, leave) = Default::default();
+            let (offsets, finished, leave) = Default::default();
             let (filter, keep_s) = (Arc::clone(filter), AtomicU32::new(poll.keep_s));
-            let seat = Arc::new(Seat { filter, cards, finished, leave, keep_s });
-            let hand = Arc::clone(&self.hand);
+            let seat = Arc::new(Seat { filter, offsets, finished, leave, keep_s });
+            let intake = Arc::clone(&self.intake);
             let member =
-                Member { cluster: cluster.clone(), shard, poll, seat: Arc::clone(&seat), hand };
+                Member { cluster: cluster.clone(), shard, poll, seat: Arc::clone(&seat), intake };
             seats.push((seat, tokio::spawn(member.run())));
         }
         self.memberships.insert(Arc::clone(filter), Membership { seats, _allowed: allowed });
@@ -135,7 +135,7 @@ impl Groups {
         self.keep(filter, 0);
         let Some(membership) = self.memberships.remove(filter) else { return };
         membership.leave().await;
-        self.hand.queue.lock().retain(|(_, claim)| claim.filter() != filter);
+        self.intake.queue.lock().retain(|(_, claim)| claim.filter() != filter);
     }
 
     /// Leaves all groups. Their cursors are kept as long as the session is.
@@ -144,16 +144,16 @@ impl Groups {
     }
 
     pub(super) fn pop(&self) -> Option<(Arc<Item>, Claim)> {
-        self.hand.queue.lock().pop_front()
+        self.intake.queue.lock().pop_front()
     }
 
     /// Notes that the client has acknowledged something, or has taken a message at QoS 0.
     pub(super) fn note_progress(&self) {
-        self.hand.acknowledgements.fetch_add(1, Ordering::Relaxed);
+        self.intake.acknowledgements.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn is_silent(&self) -> bool {
-        self.hand.is_silent.load(Ordering::Relaxed)
+        self.intake.is_silent.load(Ordering::Relaxed)
     }
 }
 
@@ -177,15 +177,15 @@ struct Member {
     /// The parts of a request that last.
     poll: MemberPoll,
     seat: Arc<Seat>,
-    hand: Arc<Hand>,
+    intake: Arc<Intake>,
 }
 
 impl Member {
     async fn run(mut self) {
         let leave = self.seat.leave.clone();
         if leave.run_until_cancelled(self.until_silent()).await.is_some() {
-            self.hand.is_silent.store(true, Ordering::Relaxed);
-            self.hand.inbox.wake();
+            self.intake.is_silent.store(true, Ordering::Relaxed);
+            self.intake.inbox.wake();
         }
         let last = MemberPoll { is_leaving: true, ..self.request() };
         if let Err(error) = self.cluster.poll_dispatcher(self.shard, last).await {
@@ -199,7 +199,7 @@ impl Member {
             if self.held() >= self.poll.room as usize {
                 timeout(WAIT, self.seat.finished.notified()).await.ok();
             }
-            let now = self.hand.acknowledgements.load(Ordering::Relaxed);
+            let now = self.intake.acknowledgements.load(Ordering::Relaxed);
             let is_active =
                 std::mem::replace(&mut acknowledgements, now) != now || self.held() == 0;
             self.ask().await;
@@ -210,15 +210,15 @@ impl Member {
     }
 
     fn held(&self) -> usize {
-        self.seat.cards.lock().holds.len()
+        self.seat.offsets.lock().holds.len()
     }
 
     fn request(&self) -> MemberPoll {
-        let cards = self.seat.cards.lock();
+        let offsets = self.seat.offsets.lock();
         MemberPoll {
             keep_s: self.seat.keep_s.load(Ordering::Relaxed),
-            done: cards.done.clone(),
-            holds: cards.holds.iter().copied().collect(),
+            done: offsets.done.clone(),
+            holds: offsets.holds.iter().copied().collect(),
             ..self.poll.clone()
         }
     }
@@ -235,7 +235,7 @@ impl Member {
         };
         match answer {
             Ok(dispatched) => {
-                self.seat.cards.lock().done.drain(..reported);
+                self.seat.offsets.lock().done.drain(..reported);
                 self.poll.cursor = Some(dispatched.cursor);
                 self.take(&dispatched.messages);
             }
@@ -248,7 +248,7 @@ impl Member {
 
     /// Completes when the dispatcher holds back messages only because it has not heard of the last acknowledgements.
     async fn until_all_finished(&self, reported: usize) {
-        while self.held() > 0 || self.seat.cards.lock().done.len() == reported {
+        while self.held() > 0 || self.seat.offsets.lock().done.len() == reported {
             self.seat.finished.notified().await;
         }
         sleep(GRACE).await;
@@ -259,17 +259,17 @@ impl Member {
         let item = if filter.starts_with(HUB) { Item::of_hub } else { Item::published };
         for stored in messages {
             // A new leader dispatches open messages again.
-            if !self.seat.cards.lock().holds.insert(stored.offset) {
+            if !self.seat.offsets.lock().holds.insert(stored.offset) {
                 continue;
             }
             let claim = Claim { seat: Arc::clone(&self.seat), offset: stored.offset };
             match item(stored).filter(|item| matches(filter, &item.publication.topic)) {
-                Some(item) => self.hand.queue.lock().push_back((item, claim)),
+                Some(item) => self.intake.queue.lock().push_back((item, claim)),
                 None => claim.finish(),
             }
         }
         if !messages.is_empty() {
-            self.hand.inbox.wake();
+            self.intake.inbox.wake();
         }
     }
 }
