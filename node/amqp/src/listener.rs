@@ -119,7 +119,7 @@ impl Server {
 
 async fn over_tcp(arrival: Accepted, hub: Arc<Hub>) {
     let meeting = arrival.handshake(hub.config.connect_timeout, |socket| ready(Ok(socket)));
-    if let Some(Ok((socket, permit))) = hub.stop.run_until_cancelled(meeting).await {
+    if let Some(Ok((socket, permit))) = hub.stop.run_until_cancelled(Box::pin(meeting)).await {
         connection::run(socket, Peer::without_tls(permit), hub).await;
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use drover_cluster::Cluster;
 use drover_edge::auth::Authenticator;
+use futures::FutureExt as _;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -31,9 +32,11 @@ impl ServerContext {
     }
 }
 
-/// Runs a connection, and counts it meanwhile.
-pub(crate) async fn counted(shared: Arc<ServerContext>, work: impl Future<Output = ()>) {
+/// Runs a connection, and counts it meanwhile. An `async fn` would need room for `work` twice.
+pub(crate) fn counted(
+    shared: Arc<ServerContext>,
+    work: impl Future<Output = ()>,
+) -> impl Future<Output = ()> {
     shared.meters.connections.increment(1.0);
-    work.await;
-    shared.meters.connections.decrement(1.0);
+    work.map(move |()| shared.meters.connections.decrement(1.0))
 }

@@ -158,7 +158,7 @@ impl Server {
 
 async fn over_tcp(arrival: Accepted, shared: Arc<ServerContext>) {
     let meeting = arrival.handshake(shared.config.connect_timeout, |socket| ready(Ok(socket)));
-    match shared.stop.run_until_cancelled(meeting).await {
+    match shared.stop.run_until_cancelled(Box::pin(meeting)).await {
         Some(Ok((socket, permit))) => {
             connection::run(socket, Peer::without_tls(permit), shared).await;
         }
