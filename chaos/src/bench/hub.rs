@@ -1,5 +1,6 @@
 //! Starts the clusters of the benchmark, and measures idle clusters, restarts and failovers.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -15,7 +16,7 @@ use crate::nodes::status::groups;
 use crate::nodes::{Nodes, Shape};
 use crate::peers::until_ok;
 use crate::process::disk_bytes;
-use crate::{kill, process};
+use crate::{http, kill, process};
 
 /// Every row uses a new cluster's default, and leaves the Raft groups to the hub unless it measures them.
 pub(super) const SHARDS: u32 = ShardCount::DEFAULT.get();
@@ -33,6 +34,8 @@ pub(super) const RESTART_TIMEOUT: Duration = Duration::from_mins(2);
 const GROWTH_RATE: u32 = 2_000;
 /// Time for a new cluster to spread its leaders.
 const SPREAD_MAX: Duration = Duration::from_secs(30);
+pub(super) const ACTORS: &str = "drover_actors_active_devices";
+const PASSIVATED_MAX: Duration = Duration::from_secs(90);
 const FILES: u32 = 65_536;
 /// The node that is killed and started again.
 pub(super) const RESTARTED: usize = 2;
@@ -82,6 +85,15 @@ pub(super) async fn until_spread(nodes: &Nodes) -> anyhow::Result<()> {
     .await
 }
 
+/// The sum of a metric over the nodes with these HTTP listeners.
+pub(super) async fn sum_of(nodes: &[SocketAddr], metric: &str) -> anyhow::Result<f64> {
+    let mut sum = 0.0;
+    for node in nodes {
+        sum += http::metric(&http::get(*node, "/metrics").await?, metric).unwrap_or_default();
+    }
+    Ok(sum)
+}
+
 /// Uses a new cluster: memory that other rows have used and freed would hide the growth.
 async fn memory(sitting: &mut Sitting, by_tls: bool) -> anyhow::Result<()> {
     let (mut nodes, plain) = start(3, SHARDS).await?;
@@ -92,7 +104,14 @@ async fn memory(sitting: &mut Sitting, by_tls: bool) -> anyhow::Result<()> {
     } else {
         (plain, "KB a connection, plain")
     };
-    sleep(SETTLE).await;
+    // The actors that created the devices would hide those of the connections.
+    until_ok("the actors are passivated", PASSIVATED_MAX, async || {
+        let actors = sum_of(&nodes.http(), ACTORS).await?;
+        ensure!(actors < 1.0, "{actors} actors");
+        Ok(())
+    })
+    .await?;
+    sleep(SETTLE * 2).await;
     let before = nodes.usage()?.rss_bytes;
     let (links, storm) = idle::connect(&fleet, 0..count).await?;
     tracing::info!(%storm, metric, "connected");

@@ -4,6 +4,7 @@
 //! continues: nothing here fails a build. [`figures`] collects medians, [`noise`] measures the machine itself, [`table`] prints the
 //! ratios, and the other files measure.
 
+mod actors;
 mod amqp;
 mod analysis;
 mod beside;
@@ -60,6 +61,8 @@ pub enum Row {
     Groups,
     /// Memory of connected devices that send nothing.
     Idle,
+    /// 10,000 connections with an actor each: memory, idle CPU, throughput and failover, beside `--baseline`.
+    Actors,
     /// Memory of registered devices that are not connected.
     Offline,
     /// CPU of a cluster that does nothing.
@@ -200,7 +203,7 @@ pub struct Options {
     /// In the row `soak`, apply all 100 rules to each connected device, instead of the ten of its site.
     #[arg(long)]
     all_rules: bool,
-    /// An earlier release build of `drover`, which takes turns with this one in the row `control-room`.
+    /// An earlier release build of `drover`, which takes turns with this one in the rows `actors` and `control-room`.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
     /// Folder for the samples, the plot and the logs of the row `soak`.
@@ -256,6 +259,7 @@ impl Sitting {
             beside::all(&mut sitting).await;
         }
         hub::all(&mut sitting).await;
+        actors::all(&mut sitting).await;
         https::all(&mut sitting).await;
         amqp::all(&mut sitting).await;
         broker::all(&mut sitting).await;

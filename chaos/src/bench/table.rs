@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use super::broker::{publishing, retained, subscribing};
 use super::figures::{Figure, Figures, System};
 use super::{
-    Row, amqp, analysis, compare, console, control_room, expansion, firmware, https, hub, jobs,
-    registrations, rules, sealing, soak,
+    Row, actors, amqp, analysis, compare, console, control_room, expansion, firmware, https, hub,
+    jobs, registrations, rules, sealing, soak,
 };
 
 /// A claim about a measured value, with its bound.
@@ -54,6 +54,7 @@ pub fn markdown(figures: &Figures) -> String {
         .chain(size_claims(figures))
         .chain(throughput_claims(figures))
         .chain(cost_claims(figures))
+        .chain(actor_claims(figures))
         .chain(amqp_claims(figures))
         .chain(publishing_claims(figures))
         .chain(subscribing_claims(figures))
@@ -195,6 +196,26 @@ fn throughput_claims(figures: &Figures) -> [Claim; 3] {
             0.6,
             ratio(get(Row::Https, Drover3, https::REQUESTS), get(Row::Https, Drover3, https::MQTT)),
         ),
+    ]
+}
+
+/// Claims about an actor for each of 10,000 connections.
+fn actor_claims(figures: &Figures) -> [Claim; 6] {
+    use Bar::{AtLeast, AtMost};
+    let ours = |metric| figures.get(Row::Actors, System::Drover3, metric);
+    let earlier = |metric| figures.get(Row::Actors, System::Baseline, metric);
+    let more = |what, bound, unit, metric| {
+        let value = ours(metric).zip(earlier(metric)).map(|(ours, earlier)| ours - earlier);
+        Claim { what, bar: AtMost(bound), value, unit }
+    };
+    let ratio = |what, bar, metric| Claim::ratio(what, bar, ours(metric), earlier(metric));
+    [
+        Claim { what: actors::KEPT, bar: AtLeast(1.0), value: ours(actors::KEPT), unit: "" },
+        more("actors: RSS a connection, more than the earlier build", 6.0, " KB", actors::RSS),
+        more("actors: heap a connection, likewise", 6.0, " KB", actors::HEAP),
+        more("actors: idle CPU of three nodes, likewise", 1.0, " %", actors::IDLE_CPU),
+        ratio("actors: throughput, to the earlier build", AtLeast(0.9), actors::RATE),
+        ratio("actors: failover, to the earlier build", AtMost(1.1), actors::FAILOVER),
     ]
 }
 

@@ -1,0 +1,165 @@
+//! Measures what an actor for each of 10,000 connections costs: memory, idle CPU, throughput and the time of a failover.
+//!
+//! This build takes turns with the one that `--baseline` names. Every turn has a new cluster, and the order reverses in each round.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::figures::System;
+use super::hub::{ACTORS, DEVICES, RESTART_TIMEOUT, SHARDS, sum_of, until_spread};
+use super::{Options, Row, Sitting};
+use crate::fleet::Fleet;
+use crate::kill::failover::quantile;
+use crate::load::{Kind, closed, herd, idle};
+use crate::mqtt::codec::{self, Packet};
+use crate::mqtt::link::Link;
+use crate::nodes::status::groups;
+use crate::nodes::{Nodes, Shape};
+use crate::peers::until_ok;
+
+pub(super) const KEPT: &str = "actors for each silent connection";
+pub(super) const RSS: &str = "KB of RSS a device, registered and connected";
+pub(super) const HEAP: &str = "KB of heap a device, registered and connected";
+pub(super) const IDLE_CPU: &str = "% of a core for silent connections, all nodes";
+pub(super) const RATE: &str = "messages a second, one in flight on each connection";
+pub(super) const FAILOVER: &str = "ms from a kill until 99 % of the devices are served";
+const STARTED: &str = "ms from a kill until all are served and have actors";
+const ALLOCATED: &str = "drover_process_allocated_bytes";
+const CONNECTIONS: usize = 10_000;
+/// By then a build that passivates the actors of silent connections has done so.
+const SILENCE: Duration = Duration::from_secs(46);
+/// Idle CPU is measured for this long, while the allocator returns freed memory.
+const REST: Duration = Duration::from_secs(10);
+/// Loads and kills in a turn. The timeout of an election is random, so one sample says little.
+const SAMPLES: usize = 3;
+const PATIENCE: Duration = Duration::from_mins(1);
+
+type Samples = Vec<(&'static str, f64)>;
+
+pub(super) async fn all(sitting: &mut Sitting) {
+    if sitting.options.wants(Row::Actors) {
+        let result = take_turns(sitting).await;
+        sitting.note("actors", result);
+    }
+}
+
+async fn take_turns(sitting: &mut Sitting) -> anyhow::Result<()> {
+    let options = sitting.options.clone();
+    let mut systems = vec![(System::Drover3, None)];
+    systems.extend(options.baseline.as_deref().map(|program| (System::Baseline, Some(program))));
+    let mut runs: BTreeMap<_, Vec<f64>> = BTreeMap::new();
+    for _ in 0..options.repeats() {
+        for (system, program) in &systems {
+            for (metric, value) in turn(*program, &options).await.context(system.name())? {
+                runs.entry((*system, metric)).or_default().push(value);
+            }
+        }
+        systems.reverse();
+    }
+    for ((system, metric), values) in runs {
+        sitting.add(Row::Actors, system, metric, values);
+    }
+    Ok(())
+}
+
+async fn turn(baseline: Option<&Path>, options: &Options) -> anyhow::Result<Samples> {
+    // One group, so that a kill takes the actors of all devices.
+    let shape = Shape { nodes: 3, shards: SHARDS, groups: Some(1) };
+    let mut nodes = match baseline {
+        Some(program) => Nodes::start_program(program.to_owned(), &shape).await?,
+        None => Nodes::start(&shape).await?,
+    };
+    let count = options.scaled(CONNECTIONS);
+    let mut samples = rest_and_load(&nodes, count, options.duration()).await?;
+    for _ in 0..SAMPLES {
+        let actors = baseline.is_none().then_some(count);
+        samples.extend(failover(&mut nodes, count, actors).await?);
+    }
+    nodes.check_alive()?;
+    Ok(samples)
+}
+
+async fn rest_and_load(nodes: &Nodes, count: usize, duration: Duration) -> anyhow::Result<Samples> {
+    let (fleet, http, devices) = (nodes.fleet(DEVICES), nodes.http(), count as f64);
+    // Read before the devices exist, because their creation starts actors, too.
+    let (rss, heap) = (nodes.usage()?.rss_bytes, sum_of(&http, ALLOCATED).await?);
+    nodes.admin().create_devices(&fleet, 0..count).await?;
+    let plan = closed::Plan::new(Kind::Telemetry, count, 1, duration);
+    let mut connections = closed::Connections::open(&fleet, &plan).await?;
+    sleep(SILENCE).await;
+    let cpu = nodes.usage()?.cpu;
+    sleep(REST).await;
+    let usage = nodes.usage()?;
+    let mut samples = vec![
+        (KEPT, sum_of(&http, ACTORS).await? / devices),
+        (RSS, usage.rss_bytes.saturating_sub(rss) as f64 / 1024.0 / devices),
+        (HEAP, (sum_of(&http, ALLOCATED).await? - heap) / 1024.0 / devices),
+        (IDLE_CPU, 100.0 * usage.cpu.saturating_sub(cpu).div_duration_f64(REST)),
+    ];
+    tracing::info!(?samples, "at rest");
+    for _ in 0..SAMPLES {
+        let report = connections.run(&plan).await?;
+        ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
+        samples.push((RATE, report.per_second));
+    }
+    Ok(samples)
+}
+
+/// Connects all devices to the followers and kills the leader. Then each device sends a message. `actors`: how many to wait for.
+async fn failover(
+    nodes: &mut Nodes,
+    count: usize,
+    actors: Option<usize>,
+) -> anyhow::Result<Samples> {
+    until_spread(nodes).await?;
+    let status = nodes.admin().status().await?;
+    let leader = groups(&status).find_map(|group| group.leader).context("no leader")? as usize - 1;
+    let (mut fleet, mut http) = (nodes.fleet(DEVICES), nodes.http());
+    fleet.addresses.remove(leader);
+    http.remove(leader);
+    let (links, _) = idle::connect(&fleet, 0..count).await?;
+    let (fleet, killed) = (Arc::new(fleet), Instant::now());
+    nodes.kill(leader).await?;
+    let send = |(number, link)| served(Arc::clone(&fleet), number, link, killed);
+    let sending: JoinSet<_> = links.into_iter().map(send).collect();
+    let sent = timeout(PATIENCE, sending.join_all()).await.context("devices are not served")?;
+    let mut delays: Vec<_> = sent.iter().map(|(delay, _)| delay.as_millis() as u64).collect();
+    delays.sort_unstable();
+    let mut samples = vec![(FAILOVER, quantile(&delays, 99) as f64)];
+    if let Some(actors) = actors {
+        until_ok("each connection has an actor", PATIENCE, async || {
+            let started = sum_of(&http, ACTORS).await?;
+            ensure!(started >= actors as f64, "{started} actors");
+            Ok(())
+        })
+        .await?;
+        samples.push((STARTED, killed.elapsed().as_secs_f64() * 1e3));
+    }
+    drop(sent);
+    nodes.restart(leader)?;
+    nodes.until_answers(leader, RESTART_TIMEOUT).await?;
+    Ok(samples)
+}
+
+/// Sends a message until it is acknowledged. A node closes the connection if the outcome is unknown.
+async fn served(
+    fleet: Arc<Fleet>,
+    number: usize,
+    mut link: Link,
+    since: Instant,
+) -> (Duration, Link) {
+    loop {
+        codec::put_publish(&mut link.out, &fleet.topic(number), Some(1), b"{}");
+        if link.flush().await.is_ok() && matches!(link.next().await, Ok(Packet::PubAck { .. })) {
+            return (since.elapsed(), link);
+        }
+        drop(link);
+        link = herd::come_back(&fleet, number).await.1;
+    }
+}
