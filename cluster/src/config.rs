@@ -93,7 +93,7 @@ pub struct Limits {
     pub entry_changes_max: usize,
     /// Bytes of one log entry: an append to a follower must fit into a heartbeat interval.
     pub entry_bytes_max: usize,
-    /// How long an idle device actor stays. The address of its session stays in its shard's table.
+    /// How long the idle actor of a disconnected device stays.
     pub idle: Duration,
     /// How often a node repeats the list of its open sessions to the leaders.
     pub announce_interval: Duration,

@@ -1,6 +1,7 @@
 //! Tests of whole nodes in one process, with real Raft, the simulated disk, and all actors. Nodes talk over loopback or in
 //! memory.
 
+mod actors;
 mod artifacts;
 mod audit;
 mod broker;
@@ -413,28 +414,6 @@ async fn a_session_that_is_dropped_is_recorded_as_ended() {
 }
 
 #[tokio::test]
-async fn a_device_actor_that_panics_costs_only_its_own_callers_a_retry() {
-    let Node { cluster, .. } = single().await;
-    let (failing, other) = (id("pump-7"), id("pump-8"));
-    create(&cluster, &failing).await;
-    create(&cluster, &other).await;
-    let (session, _queue) = open(&cluster, &failing).await;
-    let (bystander, _other_queue) = open(&cluster, &other).await;
-    let replica = cluster.shared.router.replica(shard(&cluster, &failing)).expect("a replica");
-    let panic = ShardMsg::PanicDevice(failing.clone());
-    replica.actor.send_message(panic).expect("a running shard");
-    let (lost, direct, undisturbed) = tokio::join!(
-        Box::pin(session.patch_reported(None, object("speed", 1))),
-        Box::pin(session.append(vec![message("a")])),
-        Box::pin(bystander.patch_reported(None, object("speed", 1))),
-    );
-    assert_eq!(lost, Err(Error::Restarted { device: failing }));
-    direct.expect("the messages of a session pass no actor");
-    undisturbed.expect("another device goes on");
-    session.patch_reported(None, object("speed", 1)).await.expect("the actor was restarted");
-}
-
-#[tokio::test]
 async fn a_device_that_floods_is_refused_while_its_queue_is_full() {
     let Node { cluster, .. } = single_with(|config| config.limits.device_requests_max = 2).await;
     let device = id("pump-7");
@@ -488,20 +467,6 @@ async fn a_full_disk_refuses_writes_and_recovers_when_there_is_room() {
     assert!(matches!(refused, Err(Error::DiskFull { .. })), "{refused:?}");
     disk.set_free_bytes(u64::MAX);
     session.append(vec![message("a")]).await.expect("there is room again");
-}
-
-#[tokio::test]
-async fn idle_device_actors_are_stopped_and_their_sessions_stay() {
-    let Node { cluster, .. } =
-        single_with(|config| config.limits.idle = Duration::from_millis(40)).await;
-    let device = id("pump-7");
-    create(&cluster, &device).await;
-    let (session, mut queue) = open(&cluster, &device).await;
-    listen(&session).await;
-    let replica = cluster.shared.router.replica(shard(&cluster, &device)).expect("a replica");
-    until("the device has no actor", async || replica.actor.get_children().is_empty()).await;
-    desire(&cluster, &device, 1).await.expect("changed");
-    assert!(matches!(next(&mut queue).await, Some(Delivery::Desired { .. })));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

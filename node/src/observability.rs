@@ -72,7 +72,8 @@ pub fn record_panics() {
 
 /// Starts logging to standard error. Call it once in a process.
 pub fn start_logging(log: &Log) -> Result<(), String> {
-    let filter = EnvFilter::try_new(&log.filter)
+    // ractor opens a span for the life of each actor, which would take memory for each connected device.
+    let filter = EnvFilter::try_new(format!("ractor=off,{}", log.filter))
         .map_err(|error| format!("log.filter {:?} is not valid: {error}", log.filter))?;
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     // A failed write would be reported with `eprintln!`, which panics if the reader of the log has gone.

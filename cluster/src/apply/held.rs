@@ -1,4 +1,4 @@
-//! The records that the actors of a shard's active devices hold: the twin, and the head of the mailbox (decision 64).
+//! The records that the device actors of a shard hold: the twin, and the head of the mailbox (decision 64).
 //!
 //! Effects reach an actor late, or never, so they cannot keep its records current. Apply does that itself: it shows each batch of
 //! writes to the [`Feed`] before it stores the batch, and so before the entry counts as applied. A held record is therefore never
@@ -63,6 +63,8 @@ struct Devices {
 struct Records {
     /// An actor may start before its predecessor has stopped.
     holders: usize,
+    /// The actor has asked for a record since the last eviction.
+    is_used: bool,
     by_place: BTreeMap<Place, Bytes>,
     bytes: usize,
 }
@@ -83,6 +85,26 @@ impl Held {
     ) -> Holding {
         self.0.lock().by_id.entry(device.clone()).or_default().holders += 1;
         Holding { held: self.clone(), storage, shard, device }
+    }
+
+    /// The number of devices that have an actor.
+    pub(crate) fn actors(&self) -> usize {
+        self.0.lock().by_id.len()
+    }
+
+    /// If the shard's room is nearly taken, drops the records that were not used since the last eviction. Otherwise silent
+    /// connections would keep the room from busy ones.
+    pub(crate) fn evict_unused(&self) {
+        let devices = &mut *self.0.lock();
+        if devices.bytes + DEVICE_BYTES_MAX <= SHARD_BYTES_MAX {
+            return;
+        }
+        for records in devices.by_id.values_mut() {
+            if !std::mem::take(&mut records.is_used) {
+                devices.bytes -= std::mem::take(&mut records.bytes);
+                records.by_place.clear();
+            }
+        }
     }
 }
 
@@ -172,10 +194,12 @@ impl Holding {
         read: impl FnOnce() -> Result<Option<Bytes>, Error>,
     ) -> Result<Option<Bytes>, Error> {
         let before = {
-            let devices = self.held.0.lock();
-            let records = devices.by_id.get(&self.device);
-            if let Some(found) = records.and_then(|records| records.by_place.get(&place)) {
-                return Ok(Some(found.clone()));
+            let mut devices = self.held.0.lock();
+            if let Some(records) = devices.by_id.get_mut(&self.device) {
+                records.is_used = true;
+                if let Some(found) = records.by_place.get(&place) {
+                    return Ok(Some(found.clone()));
+                }
             }
             devices.settled
         };

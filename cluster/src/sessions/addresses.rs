@@ -65,6 +65,10 @@ impl Addresses {
         self.of_devices.get(device)
     }
 
+    pub(crate) fn devices(&self) -> impl Iterator<Item = &DeviceId> {
+        self.of_devices.keys()
+    }
+
     pub(crate) fn get_mut(&mut self, device: &DeviceId) -> Option<&mut Address> {
         self.of_devices.get_mut(device)
     }

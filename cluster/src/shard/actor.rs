@@ -1,10 +1,10 @@
 //! One actor per local replica of a shard, active while this node leads it.
 //!
-//! It starts device actors on demand, performs effects after commit, and knows where the devices are connected. That knowledge is
+//! It supervises the device actors, performs effects after commit, and knows where the devices are connected. That knowledge is
 //! in the leader's memory (`addresses`), and a new leader gets it from announcements. Until a session is announced, its commands
 //! wait, and its desired patches go to the node that the device's record names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -14,16 +14,14 @@ use drover_core::broker::Wakeup;
 use drover_core::change::Effect;
 use drover_core::delivery::{Delivery, EndReason};
 use drover_core::event::{Event, Happened};
-use drover_core::ids::{DeviceId, LogTime, NodeId, SessionEpoch, ShardId};
-use ractor::{Actor, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
+use drover_core::ids::{DeliveryNumber, DeviceId, LogTime, NodeId, SessionEpoch, ShardId};
+use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info, warn};
 
-use crate::admission::requests::{Permit, RequestLimiter};
 use crate::clock::ClusterClock;
-use crate::config::Limits;
 use crate::error::unreadable;
 use crate::metrics;
 use crate::raft::Leadership;
@@ -33,7 +31,7 @@ use crate::sessions::live::LiveHub;
 use crate::sessions::liveness::{Liveness, Present};
 use crate::sessions::outbox::Outbox;
 use crate::shard::context::DeviceContext;
-use crate::shard::device::DeviceActor;
+use crate::shard::device_actors::DeviceActors;
 use crate::shard::disconnects::Disconnects;
 use crate::shard::inbox::{Connected, DeviceMsg, Invocation, Judged, Proposal, ShardMsg};
 use crate::shard::mailbox_timer::MailboxTimer;
@@ -41,13 +39,9 @@ use crate::shard::queue::Queue;
 use crate::shard::shared::Shared;
 use crate::shard::wakeups::Wakeups;
 use crate::storage::state;
-use crate::wire::request::Failure;
 
-/// A read starts no actor in a shard that has this many, so that an export of all twins takes little memory.
-const STARTED_BY_READS_MAX: usize = 128;
-/// An actor takes about 9 KB, and an import starts thousands a second. A shard with this many keeps idle ones only briefly.
-pub(crate) const CROWD: usize = 512;
-const CROWDED_IDLE: Duration = Duration::from_secs(2);
+/// When a restarted device actor sends its commands again. If that caused the failure, it must not fail in a tight loop.
+const RESEND_AFTER: Duration = Duration::from_millis(500);
 
 /// Arguments for starting a shard actor.
 pub(crate) struct ShardArguments {
@@ -60,26 +54,17 @@ pub(crate) struct ShardActor;
 
 pub(crate) struct ShardState {
     shard: ShardId,
-    limits: Limits,
     live: LiveHub,
     wakeups: Arc<Wakeups>,
     context: Arc<DeviceContext>,
     leadership: Leadership,
-    active: BTreeMap<DeviceId, Active>,
-    swept: Instant,
+    actors: DeviceActors,
     addresses: Addresses,
     moments: Arc<Moments>,
     liveness: Arc<Liveness>,
     mailbox_timer: MailboxTimer,
     disconnects: Disconnects,
     _tasks: [AbortOnDropHandle<()>; 2],
-}
-
-/// A device with an actor.
-struct Active {
-    actor: ActorRef<DeviceMsg>,
-    limiter: Arc<RequestLimiter>,
-    used: Instant,
 }
 
 impl Actor for ShardActor {
@@ -102,35 +87,39 @@ impl Actor for ShardActor {
         state: &mut ShardState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            ShardMsg::Change(device, proposal) => state.change(&myself, device, proposal),
+            ShardMsg::Change(device, proposal) => state.change(device, proposal),
             ShardMsg::Committed { connected, effects } => {
                 state.committed(&myself, connected, effects);
             }
-            ShardMsg::ReadTwin(device, reader) => state.read_twin(&myself, &device, reader),
-            ShardMsg::Invoke(device, invocation) => state.invoke(&myself, device, invocation),
+            ShardMsg::ReadTwin(device, reader) => state.read_twin(&device, reader),
+            ShardMsg::Invoke(device, invocation) => state.invoke(device, invocation),
             ShardMsg::CallReported(reported) => {
                 let device = reported.device.clone();
-                state.tell_active(&device, DeviceMsg::CallReported(reported));
+                state.actors.tell_running(&device, DeviceMsg::CallReported(reported));
             }
             ShardMsg::Locate(device) => state.locate(&device),
             ShardMsg::Announced { announced, sessions } => {
-                state.announced(&myself, &announced, sessions);
+                state.announced(&announced, sessions);
             }
             ShardMsg::NodesPresent(present) => state.nodes_present(&present),
             ShardMsg::Recorded(connected) => state.recorded(connected),
-            ShardMsg::NotLive(device, epoch) => state.addresses.forget(&device, epoch),
+            ShardMsg::NotLive(device, epoch) => state.forget(&device, epoch),
             ShardMsg::CommandsDue => state.mailbox_timer.run(&myself, &state.context),
             ShardMsg::TimeSet => {
                 state.mailbox_timer.run(&myself, &state.context);
                 state.follow_time_regression();
             }
             ShardMsg::Leadership(leadership) => state.led(&myself, leadership),
-            ShardMsg::Sweep => state.sweep(Instant::now()),
+            ShardMsg::Sweep => state.sweep(),
+            ShardMsg::StartActors => state.actors.start_batch(),
+            ShardMsg::ResendCommands(device) => state.resend_commands(&device),
             #[cfg(test)]
-            ShardMsg::PanicDevice(device) => state.tell(&myself, &device, DeviceMsg::Panic),
+            ShardMsg::PanicDevice(device, trigger) => {
+                state.actors.tell(&device, DeviceMsg::Panic(trigger));
+            }
             #[cfg(test)]
             ShardMsg::CountUnsent(device, count) => {
-                state.tell(&myself, &device, DeviceMsg::CountUnsent(count));
+                state.actors.tell(&device, DeviceMsg::CountUnsent(count));
             }
         }
         Ok(())
@@ -143,15 +132,12 @@ impl Actor for ShardActor {
         event: SupervisionEvent,
         state: &mut ShardState,
     ) -> Result<(), ActorProcessingErr> {
-        if let SupervisionEvent::ActorFailed(actor, error) = event {
-            let failed = |active: &Active| active.actor.get_id() == actor.get_id();
-            let device = state.active.iter().find(|(_, active)| failed(active));
-            if let Some(device) = device.map(|(device, _)| device.clone()) {
-                warn!(shard = %state.shard, %device, %error, "a device actor failed and is restarted");
-                metrics::device_restarted();
-                state.active.remove(&device);
-                state.activate(&myself, &device);
-            }
+        if let SupervisionEvent::ActorFailed(actor, error) = event
+            && let Some(device) = state.actors.restart(actor.get_id())
+        {
+            warn!(shard = %state.shard, %device, %error, "a device actor failed and is restarted");
+            metrics::device_restarted();
+            myself.send_after(RESEND_AFTER, move || ShardMsg::ResendCommands(device));
         }
         Ok(())
     }
@@ -166,7 +152,7 @@ impl ShardState {
             tokio::spawn(follow(group.leadership(), myself.clone())),
             tokio::spawn(tick(limits.idle / 2, myself.clone())),
         ];
-        let context = DeviceContext {
+        let context = Arc::new(DeviceContext {
             shard,
             group,
             proposer: queue,
@@ -176,16 +162,14 @@ impl ShardState {
             owner: myself,
             calls_max: limits.device_calls_max,
             last_call: AtomicU64::new(0),
-        };
+        });
         Self {
             shard,
-            limits,
+            actors: DeviceActors::new(Arc::clone(&context), limits),
             live: shared.live.clone(),
             wakeups: Arc::clone(&shared.wakeups),
-            context: Arc::new(context),
+            context,
             leadership: Leadership::default(),
-            active: BTreeMap::new(),
-            swept: Instant::now(),
             addresses: Addresses::default(),
             moments: Arc::clone(&shared.moments),
             liveness: Arc::clone(&shared.liveness),
@@ -195,8 +179,8 @@ impl ShardState {
         }
     }
 
-    fn change(&mut self, myself: &ActorRef<ShardMsg>, device: DeviceId, mut proposal: Proposal) {
-        match self.enter(myself, device, proposal.change.len()) {
+    fn change(&mut self, device: DeviceId, mut proposal: Proposal) {
+        match self.actors.enter(&device, proposal.change.len()) {
             Ok((actor, permit)) => {
                 proposal.reply.hold(permit);
                 // If the actor is gone, the message is dropped, and its reply tells the caller to try again.
@@ -206,69 +190,16 @@ impl ShardState {
         }
     }
 
-    /// The actor of a device, with a permit for its inbox.
-    fn enter(
-        &mut self,
-        myself: &ActorRef<ShardMsg>,
-        device: DeviceId,
-        bytes: usize,
-    ) -> Result<(&ActorRef<DeviceMsg>, Permit), Failure> {
-        let Some(active) = self.activate(myself, &device) else {
-            return Err(Failure::Restarted { device });
-        };
-        let permit = active.limiter.admit(bytes, || format!("the inbox of device {device}"))?;
-        Ok((&active.actor, permit))
-    }
-
-    /// The actor of a device; started if there is none. It has no name, which would cost a registry entry per device.
-    fn activate(&mut self, myself: &ActorRef<ShardMsg>, device: &DeviceId) -> Option<&Active> {
-        let now = Instant::now();
-        if !self.active.contains_key(device) {
-            if self.active.len() >= CROWD && now >= self.swept + CROWDED_IDLE / 2 {
-                self.sweep(now);
-            }
-            let arguments = (device.clone(), Arc::clone(&self.context));
-            let cell = myself.get_cell();
-            let started =
-                ActorRuntime::spawn_linked_instant(None, DeviceActor, arguments, cell).ok()?;
-            let (actor, _) = started;
-            let limiter =
-                RequestLimiter::new(self.limits.device_requests_max, self.limits.node_bytes_max);
-            self.active.insert(device.clone(), Active { actor, limiter, used: now });
-        }
-        let active = self.active.get_mut(device)?;
-        active.used = now;
-        Some(active)
-    }
-
-    fn tell(&mut self, myself: &ActorRef<ShardMsg>, device: &DeviceId, message: DeviceMsg) {
-        if let Some(active) = self.activate(myself, device) {
-            drop(active.actor.send_message(message));
-        }
-    }
-
-    /// Sends a message to a device's actor, if there is one. Without an actor the message has no meaning.
-    fn tell_active(&self, device: &DeviceId, message: DeviceMsg) {
-        if let Some(active) = self.active.get(device) {
-            drop(active.actor.send_message(message));
-        }
-    }
-
     /// Takes no permit: the actor answers at once, and readers must not crowd out the changes of the device.
-    fn read_twin(
-        &mut self,
-        myself: &ActorRef<ShardMsg>,
-        device: &DeviceId,
-        reader: oneshot::Sender<Bytes>,
-    ) {
-        if self.active.len() < STARTED_BY_READS_MAX || self.active.contains_key(device) {
-            self.tell(myself, device, DeviceMsg::ReadTwin(reader));
+    fn read_twin(&mut self, device: &DeviceId, reader: oneshot::Sender<Bytes>) {
+        if self.actors.takes_read(device) {
+            self.actors.tell(device, DeviceMsg::ReadTwin(reader));
         }
     }
 
-    fn invoke(&mut self, myself: &ActorRef<ShardMsg>, device: DeviceId, mut call: Invocation) {
+    fn invoke(&mut self, device: DeviceId, mut call: Invocation) {
         let address = self.address(&device);
-        match self.enter(myself, device, call.payload.len()) {
+        match self.actors.enter(&device, call.payload.len()) {
             Ok((actor, permit)) => {
                 call.reply.hold(permit);
                 drop(actor.send_message(DeviceMsg::Invoke(call, address)));
@@ -282,7 +213,31 @@ impl ShardState {
     }
 
     fn locate(&self, device: &DeviceId) {
-        self.tell_active(device, DeviceMsg::Located(self.address(device)));
+        self.actors.tell_running(device, DeviceMsg::Located(self.address(device)));
+    }
+
+    /// Notes a live connection. News of one may arrive just before or after this node's term, and only a leader keeps actors.
+    fn hold(&mut self, device: &DeviceId, node: NodeId, epoch: SessionEpoch) {
+        self.addresses.hold(device.clone(), node, epoch, &self.moments);
+        if self.leadership.serving {
+            self.actors.keep(device);
+        }
+    }
+
+    /// Notes the end of a connection. The device may have a newer one.
+    fn forget(&mut self, device: &DeviceId, epoch: SessionEpoch) {
+        self.addresses.forget(device, epoch);
+        if self.addresses.get(device).is_none() {
+            self.actors.release(device);
+        }
+    }
+
+    /// Sends all locked commands again. The session drops those that it has got.
+    fn resend_commands(&mut self, device: &DeviceId) {
+        if let Some((to, epoch)) = self.address(device) {
+            let after = DeliveryNumber::default();
+            self.actors.tell(device, DeviceMsg::ResendCommands { to, epoch, after });
+        }
     }
 
     fn committed(
@@ -314,14 +269,14 @@ impl ShardState {
                     self.end_older(&device, live, &connected);
                 }
                 Effect::SendDesired { device, epoch, version, patch } => {
-                    self.send_desired(myself, &device, epoch, Delivery::Desired { version, patch });
+                    self.send_desired(&device, epoch, Delivery::Desired { version, patch });
                 }
                 Effect::Appended { first, count } => self.live.appended(self.shard, first, count),
                 Effect::Notify(happened) => self.happened(happened),
             }
         }
         for Connected { device, node, epoch } in connected {
-            self.addresses.hold(device, node, epoch, &self.moments);
+            self.hold(&device, node, epoch);
         }
         // Only now are the addresses of the new connections known.
         for device in reachable {
@@ -330,7 +285,7 @@ impl ShardState {
         for (device, epoch, commands) in sends {
             if let Some(to) = self.node_of(&device, epoch) {
                 let message = DeviceMsg::SendCommands { to, epoch, commands };
-                self.tell(myself, &device, message);
+                self.actors.tell(&device, message);
             }
         }
     }
@@ -338,8 +293,8 @@ impl ShardState {
     fn happened(&mut self, happened: Happened) {
         if let Event::Disconnected { epoch } = happened.event {
             // The replaced connection has been told already.
-            self.addresses.forget(&happened.device, epoch);
-            self.tell_active(&happened.device, DeviceMsg::ConnectionEnded(epoch));
+            self.forget(&happened.device, epoch);
+            self.actors.tell_running(&happened.device, DeviceMsg::ConnectionEnded(epoch));
         }
         if let Event::AlarmChanged { step, alarm } = &happened.event {
             metrics::alarm_changed(*step, alarm, happened.at);
@@ -362,6 +317,7 @@ impl ShardState {
     /// may be failing.
     fn end_older(&mut self, device: &DeviceId, live: SessionEpoch, connected: &[Connected]) {
         if let Some(Address { node, epoch, .. }) = self.addresses.take_older(device, live) {
+            self.actors.release(device);
             // Most connections replace none, so this search is rare.
             let replaced = connected.iter().any(|connected| connected.device == *device);
             let reason = if replaced { EndReason::Replaced } else { EndReason::Revoked };
@@ -369,15 +325,10 @@ impl ShardState {
         }
     }
 
-    fn send_desired(
-        &mut self,
-        myself: &ActorRef<ShardMsg>,
-        device: &DeviceId,
-        epoch: SessionEpoch,
-        delivery: Delivery,
-    ) {
+    /// Sent from here, too: a patch that is lost with the inbox of a failed actor cannot be derived from the twin again.
+    fn send_desired(&self, device: &DeviceId, epoch: SessionEpoch, delivery: Delivery) {
         if let Some(to) = self.node_of(device, epoch).or_else(|| self.recorded_node(device)) {
-            self.tell(myself, device, DeviceMsg::Deliver { to, epoch, delivery });
+            self.context.outbox.deliver(to, self.shard, device, epoch, delivery);
         }
     }
 
@@ -409,19 +360,14 @@ impl ShardState {
 
     /// Handles an announcement. A version that is missing once may be in flight; one that is still missing in the next
     /// announcement was lost.
-    fn announced(
-        &mut self,
-        myself: &ActorRef<ShardMsg>,
-        announced: &Announced,
-        sessions: Vec<Judged>,
-    ) {
+    fn announced(&mut self, announced: &Announced, sessions: Vec<Judged>) {
         for (device, epoch) in self.addresses.not_announced(announced, self.leadership.term) {
             debug!(shard = %self.shard, %device, %epoch, "no node holds the connection: it has ended");
             self.disconnects.end(&self.context, &device, epoch);
         }
         let node = announced.node;
         for Judged { device, epoch, missed, commands_after } in sessions {
-            self.addresses.hold(device.clone(), node, epoch, &self.moments);
+            self.hold(&device, node, epoch);
             let Some(address) = self.addresses.get_mut(&device) else { continue };
             if address.epoch != epoch {
                 continue;
@@ -434,7 +380,7 @@ impl ShardState {
                 self.context.outbox.deliver(node, self.shard, &device, epoch, end);
             } else if let Some(after) = commands_after {
                 let message = DeviceMsg::ResendCommands { to: node, epoch, after };
-                self.tell(myself, &device, message);
+                self.actors.tell(&device, message);
             }
         }
     }
@@ -444,9 +390,7 @@ impl ShardState {
         if was.serving && (!leadership.serving || was.term != leadership.term) {
             // Addresses of earlier terms are stale, and the device actors have no state to lose.
             self.addresses.clear();
-            for (_, active) in std::mem::take(&mut self.active) {
-                drop(active.actor.send_message(DeviceMsg::Passivate));
-            }
+            self.actors.stop_all();
         }
         if was.serving != leadership.serving {
             info!(shard = %self.shard, term = leadership.term, serving = leadership.serving, "leadership");
@@ -454,6 +398,9 @@ impl ShardState {
         if leadership.serving {
             self.context.begin_term(leadership.term);
             if !was.serving || was.term != leadership.term {
+                for device in self.addresses.devices() {
+                    self.actors.keep(device);
+                }
                 self.disconnects.look(&self.context);
                 self.follow_time_regression();
                 self.resume_wakeups();
@@ -488,17 +435,9 @@ impl ShardState {
         }
     }
 
-    fn sweep(&mut self, now: Instant) {
-        let idle = if self.active.len() < CROWD { self.limits.idle } else { CROWDED_IDLE };
-        self.swept = now;
-        self.active.retain(|_, active| {
-            let stays =
-                now.saturating_duration_since(active.used) < idle || !active.limiter.is_empty();
-            if !stays {
-                drop(active.actor.send_message(DeviceMsg::Passivate));
-            }
-            stays
-        });
+    fn sweep(&mut self) {
+        self.actors.sweep(Instant::now());
+        self.context.group.held().evict_unused();
     }
 }
 

@@ -1,11 +1,11 @@
-//! One actor per active device: keeps its changes in order, answers reads of its twin, and sends deliveries to its connection.
+//! The actor of a device or module: keeps its changes in order, answers reads of its twin, and sends commands and calls.
 //!
 //! It holds the committed twin and the head of the mailbox. Apply keeps them current (`apply::held`), and the actor never edits
 //! them. Commands are looked up just before they are sent, and only those that are still locked are sent.
 //!
 //! It has no state that must survive, except calls of methods, and only their callers need those. The session's address is in the
-//! shard's table, and callers wait in the proposer. So stopping an idle actor is free, a restart loses only the requests in the
-//! inbox (their callers are told to try again), and an idle connection needs no actor.
+//! shard's table, and callers wait in the proposer. A restart loses only the inbox: the router repeats its requests, and the new
+//! actor sends the locked commands again. It has a timer only while a call waits.
 
 use std::sync::Arc;
 
@@ -60,7 +60,6 @@ impl Actor for DeviceActor {
         match message {
             DeviceMsg::Change(proposal) => state.context.proposer.push(proposal),
             DeviceMsg::ReadTwin(reader) => state.read_twin(reader),
-            DeviceMsg::Deliver { to, epoch, delivery } => state.deliver(to, epoch, delivery),
             DeviceMsg::SendCommands { to, epoch, commands } => {
                 state.send_commands(to, epoch, &commands);
             }
@@ -83,7 +82,10 @@ impl Actor for DeviceActor {
                 myself.stop(None);
             }
             #[cfg(test)]
-            DeviceMsg::Panic => panic!("a test asked device {} to panic", state.device),
+            DeviceMsg::Panic(trigger) => {
+                trigger.await.ok();
+                panic!("a test asked device {} to panic", state.device);
+            }
             #[cfg(test)]
             DeviceMsg::CountUnsent(count) => drop(count.send(state.calls.count_unsent())),
         }

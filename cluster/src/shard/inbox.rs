@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_core::change::Effect;
-use drover_core::delivery::Delivery;
 use drover_core::ids::{DeliveryNumber, DeviceId, NodeId, Offset, SessionEpoch, ShardId, Version};
 use drover_core::mailbox::Outgoing;
 use drover_core::method::MethodName;
@@ -51,8 +50,6 @@ pub(crate) enum DeviceMsg {
     Change(Proposal),
     /// From the shard: a read has passed its barrier, and asks for the encoded twin.
     ReadTwin(oneshot::Sender<Bytes>),
-    /// From the shard: an effect of an applied change.
-    Deliver { to: NodeId, epoch: SessionEpoch, delivery: Delivery },
     /// From the shard: an applied change has locked these commands for the connection.
     SendCommands { to: NodeId, epoch: SessionEpoch, commands: Vec<Outgoing> },
     /// From the shard: the connection lacks the commands that were sent after this delivery.
@@ -67,11 +64,11 @@ pub(crate) enum DeviceMsg {
     CallReported(Reported),
     /// From its own timer: a call may have timed out.
     CallsDue,
-    /// From the shard: stop, because there was no work for a while. This is its last message.
+    /// From the shard: stop, because the device is disconnected and idle, or the term has ended. This is its last message.
     Passivate,
-    /// From a test: panic, as a bug would.
+    /// From a test: hang until the trigger, then panic as a bug would.
     #[cfg(test)]
-    Panic,
+    Panic(oneshot::Receiver<()>),
     /// From a test: how many calls have not been sent?
     #[cfg(test)]
     CountUnsent(oneshot::Sender<usize>),
@@ -135,11 +132,15 @@ pub(crate) enum ShardMsg {
     TimeSet,
     /// From its own watch on the group: who leads.
     Leadership(Leadership),
-    /// From its own timer: stop device actors that have been idle.
+    /// From its own timer: passivate the idle actors of disconnected devices.
     Sweep,
+    /// From its own timer: start the next actors of connected devices.
+    StartActors,
+    /// From its own timer: the device's actor has failed, and commands may have been in its inbox.
+    ResendCommands(DeviceId),
     /// From a test: make a device's actor fail.
     #[cfg(test)]
-    PanicDevice(DeviceId),
+    PanicDevice(DeviceId, oneshot::Receiver<()>),
     /// From a test: how many calls of the device have not been sent?
     #[cfg(test)]
     CountUnsent(DeviceId, oneshot::Sender<usize>),

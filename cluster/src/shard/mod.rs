@@ -5,7 +5,7 @@
 //!
 //! NodeActor (supervisor)        one a node; starts and restarts the shards' actors
 //! ├─ ShardActor (actor)         one a local replica; active while this node leads it
-//! │  └─ DeviceActor (device)    one an active device; made on first use, stopped when idle
+//! │  └─ DeviceActor (device)    one a connected device; others have one only while it is used
 //! └─ Proposer (a task)          one a group: a queue for all its shards ──▶ Raft ──▶ outcomes, effects
 //! ```
 //!
@@ -14,7 +14,7 @@
 //! another: callers wait in the proposer, whose answers need no actor.
 //!
 //! A restart of a device's actor loses the requests in its inbox. A restart of a shard's actor also loses the addresses of
-//! sessions, which are announced again. Callers of lost requests are told to try again.
+//! sessions, which are announced again. The router repeats lost requests.
 
 pub(crate) mod actor;
 pub(crate) mod audit;
@@ -23,6 +23,7 @@ pub(crate) mod calls;
 pub(crate) mod consumer_states;
 pub(crate) mod context;
 pub(crate) mod device;
+pub(crate) mod device_actors;
 pub(crate) mod disconnects;
 pub(crate) mod inbox;
 pub(crate) mod leader;

@@ -1,7 +1,8 @@
 //! Routes each request to the leader of its shard, or answers an error that says what to do.
 //!
 //! A request is repeated only if certainly nothing was proposed and no device called: there is no leader, the node does not lead,
-//! or it could not be reached. Once a change is in flight, a lost leader or a missing answer means an unknown outcome, and the
+//! it could not be reached, or an actor failed with the request in its inbox.
+//! Once a change is in flight, a lost leader or a missing answer means an unknown outcome, and the
 //! caller decides. Reads are repeated after any loss. One deadline covers all attempts.
 //!
 //! The router does not wait for nodes that cannot answer. A request is given up when this node's replica learns of another
@@ -44,6 +45,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_m
 const LAST_WORD_MAX: Duration = Duration::from_secs(2);
 /// After this time a request watches for reasons to give up. Nearly all answers come sooner, and cost only a timer.
 const LATE: Duration = Duration::from_millis(250);
+/// How often a request that was lost with an actor's inbox is repeated. The request itself may be what makes the actor fail.
+const RESTARTS_MAX: u32 = 4;
 
 /// The address of a shard in requests and announcements, whichever group holds it.
 pub(crate) fn address(shard: ShardId) -> GroupId {
@@ -267,6 +270,7 @@ impl Router {
                 Attempt::Answered(Ok(answer)) => return Ok(answer),
                 Attempt::Answered(Err(Failure::NotLeader { leader })) => self.learn(to, leader),
                 Attempt::Answered(Err(Failure::Unknown)) if !changes => {}
+                Attempt::Answered(Err(Failure::Restarted { .. })) if attempt < RESTARTS_MAX => {}
                 // Another replica will lead.
                 Attempt::Answered(Err(Failure::GroupStopped { .. })) if !changes => {
                     self.learn(to, None);

@@ -16,9 +16,12 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
     let problems = shared.groups.problems();
     let problems = problems.iter().map(|(group, problem)| format!("{group}: {problem}"));
     let problems = problems.chain(shared.artifacts.problem());
+    let replicas = shared.router.replicas();
+    let actors: usize = replicas.values().map(|replica| replica.group.held().actors()).sum();
     NodeSummary {
         version: shared.config.version.clone(),
         sessions: u32::try_from(shared.sessions.count()).unwrap_or(u32::MAX),
+        actors: u32::try_from(actors).unwrap_or(u32::MAX),
         started: shared.started,
         disk_free_bytes: shared.storage.usage().map_or(0, |usage| usage.free_bytes),
         problems: problems.chain(shared.clock.error_ms().map(clock_problem)).collect(),

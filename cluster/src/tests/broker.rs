@@ -21,7 +21,11 @@ async fn hub(count: u32) -> Vec<Node> {
     nodes
 }
 
-async fn join(cluster: &Cluster, device: &DeviceId, terms: Terms) -> (Session, Deliveries) {
+pub(super) async fn join(
+    cluster: &Cluster,
+    device: &DeviceId,
+    terms: Terms,
+) -> (Session, Deliveries) {
     let found = cluster.credentials(device).await.expect("an answer");
     let credentials = found.map_or(Etag::default(), |found| found.etag);
     let (deliveries, queue) = mpsc::channel(DELIVERIES_MAX);

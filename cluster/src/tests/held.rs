@@ -12,7 +12,7 @@ use drover_core::twin::{Configured, Twin};
 
 use super::commands::command;
 use super::*;
-use crate::shard::actor::CROWD;
+use crate::shard::device_actors::CROWD;
 use crate::storage::{Table, keys};
 
 /// How often the store was asked for the twin since the last call.

@@ -98,6 +98,9 @@ pub struct NodeSummary {
     /// `None` if its store does not encrypt secrets.
     #[n(10)]
     pub encryption: Option<Encryption>,
+    /// The device actors in the shards that it leads.
+    #[n(11)]
+    pub actors: u32,
 }
 
 /// The state of a store that encrypts its secrets.

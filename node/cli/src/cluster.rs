@@ -331,6 +331,7 @@ fn nodes_table(nodes: &[NodeStatus]) -> Table {
         "REPLICAS",
         "LEADERS",
         "SESSIONS",
+        "ACTORS",
         "DISK FREE",
         "SYNC",
         "DELAY",
@@ -349,6 +350,7 @@ fn nodes_table(nodes: &[NodeStatus]) -> Table {
             node.replicas.to_string(),
             node.leaders.to_string(),
             node.sessions.to_string(),
+            node.actors.to_string(),
             format!("{} MiB", node.disk_free_bytes >> 20),
             format!("{} ms", node.sync_ms),
             format!("{} ms", node.delay_ms),
@@ -417,6 +419,7 @@ mod tests {
             version: "0.1.0".to_owned(),
             disk_free_bytes: 3 << 20,
             sync_ms: 7,
+            actors: 5,
             feature_level: 2,
             problems: vec!["disk is full".to_owned()],
             ..NodeStatus::default()
@@ -448,8 +451,8 @@ mod tests {
             "Cluster North (c): 1 node, 2 shards in 1 group (1 without a leader), 0 devices, feature level 1\n\
              All nodes support feature level 2: it comes in a moment\n\
              Secrets: not encrypted\n\
-             NODE  REACHABLE  STATE  ADDRESS   ZONE  VERSION  LEVEL  REPLICAS  LEADERS  SESSIONS  DISK FREE  SYNC  DELAY  PROBLEMS\n\
-             1     yes        -      hub:7443  -     0.1.0    2      0         0        0         3 MiB      7 ms  0 ms   disk is full\n\
+             NODE  REACHABLE  STATE  ADDRESS   ZONE  VERSION  LEVEL  REPLICAS  LEADERS  SESSIONS  ACTORS  DISK FREE  SYNC  DELAY  PROBLEMS\n\
+             1     yes        -      hub:7443  -     0.1.0    2      0         0        0         5       3 MiB      7 ms  0 ms   disk is full\n\
              SHARDS  LEADER  TERM  COMMITTED  REPLICAS (LAG)  ZONES  DEVICES  LOAD\n\
              0 to 1  NONE    0     0          1(4)            -      2        5 KiB/s\n\
              SHARD  LEADER  FIRST  NEXT  DEVICES\n\

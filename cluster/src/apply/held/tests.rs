@@ -154,3 +154,24 @@ async fn a_shard_holds_a_bounded_number_of_bytes_and_none_without_actors() {
     shard.apply(shard.twin(&devices[0], &text));
     assert_eq!((shard.bytes(), shard.feed.held.0.lock().by_id.len()), (0, 0));
 }
+
+#[tokio::test]
+async fn unused_records_make_room_only_when_the_shard_is_full() {
+    let mut shard = Shard::new();
+    let text = "x".repeat(DEVICE_BYTES_MAX / 2);
+    let holdings: Vec<_> = (0..100).map(|number| shard.hold(&id(&format!("p-{number}")))).collect();
+    let (silent, busy, late) = (&holdings[0], &holdings[1], &holdings[99]);
+    let held = || [silent, busy, late].map(|holding| is_held(holding, Place::Twin));
+    shard.apply(shard.twin(&silent.device, &text));
+    shard.feed.held().evict_unused();
+    assert_eq!(held(), [true, false, false]);
+    for holding in &holdings {
+        shard.apply(shard.twin(&holding.device, &text));
+    }
+    assert_eq!(twin(busy), twin(late));
+    assert_eq!(held(), [true, true, false]);
+    shard.feed.held().evict_unused();
+    assert_eq!(twin(late), text);
+    assert_eq!(held(), [false, true, true]);
+    assert_eq!(shard.bytes(), 2 * weight(text.as_bytes()));
+}

@@ -243,6 +243,7 @@ fn node_status(node: &NodeStatus, status: &ClusterStatus) -> admin::NodeStatus {
         replicas: status.shards.iter().filter(hosts).count() as u32,
         leaders: status.shards.iter().filter(leads).count() as u32,
         sessions: node.summary.sessions,
+        actors: node.summary.actors,
         started: Some(super::timestamp(node.summary.started)),
         disk_free_bytes: node.summary.disk_free_bytes,
         problems: node.summary.problems.clone(),
