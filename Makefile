@@ -19,6 +19,7 @@ export SKIPPED_TESTS := $(CARGO_TARGET_DIR)/skipped-tests.txt
 ARGS ?=
 
 .DEFAULT_GOAL := help
+.NOTPARALLEL:
 .PHONY: $(shell sed -nE 's/^([a-z0-9-]+):( .*)?$$/\1/p' Makefile)
 
 help: ## list the commands
@@ -27,8 +28,12 @@ help: ## list the commands
 setup: ## install what building needs (libclang, Node)
 	@.ci/setup build
 
-clients: setup ## install the clients and servers that tests use
-	@.ci/setup test
+npm-clients: setup
+	@.ci/clients npm
+
+clients: npm-clients ## install the clients and servers of `make test-extended`; asks first
+	@.ci/setup extended
+	@.ci/clients python
 
 run: setup ## run a hub with a demo on this machine: make run ARGS="--no-demo --nodes 3"
 	@.ci/dev --demo $(ARGS)
@@ -39,25 +44,36 @@ env: ## put the program of `make run` on the PATH: eval "$(make -s env)"
 build: setup ## build the programs and the tests, with lints
 	$(BUILD)
 
-test: ## run the checks and the tests, as CI does
-	@.ci/stages clients build check suite
+test: ## run the checks and the quick tests; needs no root, and no more system packages than `make run`
+	@.ci/stages npm-clients build check quick-suite
+	@$(LINTED) nextest list --workspace --profile extended --cargo-quiet --message-format oneline 2>/dev/null | .ci/left-out
 
-test-all: ## the same, then large clients, long runs, the book and the packages
-	@.ci/stages clients build check suite large-clients long-runs fuzz book dist-test
+test-extended: ## run the other tests of CI: third-party servers, the browser, faults, planted mistakes
+	@.ci/stages clients build extended-suite
 
-suite: clients ## run the tests without the checks: make suite ARGS=failover
+test-all: test test-extended ## both, then large clients, long runs, the book and the packages
+	@.ci/stages large-clients long-runs fuzz book dist-test
+
+quick-suite:
+	$(NEXTEST) --profile quick $(ARGS)
+
+extended-suite:
+	$(NEXTEST) --profile extended $(ARGS)
+
+suite: npm-clients ## run quick and extended tests by name, without the checks: make suite ARGS=failover
 	$(NEXTEST) $(ARGS)
 
 # `drover` has no unit tests. Selecting it gives the dependencies the features of the whole workspace (decision 46).
 unit: setup ## run the tests beside the code, or those of one package: make unit PACKAGE=mqtt ARGS=codec
 	$(LINTED) nextest run $(if $(PACKAGE),-p drover-$(PACKAGE) -p drover,--workspace) --lib $(ARGS)
 
-e2e: clients ## run the tests of whole processes: make e2e ARGS=failover
+e2e: npm-clients ## run the tests of whole processes: make e2e ARGS=failover
 	$(LINTED) build --workspace --profile test --bin drover --example drover-newer
 	$(NEXTEST) --test e2e $(ARGS)
 
-large-clients: build ## install and run the clients that are too large for `make test`: JDBC, Go, ODBC, DuckDB, gateways, Home Assistant, Node-RED
+large-clients: build clients ## install and run the clients that are too large for CI: JDBC, Go, ODBC, DuckDB, gateways, Home Assistant, Node-RED
 	@.ci/setup large
+	@.ci/clients large
 	$(NEXTEST) --test e2e --ignore-default-filter ::large::
 
 upgrade-test: build ## upgrade a loaded cluster from a real earlier build: make upgrade-test FROM=v0.1.0

@@ -12,6 +12,5 @@ need() {
     for tool; do command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}"); done
     [ ${#missing[@]} -gt 0 ] || return 0
     [ "$(id -u)" = 0 ] || fail "tools are missing: sudo apt-get install ${missing[*]}"
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}"
+    "$(dirname "${BASH_SOURCE[0]}")/../.ci/apt" "${missing[@]}"
 }

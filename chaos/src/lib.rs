@@ -16,6 +16,10 @@
     allow(dead_code, reason = "only the benchmark uses some helpers")
 )]
 
+// The attribute `needs` names this crate.
+#[cfg(test)]
+extern crate self as drover_chaos;
+
 pub mod amqp;
 #[cfg(feature = "sim")]
 pub mod bench;

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use drover_needs::needs;
 use parking_lot::Mutex;
 
 fn chaos(arguments: &str) {
@@ -12,16 +13,19 @@ fn chaos(arguments: &str) {
     assert!(status.expect("chaos is built").success(), "chaos {arguments} failed");
 }
 
+#[needs("cores")]
 #[test]
 fn the_promises_hold_while_nodes_are_killed() {
     chaos("kill --seconds 60");
 }
 
+#[needs("cores")]
 #[test]
 fn the_promises_hold_under_every_kind_of_fault() {
     chaos("run --seed 1 --seconds 90");
 }
 
+#[needs("cores")]
 #[test]
 fn disks_that_lie_about_syncs_are_found_out() {
     chaos("run --seed 1 --seconds 12 --nemesis power-all --lying-disks");

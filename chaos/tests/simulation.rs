@@ -10,12 +10,15 @@ use drover_chaos::sim::seeds::{Runner, check_not_vacuous, known, total};
 use drover_chaos::sim::verdict::Verdict;
 use drover_core::ids::ShardCount;
 use drover_core::mutants::Mutation;
+use drover_needs::needs;
 use futures::{StreamExt as _, stream};
 
 /// CI machines have two cores.
 const JOBS: usize = 2;
 /// Each seed takes some seconds of CPU. Planted mistakes must be found within the same seeds.
 const SEEDS: u64 = 24;
+/// `make test` runs this many of them.
+const QUICK_SEEDS: u64 = 3;
 
 fn runner() -> Runner {
     Runner::new(Path::new(env!("CARGO_BIN_EXE_chaos")), JOBS)
@@ -25,20 +28,32 @@ fn shown(verdict: &Verdict) -> String {
     serde_json::to_string_pretty(verdict).expect("a verdict is plain data")
 }
 
-#[tokio::test]
-async fn the_promises_hold_through_power_losses_and_partitions() {
-    let seeds = known().into_iter().filter(|seed| *seed >= SEEDS).chain(0..SEEDS);
+async fn valid_verdicts(seeds: impl Iterator<Item = u64>) -> Vec<Verdict> {
     let verdicts = runner().run(seeds, Verdict::is_valid).await.expect("every seed ends");
     for verdict in &verdicts {
         let seed = verdict.seed;
         let replay = format!("make sim ARGS=\"--seed {seed}\"");
         assert!(verdict.is_valid(), "replay it: {replay}\n{}", shown(verdict));
     }
+    verdicts
+}
+
+#[tokio::test]
+async fn the_promises_hold_with_the_first_seeds() {
+    assert_eq!(valid_verdicts(0..QUICK_SEEDS).await.len() as u64, QUICK_SEEDS);
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn the_promises_hold_through_power_losses_and_partitions() {
+    let seeds = known().into_iter().filter(|seed| *seed >= SEEDS).chain(QUICK_SEEDS..SEEDS);
+    let verdicts = valid_verdicts(seeds).await;
     let total = total(&verdicts);
     check_not_vacuous(&total).expect("enough has happened");
     println!("{} seeds\n{total}", verdicts.len());
 }
 
+#[needs("cores")]
 #[tokio::test]
 async fn a_seed_replays_to_the_same_trace() {
     let twice = [1, 1, 2, 2, 3, 3];
@@ -51,6 +66,7 @@ async fn a_seed_replays_to_the_same_trace() {
     assert_ne!(verdicts[0].trace, verdicts[2].trace, "the trace does not tell runs apart");
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn every_planted_mistake_is_found() {
     stream::iter(Mutation::ALL).for_each_concurrent(JOBS, find).await;
@@ -71,12 +87,14 @@ async fn find(mutation: Mutation) {
     println!("{name} {seed} (run {tried}): {problem}");
 }
 
+#[needs("time")]
 #[test]
 fn a_default_cluster_spreads_its_load_as_it_grows_from_one_node_to_nine() {
     let grown = growth::run(0, 9, ShardCount::DEFAULT).expect("chaos grow --nodes 9");
     println!("{grown}");
 }
 
+#[needs("time")]
 #[test]
 fn restarts_with_wrong_clocks_delete_no_young_message() {
     let known = [

@@ -15,6 +15,7 @@ pub mod websocket;
 use std::fmt::Debug;
 use std::time::Duration;
 
+pub use drover_needs::needs;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep};
 
@@ -50,15 +51,4 @@ pub async fn until_ok<T: Debug, E: Debug>(
     call: impl AsyncFnMut() -> Result<T, E>,
 ) -> T {
     until(what, call, Result::is_ok).await.expect("the condition was that it is Ok")
-}
-
-/// Skips the test unless these programs are installed. Most of them need root to install. In CI, the test fails instead.
-#[macro_export]
-macro_rules! needs {
-    ($($program:literal),+) => {$(
-        if !$crate::programs::is_installed($program) {
-            drover_chaos::skip::report(concat!($program, " is not installed: run `make clients`"));
-            return Ok(());
-        }
-    )+};
 }

@@ -127,7 +127,7 @@ impl Nodes {
 
     fn prepare_with_clock() -> Result<(Self, WallClock)> {
         let library = faketime::library();
-        let library = library.context("libfaketime is missing: run .ci/setup test")?;
+        let library = library.context("libfaketime is missing: run make clients")?;
         let mut nodes = Self::prepare(1, &[])?;
         let clock = WallClock::new(nodes.folder().join("clock"))?;
         nodes.members[0].settings.extend(clock.environment(&library));
@@ -160,24 +160,15 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Starts one node whose store is on a file system of this size, such as `64m`. `None` where this user cannot mount one, not
-    /// even in a user namespace.
-    pub async fn start_on_a_small_disk(
-        size: &str,
-        settings: &[(&str, &str)],
-    ) -> Result<Option<Self>> {
+    /// Starts one node whose store is on a file system of this size, such as `64m`. The test needs `namespaces`.
+    pub async fn start_on_a_small_disk(size: &str, settings: &[(&str, &str)]) -> Result<Self> {
         let mut nodes = Self::prepare(1, settings)?;
-        let store = nodes.data(0).join("store");
-        fs::create_dir_all(&store)?;
-        let mut probe = mounting(size, &store);
-        if !probe.arg("true").output()?.status.success() {
-            return Ok(None);
-        }
+        fs::create_dir_all(nodes.data(0).join("store"))?;
         nodes.members[0].disk = Some(size.to_owned());
         nodes.restart(0)?;
         nodes.initialize(1).await?;
         nodes.until_ready().await;
-        Ok(Some(nodes))
+        Ok(nodes)
     }
 
     /// The path of a node's store as the node itself sees it, because it may be on its own file system.

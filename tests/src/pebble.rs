@@ -49,7 +49,7 @@ impl Pebble {
         server.env("PEBBLE_AUTHZREUSE", "0").env("PEBBLE_WFE_NONCEREJECT", "0");
         let spawn = |mut command: Command| {
             let quiet = command.stdout(Stdio::null()).stderr(Stdio::null());
-            quiet.kill_on_drop(true).spawn().context("pebble is missing: run .ci/setup test")
+            quiet.kill_on_drop(true).spawn().context("pebble is missing: run make clients")
         };
         let processes = vec![spawn(resolver)?, spawn(server)?];
 

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
-use std::sync::Once;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use drover_chaos::skip;
+pub use drover_chaos::skip::DEBIAN_PYTHON;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
@@ -13,8 +14,6 @@ use tokio::time::timeout;
 
 /// Limits each wait, because some SDKs wait without a time-out.
 const PATIENCE: Duration = Duration::from_mins(2);
-/// The Python that finds Debian's Python packages.
-pub const DEBIAN_PYTHON: &str = "/usr/bin/python3";
 
 /// Runs a program to its end and returns its output. If the program fails, the error has its output.
 pub async fn run(command: &mut Command) -> Result<String> {
@@ -36,46 +35,17 @@ pub async fn output(command: &mut Command) -> Result<Output> {
     timeout(PATIENCE, running)
         .await
         .with_context(|| format!("{command:?} did not end in {PATIENCE:?}"))?
-        .with_context(|| format!("{command:?} cannot be run: make setup and make test install it"))
+        .with_context(|| format!("{command:?} cannot be run: declare it with #[needs]"))
 }
 
-/// Whether `make large-clients` has installed this file among the clients. If not, it reports the test as skipped.
-pub fn has_large_client(file: &str) -> bool {
-    let is_installed = clients().join(file).exists();
-    if !is_installed {
-        drover_chaos::skip::report("the large clients are not installed: run `make large-clients`");
-    }
-    is_installed
-}
-
-/// Whether a program is on the `PATH`, or where Debian puts it.
-pub fn is_installed(program: &str) -> bool {
-    match program {
-        "libfaketime" => drover_chaos::faketime::library().is_some(),
-        "postgres" => drover_chaos::peers::postgres::program(program).is_ok(),
-        "qpid-proton" | "aiosmtpd" => {
-            let import = format!("import {}", program.trim_start_matches("qpid-"));
-            let import = std::process::Command::new(DEBIAN_PYTHON).args(["-c", &import]).output();
-            import.is_ok_and(|import| import.status.success())
-        }
-        _ => std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
-            .chain(["/usr/sbin".into()])
-            .any(|folder| folder.join(program).is_file()),
-    }
-}
-
-/// The folder with the clients' Python and Node packages. Installs them if a plain `cargo test` finds them missing.
+/// The folder with the clients' Python and Node packages.
 pub fn clients() -> PathBuf {
-    static INSTALL: Once = Once::new();
-    INSTALL.call_once(|| {
-        let setup = std::process::Command::new(checkout().join(".ci/clients")).status();
-        assert!(setup.is_ok_and(|status| status.success()), "the clients cannot be installed");
-    });
     checkout().join(".env")
 }
 
-/// One of the scripts in `tests/clients`, run with the Python environment of `.ci/setup test`.
+/// One of the scripts in `tests/clients`, run with the Python environment of `.ci/clients`.
 pub fn python(script: &str) -> Command {
+    skip::assert_declared("python");
     let checkout = checkout();
     let mut command = Command::new(clients().join("bin/python"));
     // Without cached bytecode, each start compiles the SDK or pandas again.
@@ -84,8 +54,9 @@ pub fn python(script: &str) -> Command {
     command
 }
 
-/// The same with Node and its packages from `.ci/setup test`.
+/// The same with Node and its packages from `.ci/clients`.
 pub fn node(script: &str) -> Command {
+    skip::assert_declared("npm");
     let checkout = checkout();
     let mut command = Command::new("node");
     command
@@ -171,7 +142,7 @@ impl Running {
             .stderr(Stdio::inherit())
             .kill_on_drop(true)
             .spawn()
-            .with_context(|| format!("{command:?} cannot be run: make test installs it"))?;
+            .with_context(|| format!("{command:?} cannot be run: declare it with #[needs]"))?;
         let said = BufReader::new(child.stdout.take().context("it is piped")?).lines();
         Ok(Self { said, lines: Vec::new(), _child: child })
     }

@@ -10,6 +10,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use drover_needs::needs;
 use fuser::Errno;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -17,25 +18,20 @@ use tempfile::TempDir;
 
 use super::behaviour::{Behaviour, Flips, Sync, Writes};
 use super::block::tests::block;
-use super::mounted::{Disk, obstacle};
+use super::mounted::Disk;
 use super::server::now;
 use super::volume::{Kept, Kind, Owner, ROOT, Volume};
 
 /// Paths of files with their content, and of directories with `None`.
 type Tree = BTreeMap<PathBuf, Option<Vec<u8>>>;
 
-/// A mounted disk; `None` where this machine cannot mount one, after printing why.
-fn mounted() -> Option<(TempDir, Disk)> {
-    if let Some(obstacle) = obstacle() {
-        crate::skip::report(&obstacle);
-        return None;
-    }
+fn mounted() -> (TempDir, Disk) {
     let folder = tempfile::tempdir().unwrap();
     let (mountpoint, backing) = (folder.path().join("disk"), folder.path().join("backing"));
     fs::create_dir(&mountpoint).unwrap();
     fs::create_dir(&backing).unwrap();
     let disk = Disk::mount(&mountpoint, &backing).unwrap();
-    Some((folder, disk))
+    (folder, disk)
 }
 
 fn tree(root: &Path) -> Tree {
@@ -60,9 +56,10 @@ fn sync_folder(path: &Path) {
     File::open(path).unwrap().sync_all().unwrap();
 }
 
+#[needs("fuse")]
 #[test]
 fn a_program_finds_after_a_power_loss_exactly_what_it_synced() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     let at = |name: &str| disk.mountpoint().join(name);
     let mut log = File::create(at("log")).unwrap();
     log.write_all(b"synced|").unwrap();
@@ -87,9 +84,10 @@ fn a_program_finds_after_a_power_loss_exactly_what_it_synced() {
     assert_eq!((loss.names, loss.writes, loss.bytes), (2, 2, 15));
 }
 
+#[needs("fuse")]
 #[test]
 fn a_disk_that_lies_forgets_what_it_said_was_synced() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     let path = disk.mountpoint().join("log");
     let mut log = File::create(&path).unwrap();
     log.write_all(b"before|").unwrap();
@@ -103,9 +101,10 @@ fn a_disk_that_lies_forgets_what_it_said_was_synced() {
     assert_eq!(fs::read(&path).unwrap(), b"before|");
 }
 
+#[needs("fuse")]
 #[test]
 fn a_disk_that_lies_goes_back_as_a_whole_again_and_again() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     let root = disk.mountpoint();
     fs::write(root.join("old"), b"kept").unwrap();
     fs::write(root.join("current"), b"1").unwrap();
@@ -128,9 +127,10 @@ fn a_disk_that_lies_goes_back_as_a_whole_again_and_again() {
     }
 }
 
+#[needs("fuse")]
 #[test]
 fn without_faults_it_is_a_file_system_like_any_other() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     let other = tempfile::tempdir().unwrap();
     for seed in 0..20 {
         let outcomes = [disk.mountpoint(), other.path()].map(|root| {
@@ -182,9 +182,10 @@ fn operate(root: &Path, random: &mut StdRng) -> Result<Vec<u8>, Option<i32>> {
     outcome.map_err(|error| error.raw_os_error())
 }
 
+#[needs("fuse")]
 #[test]
 fn a_file_that_lost_its_name_lives_until_it_is_closed() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     let path = disk.mountpoint().join("file");
     let mut file = OpenOptions::new().create_new(true).read(true).write(true).open(&path).unwrap();
     fs::remove_file(&path).unwrap();
@@ -195,9 +196,10 @@ fn a_file_that_lost_its_name_lives_until_it_is_closed() {
     assert_eq!(text, "nameless");
 }
 
+#[needs("fuse")]
 #[test]
 fn a_bit_comes_back_wrong_while_the_disk_is_bad_and_what_is_stored_is_untouched() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     let path = disk.mountpoint().join("000007.sst");
     let sound = block(&[5; 3_000], 4);
     fs::write(&path, sound.repeat(20)).unwrap();
@@ -222,9 +224,10 @@ fn a_bit_comes_back_wrong_while_the_disk_is_bad_and_what_is_stored_is_untouched(
     assert_eq!(fs::read(&path).unwrap(), sound.repeat(20));
 }
 
+#[needs("fuse")]
 #[test]
 fn a_log_comes_back_with_one_wrong_bit_in_its_middle() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     let paths = ["000001.log", "000002.log"].map(|name| disk.mountpoint().join(name));
     fs::write(&paths[0], vec![1; 300_000]).unwrap();
     fs::write(&paths[1], vec![2; 200_000]).unwrap();
@@ -239,9 +242,10 @@ fn a_log_comes_back_with_one_wrong_bit_in_its_middle() {
     assert_eq!(fs::read(&paths[0]).unwrap(), vec![1; 300_000]);
 }
 
+#[needs("fuse")]
 #[test]
 fn a_hung_sync_ends_when_the_disk_is_released_and_reads_go_on_meanwhile() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     let path = disk.mountpoint().join("file");
     fs::write(&path, b"bytes").unwrap();
     disk.behave(Behaviour { sync: Sync::Hung, ..Behaviour::default() });
@@ -258,9 +262,10 @@ fn a_hung_sync_ends_when_the_disk_is_released_and_reads_go_on_meanwhile() {
     assert_eq!(disk.counters().delayed, 1);
 }
 
+#[needs("fuse")]
 #[test]
 fn a_disk_that_goes_away_ends_the_syncs_that_hang_on_it() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     let path = disk.mountpoint().join("file");
     fs::write(&path, b"bytes").unwrap();
     disk.behave(Behaviour { sync: Sync::Hung, ..Behaviour::default() });
@@ -273,9 +278,10 @@ fn a_disk_that_goes_away_ends_the_syncs_that_hang_on_it() {
     assert!(syncs.join().unwrap(), "what was not synced must not be called synced");
 }
 
+#[needs("fuse")]
 #[test]
 fn a_slow_sync_takes_its_time_and_a_failed_one_keeps_nothing() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     let path = disk.mountpoint().join("file");
     let mut file = File::create(&path).unwrap();
     sync_folder(disk.mountpoint());
@@ -295,9 +301,10 @@ fn a_slow_sync_takes_its_time_and_a_failed_one_keeps_nothing() {
     assert_eq!(fs::read(&path).unwrap(), b"slow|");
 }
 
+#[needs("fuse")]
 #[test]
 fn a_full_disk_refuses_growth_alone_and_says_how_full_it_is() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     let path = disk.mountpoint().join("file");
     fs::write(&path, [1; 8192]).unwrap();
     let full = Behaviour { capacity_bytes: Some(10_000), ..Behaviour::default() };
@@ -315,9 +322,10 @@ fn a_full_disk_refuses_growth_alone_and_says_how_full_it_is() {
     assert_eq!(disk.counters().failed_writes, 2);
 }
 
+#[needs("fuse")]
 #[test]
 fn a_read_only_disk_changes_neither_files_nor_names_and_is_read() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     let [path, other] = ["file", "other"].map(|name| disk.mountpoint().join(name));
     fs::write(&path, b"as it was").unwrap();
     let file = OpenOptions::new().write(true).open(&path).unwrap();
@@ -341,9 +349,10 @@ fn a_read_only_disk_changes_neither_files_nor_names_and_is_read() {
     fs::rename(&path, &other).unwrap();
 }
 
+#[needs("fuse")]
 #[test]
 fn a_flipped_bit_is_read_by_whoever_opens_the_file_next() {
-    let Some((_folder, disk)) = mounted() else { return };
+    let (_folder, disk) = mounted();
     fs::write(disk.mountpoint().join("file"), [0; 100]).unwrap();
     disk.flip_bit(Path::new("file"), 99, 7).unwrap();
     assert_eq!(fs::read(disk.mountpoint().join("file")).unwrap()[99], 0x80);

@@ -217,6 +217,7 @@ mod tests {
         panic!("node {to} does not listen");
     }
 
+    #[drover_needs::needs("ip", "nft")]
     #[tokio::test]
     async fn each_direction_of_a_link_is_cut_reset_and_healed_for_itself() {
         if let Some(obstacle) = obstacle().await {

@@ -55,14 +55,15 @@ pub fn unprivileged() -> Result<Option<(u32, u32)>> {
     let users = fs::read_to_string("/etc/passwd")?;
     let user = users.lines().find_map(|line| line.strip_prefix("postgres:"));
     let mut ids =
-        user.context("there is no user postgres: make test installs it")?.split(':').skip(1);
+        user.context("there is no user postgres: make clients installs it")?.split(':').skip(1);
     let mut id = || -> Result<u32> { Ok(ids.next().context("a user has ids")?.parse()?) };
     Ok(Some((id()?, id()?)))
 }
 
 /// A program of the newest PostgreSQL here.
 pub fn program(name: &str) -> Result<Command> {
-    let versions = fs::read_dir("/usr/lib/postgresql").context("make test installs PostgreSQL")?;
+    let versions =
+        fs::read_dir("/usr/lib/postgresql").context("make clients installs PostgreSQL")?;
     let versions = versions.map(|version| Ok(version?.path().join("bin").join(name)));
     let found: Vec<PathBuf> = versions.collect::<Result<_>>()?;
     let mut command = Command::new(found.iter().max().context("there is no PostgreSQL")?);

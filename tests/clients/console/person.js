@@ -17,7 +17,7 @@ const STREAM = 'Views/Follow';
 const say = (what) => console.log(what);
 
 function launch() {
-  assert.ok(CHROMIUM, 'there is no Chromium: .ci/setup test installs it');
+  assert.ok(CHROMIUM, 'there is no Chromium: make clients installs it');
   return chromium.launch({ executablePath: CHROMIUM, args: ['--no-sandbox'] });
 }
 

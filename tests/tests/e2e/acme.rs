@@ -38,9 +38,9 @@ async fn served(tls: &Tls, addresses: &[SocketAddr]) -> Result<String> {
     seen.pop_first().context("no address")
 }
 
+#[needs("pebble")]
 #[tokio::test]
 async fn three_nodes_share_one_acme_certificate_and_renew_it_while_they_run() -> Result<()> {
-    needs!("pebble");
     let (balancer, pebble, nodes) = start(3, "Hub.Example.Test", 15).await?;
     // A drained node places no orders, so it answers the challenge of another node.
     balancer.set_target(Some(nodes.https(2)));
@@ -71,9 +71,9 @@ async fn three_nodes_share_one_acme_certificate_and_renew_it_while_they_run() ->
     Ok(())
 }
 
+#[needs("pebble")]
 #[tokio::test]
 async fn a_failed_acme_order_is_retried_and_its_certificate_survives_a_restart() -> Result<()> {
-    needs!("pebble");
     let (balancer, mut pebble, mut nodes) = start(1, "localhost", 86_400).await?;
     let gauge = async |name| metric(&nodes.get(0, "/metrics").await.ok()?, name);
     until("a failure", async || gauge("drover_acme_failures").await, |n| *n >= Some(1.0)).await;

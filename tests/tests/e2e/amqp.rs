@@ -41,11 +41,13 @@ async fn run(nodes: &Nodes, count: usize, name: &str) -> Result<()> {
     programs::run(&mut script(nodes, 0, count, name)?).await.map(drop)
 }
 
+#[needs("python:azure-eventhub", "python:azure-iot-device", "python:azure-iot-hub")]
 #[tokio::test]
 async fn the_sdks_for_python_read_events_and_send_commands_over_each_transport() -> Result<()> {
     run(&start(1, &[]).await?, 1, "back_end.py").await
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn events_read_alike_fresh_and_sealed_until_retention_removes_them() -> Result<()> {
     let mut nodes = start(1, &[]).await?;
@@ -72,6 +74,7 @@ async fn restart_with(nodes: &mut Nodes, settings: &[(&str, &str)]) -> Result<()
     Ok(())
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn limits_epochs_and_routes_of_readers_hold_at_every_node() -> Result<()> {
     let nodes = start(5, &[]).await?;
@@ -83,6 +86,12 @@ async fn limits_epochs_and_routes_of_readers_hold_at_every_node() -> Result<()> 
     run(&nodes, 5, "readers.js").await
 }
 
+#[needs(
+    "npm",
+    "python:azure-eventhub",
+    "python:azure-eventhub-checkpointstoreblob",
+    "python:azure-iot-device"
+)]
 #[tokio::test]
 async fn two_consumers_with_checkpoints_miss_no_message_when_a_node_is_killed() -> Result<()> {
     let mut nodes = start(3, &[]).await?;
@@ -106,12 +115,14 @@ async fn two_consumers_with_checkpoints_miss_no_message_when_a_node_is_killed() 
     consumers.says("done").await.map(drop)
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn the_service_sdk_for_node_sends_commands_and_shares_feedback_and_files() -> Result<()> {
     let (nodes, _folder) = with_files(3).await?;
     run(&nodes, 3, "service.js").await
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn the_device_sdk_for_node_does_its_whole_job_over_amqp() -> Result<()> {
     let mut nodes = start(1, &[]).await?;
@@ -123,6 +134,7 @@ async fn the_device_sdk_for_node_does_its_whole_job_over_amqp() -> Result<()> {
     devices.says("done").await.map(drop)
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn devices_on_one_connection_stay_apart_and_have_one_session_each() -> Result<()> {
     let limits =
@@ -130,9 +142,9 @@ async fn devices_on_one_connection_stay_apart_and_have_one_session_each() -> Res
     run(&start(3, &limits).await?, 3, "gateway.js").await
 }
 
+#[needs("debian-python:proton")]
 #[tokio::test]
 async fn qpid_proton_logs_in_with_a_user_and_a_password() -> Result<()> {
-    needs!("qpid-proton");
     let nodes = start(1, &[]).await?;
     let ours = script(&nodes, 0, 1, "plain.py")?;
     let environment = ours.as_std().get_envs().filter_map(|(name, value)| Some((name, value?)));
@@ -140,6 +152,7 @@ async fn qpid_proton_logs_in_with_a_user_and_a_password() -> Result<()> {
     programs::run(debians.args(ours.as_std().get_args()).envs(environment)).await.map(drop)
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn bad_amqp_gets_its_condition_within_bounded_memory_and_others_go_on() -> Result<()> {
     let settings = [

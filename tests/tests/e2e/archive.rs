@@ -8,7 +8,7 @@ use drover_chaos::http::metric;
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
 use drover_tests::programs::{self, python};
-use drover_tests::until;
+use drover_tests::{needs, until};
 use serde_json::{Value, json};
 
 /// Messages are sealed at the first look, and each look takes up to ten seconds.
@@ -29,6 +29,7 @@ async fn send(nodes: &Nodes, device: &str, key: &str, temperatures: [i64; 20]) -
     Ok(())
 }
 
+#[needs("python:duckdb")]
 #[tokio::test]
 async fn duckdb_reads_an_archive_while_it_is_written_and_nothing_is_missing() -> Result<()> {
     let mut nodes = Nodes::start_with(3, &SEALED_SOON).await?;
@@ -61,6 +62,7 @@ async fn duckdb_reads_an_archive_while_it_is_written_and_nothing_is_missing() ->
     Ok(())
 }
 
+#[needs("python:duckdb")]
 #[tokio::test]
 async fn what_comes_while_the_archive_is_gone_is_written_when_it_is_back() -> Result<()> {
     let nodes = Nodes::start_with(1, &SEALED_SOON).await?;

@@ -8,7 +8,7 @@ use drover_chaos::nodes::firmware::{PART_BYTES, describe, parts};
 use drover_proto::admin::DownloadArtifactRequest;
 use drover_tests::clients::{Admin, Device};
 use drover_tests::nodes::Nodes;
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 use tonic::{Code, Status};
 
 use crate::backup::restore;
@@ -87,16 +87,12 @@ async fn an_image_survives_the_loss_of_a_node_and_reaches_its_replacement() -> R
     Ok(())
 }
 
+#[needs("namespaces")]
 #[tokio::test]
 async fn images_stop_before_they_fill_the_disk() -> Result<()> {
     // The reserve is intact, but less than twice the reserve is free.
     let settings = [("storage.reserve", "100MiB"), ("storage.memtables", "8MiB")];
-    let Some(nodes) = Nodes::start_on_a_small_disk("192m", &settings).await? else {
-        drover_chaos::skip::report(
-            "this user may not mount a file system, not even in a namespace",
-        );
-        return Ok(());
-    };
+    let nodes = Nodes::start_on_a_small_disk("192m", &settings).await?;
     let admin = nodes.admin(0)?;
     let refused = Image::new("pump 1.0").upload(&admin, "1.0").await.expect_err("no room");
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");

@@ -105,6 +105,7 @@ async fn killed_leaders_lose_no_record_and_routes_and_backups_have_all() -> Resu
     Ok(())
 }
 
+#[needs("python:azure-iot-device", "python:azure-iot-hub", "python:psycopg")]
 #[tokio::test]
 async fn each_door_names_its_caller_and_only_administrators_read_the_log() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -116,9 +117,9 @@ async fn each_door_names_its_caller_and_only_administrators_read_the_log() -> Re
     programs::run(&mut command).await.map(drop)
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn an_administrator_finds_a_deletion_in_the_console_and_undoes_it() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut person = person("audits", &given(&nodes)?)?;
     person.says("restored").await?;

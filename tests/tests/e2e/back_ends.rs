@@ -10,9 +10,9 @@ use serde_json::json;
 use tokio::net::TcpStream;
 
 /// The bridge keeps its defaults: a persistent session, and a will and a message on a `$SYS` topic that it is not granted.
+#[needs("mosquitto")]
 #[tokio::test]
 async fn a_bridge_of_mosquitto_forwards_both_ways_and_gets_no_echo() -> Result<()> {
-    needs!("mosquitto");
     let nodes = Nodes::start(1).await?;
     let grants = json!({"publish": ["site/#"], "subscribe": ["site/#"]});
     let login = broker::create_user(&nodes, "site", grants).await?;
@@ -52,11 +52,9 @@ mod large {
 
     use super::*;
 
+    #[needs("python:homeassistant")]
     #[tokio::test]
     async fn home_assistant_discovers_a_device_shows_its_states_and_switches_it() -> Result<()> {
-        if !programs::has_large_client("home-assistant/installed.txt") {
-            return Ok(());
-        }
         let nodes = Nodes::start(1).await?;
         let grants = json!({"publish": ["#"], "subscribe": ["#"]});
         broker::create_user(&nodes, "home", grants).await?;
@@ -95,11 +93,9 @@ mod large {
         Ok(())
     }
 
+    #[needs("npm:node-red")]
     #[tokio::test]
     async fn a_flow_of_node_red_reads_at_quality_2_and_commands_a_device() -> Result<()> {
-        if !programs::has_large_client("node-red/installed.json") {
-            return Ok(());
-        }
         let nodes = Nodes::start(1).await?;
         let grants = json!({"publish": ["+/set/#"], "subscribe": ["+/temperature"]});
         broker::create_user(&nodes, "flows", grants).await?;

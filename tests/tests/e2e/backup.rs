@@ -16,7 +16,7 @@ use drover_tests::certificates::Authority;
 use drover_tests::clients::{Admin, Device};
 use drover_tests::nodes::{Nodes, mounting, program};
 use drover_tests::programs::{self, Beside};
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::task::JoinHandle;
@@ -370,15 +370,10 @@ fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
+#[needs("namespaces")]
 #[tokio::test]
 async fn a_backup_into_a_full_disk_fails_with_the_reason_and_is_no_backup() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    if !mounting("1m", folder.path()).arg("true").output()?.status.success() {
-        drover_chaos::skip::report(
-            "this user may not mount a file system, not even in a namespace",
-        );
-        return Ok(());
-    }
     let nodes = Nodes::start(1).await?;
     let key = nodes.admin(0)?.create_device("camera").await?;
     let mut camera = Device::connect(nodes.mqtt(0), "camera", &key).await?;

@@ -27,10 +27,10 @@ fn texts(messages: &[Publish]) -> Vec<String> {
     messages.iter().map(Publish::text).collect()
 }
 
+#[needs("mosquitto_pub")]
 #[tokio::test]
 async fn a_plain_publish_becomes_a_reading_and_reaches_subscribers_over_every_transport()
 -> Result<()> {
-    needs!("mosquitto_pub");
     let nodes = Nodes::start_with(1, &[("tls.record_bytes", "1024")]).await?;
     let (mqtts, https) = (nodes.mqtts(0).port(), nodes.https(0).port());
     let create = ["devices", "create", "boiler", "--type", "generic", "--json", "--password"];

@@ -180,9 +180,9 @@ impl Play {
     }
 }
 
+#[needs("mosquitto")]
 #[tokio::test]
 async fn a_random_script_gives_the_same_deliveries_as_on_mosquitto() -> Result<()> {
-    needs!("mosquitto");
     let seed = std::env::var("SEED").map_or(Ok(1), |seed| seed.parse())?;
     let port = ports::consecutive(1)?;
     let plain = format!("set_tcp_nodelay true\nlistener {port} 127.0.0.1\n");

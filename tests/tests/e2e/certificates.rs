@@ -11,11 +11,12 @@ use drover_proto::admin::{
 };
 use drover_tests::clients::{Admin, Device, HOST, Login};
 use drover_tests::nodes::{Nodes, program};
-use drover_tests::{programs, until, until_ok};
+use drover_tests::{needs, programs, until, until_ok};
 use tempfile::TempDir;
 use tokio::process::Command;
 use tonic::Code;
 
+#[needs("curl")]
 #[tokio::test]
 async fn a_client_certificate_opens_what_the_policy_of_its_name_allows() -> Result<()> {
     let folder = TempDir::new()?;

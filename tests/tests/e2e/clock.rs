@@ -10,9 +10,9 @@ use drover_tests::until;
 
 const TEN_YEARS_S: i64 = 10 * 365 * 24 * 3_600;
 
+#[needs("libfaketime")]
 #[tokio::test]
 async fn a_clock_that_is_ten_years_ahead_for_a_moment_leaves_no_trace() -> Result<()> {
-    needs!("libfaketime");
     let (nodes, clock) = Nodes::start_with_clock().await?;
     let drover = async |arguments: &[&str]| nodes.drover(0, arguments).await;
     let key = nodes.admin(0)?.create_device("pump").await?;
@@ -38,9 +38,9 @@ async fn a_clock_that_is_ten_years_ahead_for_a_moment_leaves_no_trace() -> Resul
     Ok(())
 }
 
+#[needs("libfaketime")]
 #[tokio::test]
 async fn a_node_that_ran_a_month_ahead_has_the_right_time_as_soon_as_it_restarts() -> Result<()> {
-    needs!("libfaketime");
     let (mut nodes, clock) = Nodes::start_with_clock().await?;
     let key = nodes.admin(0)?.create_device("pump").await?;
     let month_s = 30 * 24 * 3_600;

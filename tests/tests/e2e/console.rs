@@ -11,6 +11,7 @@ use drover_proto::admin::{BulkCreateDevicesRequest, CreateDeviceRequest, UpdateT
 use drover_tests::balancer::Balancer;
 use drover_tests::certificates::Authority;
 use drover_tests::clients::{Device, HOST};
+use drover_tests::https::Https;
 use drover_tests::needs;
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs::{self, Running};
@@ -87,9 +88,9 @@ pub(crate) async fn raise(nodes: &Nodes, device: &mut Device, reading: &str) -> 
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn every_page_of_the_console_is_accessible_in_light_and_dark() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(3).await?;
     let mut pump = pump(&nodes).await?;
     put_rule(&nodes).await?;
@@ -101,9 +102,9 @@ async fn every_page_of_the_console_is_accessible_in_light_and_dark() -> Result<(
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn what_a_person_does_in_the_console_reaches_the_device_and_comes_back() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut pump = pump(&nodes).await?;
     pump.subscribe_twin().await?;
@@ -132,9 +133,9 @@ async fn what_a_person_does_in_the_console_reaches_the_device_and_comes_back() -
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn an_alarm_comes_to_the_console_and_ends_at_the_device_or_by_hand() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut pump = pump(&nodes).await?;
     put_rule(&nodes).await?;
@@ -156,9 +157,9 @@ async fn an_alarm_comes_to_the_console_and_ends_at_the_device_or_by_hand() -> Re
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_rule_made_in_the_console_commands_the_device_until_commands_are_stopped() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut pump = pump(&nodes).await?;
     let mut person = person("rules", &given(&nodes)?)?;
@@ -178,10 +179,10 @@ async fn a_rule_made_in_the_console_commands_the_device_until_commands_are_stopp
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn the_console_shows_samples_at_their_own_times_with_the_labels_of_their_type() -> Result<()>
 {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let key = nodes.admin(0)?.create_device("pump-1").await?;
     let mut pump = Device::connect(nodes.mqtt(0), "pump-1", &key).await?;
@@ -200,18 +201,18 @@ async fn the_console_shows_samples_at_their_own_times_with_the_labels_of_their_t
     person.says("done").await.map(drop)
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_common_cause_is_one_row_that_names_its_devices_and_is_deescalated() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     crate::alarms::silent_site(&nodes, 3, "1h --escalate 1s=critical").await?;
     person("site", &given(&nodes)?)?.says("done").await?;
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn devices_are_found_by_name_by_condition_and_by_keyboard() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let devices = (1..=30).map(|number| CreateDeviceRequest {
         id: format!("pump-{number}"),
@@ -224,25 +225,25 @@ async fn devices_are_found_by_name_by_condition_and_by_keyboard() -> Result<()> 
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_person_runs_jobs_and_configurations() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let _pump = pump(&nodes).await?;
     person("jobs", &given(&nodes)?)?.says("done").await.map(drop)
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_person_saves_a_search_and_drains_a_node() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(3).await?;
     let _pump = pump(&nodes).await?;
     person("drains", &given(&nodes)?)?.says("done").await.map(drop)
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn two_people_who_edit_one_twin_lose_nothing() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let _pump = pump(&nodes).await?;
     nodes.admin(0)?.patch_desired("pump-1", &json!({ "rate": 1 })).await?;
@@ -250,9 +251,9 @@ async fn two_people_who_edit_one_twin_lose_nothing() -> Result<()> {
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_page_goes_on_at_another_node_after_its_own_was_killed() -> Result<()> {
-    needs!("chromium");
     let mut nodes = Nodes::start(3).await?;
     let key = nodes.admin(0)?.create_device("pump-1").await?;
     let mut pump = Device::connect(nodes.mqtt(1), "pump-1", &key).await?;
@@ -276,9 +277,9 @@ async fn a_page_goes_on_at_another_node_after_its_own_was_killed() -> Result<()>
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_policy_that_may_only_read_sees_the_console_and_changes_nothing() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut pump = pump(&nodes).await?;
     put_rule(&nodes).await?;
@@ -290,9 +291,9 @@ async fn a_policy_that_may_only_read_sees_the_console_and_changes_nothing() -> R
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn markup_and_very_long_texts_of_a_device_are_shown_as_text() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let admin = nodes.admin(0)?;
     let markup = "<img src=x onerror='window.hacked=1'><script>window.hacked=2</script>";
@@ -322,9 +323,9 @@ async fn markup_and_very_long_texts_of_a_device_are_shown_as_text() -> Result<()
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn extreme_numbers_and_any_json_value_can_be_shown() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut pump = pump(&nodes).await?;
     put_rule(&nodes).await?;
@@ -359,9 +360,9 @@ async fn extreme_numbers_and_any_json_value_can_be_shown() -> Result<()> {
     person.says("done").await.map(drop)
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_link_to_the_console_signs_in_once() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut given = given(&nodes)?;
     let link = nodes.drover(0, &["console"]).await?;
@@ -370,15 +371,15 @@ async fn a_link_to_the_console_signs_in_once() -> Result<()> {
     Ok(())
 }
 
+#[needs("chromium", "mosquitto_pub", "npm")]
 #[tokio::test]
 async fn the_console_of_an_empty_hub_shows_a_line_that_works() -> Result<()> {
-    needs!("chromium");
     paste_the_first_line(false).await
 }
 
+#[needs("chromium", "mosquitto_pub", "npm")]
 #[tokio::test]
 async fn the_console_of_an_empty_hub_adds_a_device_and_shows_its_line() -> Result<()> {
-    needs!("chromium");
     paste_the_first_line(true).await
 }
 
@@ -399,18 +400,18 @@ async fn paste_the_first_line(by_button: bool) -> Result<()> {
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn every_page_answers_in_an_empty_hub_and_when_its_calls_fail() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut person = person("states", &given(&nodes)?)?;
     looks_at_all(&mut person).await?;
     person.says("done").await.map(drop)
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn the_console_shows_the_past_compares_it_and_restores_a_twin() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut pump = pump(&nodes).await?;
     put_rule(&nodes).await?;
@@ -425,9 +426,9 @@ async fn the_console_shows_the_past_compares_it_and_restores_a_twin() -> Result<
     person.says("done").await.map(drop)
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_board_is_put_together_follows_its_devices_and_loses_no_change() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut pump = pump(&nodes).await?;
     let mut person = person("boards", &given(&nodes)?)?;
@@ -436,18 +437,18 @@ async fn a_board_is_put_together_follows_its_devices_and_loses_no_change() -> Re
     person.says("done").await.map(drop)
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_group_is_enrolled_in_the_console_and_shows_its_devices() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut person = person("enrollments", &given(&nodes)?)?;
     person.says("registered").await?;
     person.says("done").await.map(drop)
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn any_device_is_added_in_the_console_and_its_type_is_tried_and_changed() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut person = person("anyDevice", &given(&nodes)?)?;
     for step in ["signed in", "arrived", "heard", "broker", "tried", "saved", "done"] {
@@ -456,9 +457,9 @@ async fn any_device_is_added_in_the_console_and_its_type_is_tried_and_changed() 
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn the_console_traces_a_message_and_says_why_none_comes() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut pump = pump(&nodes).await?;
     put_rule(&nodes).await?;
@@ -468,9 +469,9 @@ async fn the_console_traces_a_message_and_says_why_none_comes() -> Result<()> {
     person("traces", &given(&nodes)?)?.says("done").await.map(drop)
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn devices_keys_and_policies_are_managed_in_the_console() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut pump = pump(&nodes).await?;
     pump.subscribe_commands(1).await?;
@@ -491,9 +492,9 @@ async fn devices_keys_and_policies_are_managed_in_the_console() -> Result<()> {
     person.says("done").await.map(drop)
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_console_loads_little_keeps_one_stream_and_asks_nothing_at_rest() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let _pump = pump(&nodes).await?;
     let mut person = person("rests", &given(&nodes)?)?;
@@ -501,9 +502,9 @@ async fn a_console_loads_little_keeps_one_stream_and_asks_nothing_at_rest() -> R
     person.says("done").await.map(drop)
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_client_certificate_signs_in_to_the_console() -> Result<()> {
-    needs!("chromium");
     let (folder, authority) = (TempDir::new()?, Authority::new("clients")?);
     let ca = folder.path().join("clients.pem");
     fs::write(&ca, &authority.certificate)?;
@@ -511,4 +512,16 @@ async fn a_client_certificate_signs_in_to_the_console() -> Result<()> {
     let mut given = given(&nodes)?;
     given["files"] = json!(authority.sign("serviceRead")?.write(folder.path(), "reader")?);
     person("certificate", &given)?.says("done").await.map(drop)
+}
+
+#[tokio::test]
+async fn a_node_serves_the_console_with_its_script() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let mut browser = Https::connect(nodes.https(0), &nodes.tls()?).await?;
+    let page = String::from_utf8(browser.ask("GET /", &["Accept: text/html"], b"").await?.body)?;
+    let path = page.split("src=\"").nth(1).and_then(|rest| rest.split('"').next());
+    let script = browser.ask(&format!("GET {}", path.context("a script")?), &[], b"").await?;
+    assert_eq!(script.status, 200);
+    assert_eq!(script.header("content-type"), Some("text/javascript; charset=utf-8"));
+    Ok(())
 }

@@ -90,9 +90,9 @@ async fn the_hub_summarizes_the_devices_of_a_condition_within_a_budget() -> Resu
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn every_tile_shows_hostile_values_and_a_control_waits_for_its_device() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let meanings = json!({ "readings": { "flow": { "unit": "l/s" }, "pressure": { "label": "=1+1", "unit": "bar" } } });
     nodes.drover(0, &["definitions", "put", "device-type", "pump", &meanings.to_string()]).await?;

@@ -12,9 +12,9 @@ use crate::console::{given, person, reader_key};
 
 const MARKUP: &str = "<img src=x onerror='window.hacked=1'>";
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_person_uploads_firmware_and_sees_its_campaign_stop_and_roll_back() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut keys = BTreeMap::new();
     for id in ["pump-1", "pump-2", "fan"] {

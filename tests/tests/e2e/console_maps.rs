@@ -20,9 +20,9 @@ async fn connected(nodes: &Nodes, id: &str) -> Result<Device> {
     Device::connect(nodes.mqtt(0), id, &nodes.admin(0)?.create_device(id).await?).await
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn drawings_and_maps_show_live_values_and_load_only_from_the_tile_server() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start_with(1, &MAP).await?;
     let masts = (0..MASTS).map(|number| {
         let place = [7.0 + f64::from(number % 30) / 10.0, 46.0 + f64::from(number / 30) / 10.0];
@@ -61,9 +61,9 @@ async fn drawings_and_maps_show_live_values_and_load_only_from_the_tile_server()
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_person_repairs_a_route_and_asks_in_sql() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     let mut pump = connected(&nodes, "pump").await?;
     let mut person = person("data", &given(&nodes)?)?;

@@ -158,9 +158,9 @@ async fn a_batch_that_is_too_large_is_split() -> Result<()> {
     Ok(())
 }
 
+#[needs("mosquitto", "mosquitto_pub")]
 #[tokio::test]
 async fn a_message_that_is_too_large_for_a_broker_stops_no_other() -> Result<()> {
-    needs!("mosquitto", "mosquitto_pub");
     let nodes = Nodes::start(1).await?;
     let broker = Mosquitto::start_with("message_size_limit 5000\nmax_packet_size 50000\n").await?;
     let mut reader = broker.subscribe("plant", "%p").await?;
@@ -171,9 +171,9 @@ async fn a_message_that_is_too_large_for_a_broker_stops_no_other() -> Result<()>
     Ok(())
 }
 
+#[needs("postgres", "psql")]
 #[tokio::test]
 async fn a_row_that_breaks_a_constraint_stops_no_other() -> Result<()> {
-    needs!("postgres", "psql");
     let nodes = Nodes::start(1).await?;
     let database = Postgres::start().await?;
     let mut device = send(&nodes, &["good"]).await?;

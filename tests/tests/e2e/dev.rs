@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use drover_base::credentials::Token;
-use drover_chaos::disk::{self, Disk, Kept};
+use drover_chaos::disk::{Disk, Kept};
 use drover_tests::needs;
 use drover_tests::nodes::program;
 use drover_tests::programs;
@@ -86,9 +86,9 @@ async fn paste(said: &str, wanted: &str, edit: impl Fn(&str) -> String) -> Resul
     .await
 }
 
+#[needs("mosquitto_pub")]
 #[tokio::test]
 async fn the_lines_that_dev_prints_work_as_they_are() -> Result<()> {
-    needs!("mosquitto_pub");
     let folder = TempDir::new()?;
     let mut hub = dev(&folder.path().join("hub"), 32_100, &[]).await?;
     let settings = paste(&hub.said, "devices create", str::to_owned).await?;
@@ -203,13 +203,10 @@ async fn the_gate_stops_the_harmful_firmware_of_the_demo_and_its_devices_roll_ba
     press_ctrl_c(hub).await.map(drop)
 }
 
+#[needs("fuse")]
 #[tokio::test]
 async fn a_hub_that_loses_power_after_its_first_start_starts_again_with_the_same_device()
 -> Result<()> {
-    if let Some(obstacle) = disk::obstacle() {
-        drover_chaos::skip::report(&obstacle);
-        return Ok(());
-    }
     let folder = TempDir::new()?;
     let (mountpoint, backing) = (folder.path().join("disk"), folder.path().join("backing"));
     fs::create_dir(&mountpoint)?;
@@ -267,6 +264,7 @@ async fn dev_applies_the_environment_and_keeps_an_edited_file() -> Result<()> {
     Ok(())
 }
 
+#[needs("openssl")]
 #[tokio::test]
 async fn dev_serves_a_configured_certificate_or_says_what_is_wrong_with_it() -> Result<()> {
     for (name, is_usable) in [("localhost", true), ("elsewhere", false)] {

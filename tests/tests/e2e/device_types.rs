@@ -79,9 +79,9 @@ async fn define_acme(nodes: &Nodes) -> Result<()> {
     Ok(())
 }
 
+#[needs("mosquitto_pub")]
 #[tokio::test]
 async fn types_decode_and_encode_and_a_failing_decoder_loses_nothing() -> Result<()> {
-    needs!("mosquitto_pub");
     let nodes = Nodes::start(1).await?;
     define_acme(&nodes).await?;
     let receiver = Receiver::start([127, 0, 0, 1].into(), 0).await?;

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use drover_chaos::disk::{self, Behaviour, Disk, Writes};
+use drover_chaos::disk::{Behaviour, Disk, Writes};
 use drover_chaos::http::metric;
 use drover_proto::admin::GetStatusRequest;
 use drover_tests::clients::{Admin, Device};
@@ -58,15 +58,11 @@ async fn a_full_disk_refuses_writes_keeps_reads_and_recovers_when_there_is_room(
     Ok(())
 }
 
+#[needs("namespaces")]
 #[tokio::test]
 async fn on_a_file_system_that_is_really_full_nothing_acknowledged_is_lost() -> Result<()> {
     let settings = [("storage.reserve", "32MiB"), ("storage.memtables", "8MiB")];
-    let Some(nodes) = Nodes::start_on_a_small_disk("192m", &settings).await? else {
-        drover_chaos::skip::report(
-            "this user may not mount a file system, not even in a namespace",
-        );
-        return Ok(());
-    };
+    let nodes = Nodes::start_on_a_small_disk("192m", &settings).await?;
     let admin = nodes.admin(0)?;
     let key = admin.create_device("logger").await?;
     Device::connect(nodes.mqtt(0), "logger", &key).await?.send("before").await?;
@@ -124,16 +120,16 @@ async fn a_flipped_bit_in_the_log_is_noticed_and_the_others_serve() -> Result<()
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_flipped_bit_in_a_table_stops_that_replica_reports_it_and_is_never_served() -> Result<()>
 {
-    needs!("chromium");
     flip_a_stored_bit(Nodes::start(3).await?, false).await
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn so_does_a_flipped_bit_in_a_segment() -> Result<()> {
-    needs!("chromium");
     // Messages are sealed at the first look, and each look takes up to ten seconds.
     let soon = [("storage.seal_after", "1ms"), ("storage.segment_span", "1s")];
     flip_a_stored_bit(Nodes::start_with(3, &soon).await?, true).await
@@ -273,13 +269,10 @@ async fn flip_a_stored_bit(mut nodes: Nodes, is_sealed: bool) -> Result<()> {
     Ok(())
 }
 
+#[needs("fuse")]
 #[tokio::test]
 async fn a_node_whose_file_system_turns_read_only_ends_the_others_serve_and_it_comes_back()
 -> Result<()> {
-    if let Some(reason) = disk::obstacle() {
-        drover_chaos::skip::report(&reason);
-        return Ok(());
-    }
     let folder = tempfile::tempdir()?;
     let [mountpoint, backing] = ["disk", "backing"].map(|name| folder.path().join(name));
     fs::create_dir(&mountpoint)?;

@@ -27,14 +27,6 @@ fn machine(folder: &Path, hosts: &str, script: &str) -> Result<Command> {
     Ok(command)
 }
 
-async fn has_namespaces(folder: &Path) -> Result<bool> {
-    let probe = programs::output(&mut machine(folder, "", "true")?).await?;
-    if !probe.status.success() {
-        drover_chaos::skip::report("this user cannot create a network namespace");
-    }
-    Ok(probe.status.success())
-}
-
 /// Returns the env file.
 async fn run_samples(interpreter: &Path, language: &str, hosts: &str) -> Result<String> {
     let folder = TempDir::new()?;
@@ -49,12 +41,16 @@ async fn run_samples(interpreter: &Path, language: &str, hosts: &str) -> Result<
     Ok(fs::read_to_string(folder.path().join("hub/emulator.env"))?)
 }
 
+#[needs(
+    "ip",
+    "namespaces",
+    "npm",
+    "python:azure-eventhub",
+    "python:azure-iot-device",
+    "python:azure-iot-hub"
+)]
 #[tokio::test]
 async fn the_samples_work_with_the_variables_of_the_emulator() -> Result<()> {
-    needs!("ip");
-    if !has_namespaces(TempDir::new()?.path()).await? {
-        return Ok(());
-    }
     let python = programs::clients().join("bin/python");
     let (bare, named) = tokio::try_join!(
         run_samples(&python, "py", "127.0.0.1 localhost\n"),
@@ -66,13 +62,10 @@ async fn the_samples_work_with_the_variables_of_the_emulator() -> Result<()> {
     Ok(())
 }
 
+#[needs("ip", "namespaces", "setpriv")]
 #[tokio::test]
 async fn the_emulator_explains_a_missing_privilege_and_fails_with_its_command() -> Result<()> {
-    needs!("ip", "setpriv");
     let folder = TempDir::new()?;
-    if !has_namespaces(folder.path()).await? {
-        return Ok(());
-    }
     let script = r#"
         setpriv --bounding-set -net_bind_service "$0" dev --emulator --data hub -- true || echo "refused $?"
         "$0" dev --emulator --data hub -- env -i sh -ec '. hub/emulator.env

@@ -98,9 +98,9 @@ fn runs(version: &str) -> impl Fn(&Value) -> bool {
     move |twin| twin["reported"]["firmware"]["version"] == version
 }
 
+#[needs("cpio", "openssl", "swupdate")]
 #[tokio::test]
 async fn swupdate_resumes_at_another_node_after_a_power_cut_and_is_rolled_back() -> Result<()> {
-    needs!("swupdate", "cpio", "openssl");
     let mut nodes = Nodes::start_with(3, &POLLING).await?;
     let (folder, link) =
         (device_folder(&nodes)?, Throttle::start(nodes.https(0), HELD_BYTES).await?);
@@ -139,9 +139,9 @@ async fn swupdate_resumes_at_another_node_after_a_power_cut_and_is_rolled_back()
     Ok(())
 }
 
+#[needs("cpio", "openssl", "swupdate")]
 #[tokio::test]
 async fn swupdate_with_a_certificate_cancels_a_download_and_reports_a_bad_image() -> Result<()> {
-    needs!("swupdate", "cpio", "openssl");
     let nodes = Nodes::start_with(1, &POLLING).await?;
     let (folder, link) =
         (device_folder(&nodes)?, Throttle::start(nodes.https(0), HELD_BYTES).await?);
@@ -187,9 +187,9 @@ async fn swupdate_with_a_certificate_cancels_a_download_and_reports_a_bad_image(
     Ok(())
 }
 
+#[needs("curl", "dbus-run-session", "mksquashfs", "openssl", "rauc")]
 #[tokio::test]
 async fn rauc_installs_a_bundle_that_the_hub_has_served() -> Result<()> {
-    needs!("rauc", "mksquashfs", "dbus-run-session", "curl", "openssl");
     let nodes = Nodes::start(1).await?;
     let (folder, payload) = (device_folder(&nodes)?, random_bytes(256 << 10));
     fs::write(folder.join("payload"), &payload)?;
@@ -225,6 +225,7 @@ fn python(nodes: &Nodes, program: &Path, connection_string: &str) -> Result<Runn
     Running::start(&mut command)
 }
 
+#[needs("python:azure-iot-device")]
 #[tokio::test]
 async fn the_program_in_the_guide_updates_itself_after_a_cut_download() -> Result<()> {
     let guide = fs::read_to_string(programs::checkout().join("docs/guides/firmware-devices.md"))?;
@@ -258,9 +259,9 @@ async fn the_program_in_the_guide_updates_itself_after_a_cut_download() -> Resul
     Ok(())
 }
 
+#[needs("openssl", "python:azure-iot-device")]
 #[tokio::test]
 async fn an_agent_of_device_update_checks_the_chain_installs_fails_and_cancels() -> Result<()> {
-    needs!("openssl");
     let plain = ports::free()?.to_string();
     let nodes = Nodes::start_with(1, &[("listen.firmware", &plain)]).await?;
     let (folder, admin) = (device_folder(&nodes)?, nodes.admin(0)?);

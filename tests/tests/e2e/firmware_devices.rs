@@ -106,9 +106,9 @@ async fn curl(nodes: &Nodes, arguments: &[&str]) -> Result<String> {
     programs::run(curl.args(arguments)).await
 }
 
+#[needs("curl")]
 #[tokio::test]
 async fn a_device_downloads_ranges_of_its_own_offer_and_nothing_else() -> Result<()> {
-    needs!("curl");
     let nodes = Nodes::start_with(1, &[("limits.login_failures", "0")]).await?;
     let (admin, image) = (nodes.admin(0)?, b"0123456789".repeat(20_000));
     for id in ["pump", "fan"] {
@@ -225,9 +225,9 @@ async fn a_thousand_stalled_downloads_cost_little_and_delay_no_other_device() ->
     Ok(())
 }
 
+#[needs("curl", "zstd")]
 #[tokio::test]
 async fn a_device_applies_its_delta_with_zstd() -> Result<()> {
-    needs!("curl", "zstd");
     let nodes = Nodes::start(1).await?;
     let (admin, old) = (nodes.admin(0)?, random_bytes(300_000));
     let new = [&old[..100_000], b"a fix", &old[100_000..]].concat();
@@ -396,9 +396,9 @@ async fn a_ddi_client_that_claims_success_and_states_its_old_version_has_failed(
     Ok(())
 }
 
+#[needs("curl")]
 #[tokio::test]
 async fn a_ddi_token_opens_only_ddi_and_only_for_its_own_devices() -> Result<()> {
-    needs!("curl");
     let plain = ports::free()?.to_string();
     let nodes =
         Nodes::start_with(1, &[("listen.firmware", &plain), ("limits.login_failures", "0")])

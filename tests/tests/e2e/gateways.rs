@@ -14,7 +14,7 @@ use drover_tests::clients::broker::{self, Client, PASSWORD};
 use drover_tests::https::Https;
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs::{self, Running};
-use drover_tests::{PATIENCE, until};
+use drover_tests::{PATIENCE, needs, until};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -119,6 +119,7 @@ async fn next(client: &mut Client) -> Result<String> {
     Ok(format!("{} {}", message.topic, message.text()))
 }
 
+#[needs("npm", "python:awsiotsdk", "python:pysparkplug", "python:tb-mqtt-client")]
 #[tokio::test]
 async fn the_clients_of_thingsboard_aws_and_sparkplug_get_readings_twins_and_commands() -> Result<()>
 {
@@ -371,12 +372,10 @@ async fn answer_push(server: &TcpListener, status: &str) -> Result<String> {
 mod large {
     use super::*;
 
+    #[needs("python:thingsboard-gateway")]
     #[tokio::test]
     async fn a_modbus_register_rises_and_a_rule_writes_another_through_thingsboard_gateway()
     -> Result<()> {
-        if !programs::has_large_client("thingsboard-gateway/installed.txt") {
-            return Ok(());
-        }
         let nodes = hub_with_rule().await?;
         create_with_token(&nodes, "hall").await?;
         let mut gateway = python_in("thingsboard-gateway", "thingsboard_modbus.py");
@@ -384,11 +383,9 @@ mod large {
         whole_way(&nodes, &mut gateway, "hall~Boiler%201").await
     }
 
+    #[needs("npm:zigbee2mqtt")]
     #[tokio::test]
     async fn the_devices_of_zigbee2mqtt_get_readings_twins_and_commands() -> Result<()> {
-        if !programs::has_large_client("zigbee2mqtt/installed.json") {
-            return Ok(());
-        }
         let nodes = hub_with_rule().await?;
         broker::create_device(&nodes, "zigbee2mqtt", "zigbee2mqtt").await?;
         let mut bridge = programs::node("gateways/zigbee_bridge.js");

@@ -20,9 +20,9 @@ fn mosquitto(program: &str, nodes: &Nodes, login: &Login<'_>) -> Command {
     command
 }
 
+#[needs("mosquitto_pub")]
 #[tokio::test]
 async fn mosquitto_pub_sends_a_reading_over_tls() -> Result<()> {
-    needs!("mosquitto_pub");
     let nodes = Nodes::start(1).await?;
     let key = nodes.admin(0)?.create_device("mosquito").await?;
     let login = Login::new("mosquito", &key)?;
@@ -35,9 +35,9 @@ async fn mosquitto_pub_sends_a_reading_over_tls() -> Result<()> {
     Ok(())
 }
 
+#[needs("mosquitto_pub")]
 #[tokio::test]
 async fn mosquitto_sub_hears_desired_patches_over_tls() -> Result<()> {
-    needs!("mosquitto_pub");
     let nodes = Nodes::start(1).await?;
     let admin = nodes.admin(0)?;
     let key = admin.create_device("mosquito").await?;
@@ -69,9 +69,9 @@ async fn mosquitto_sub_hears_desired_patches_over_tls() -> Result<()> {
     Ok(())
 }
 
+#[needs("mosquitto_pub")]
 #[tokio::test]
 async fn mosquitto_sub_hears_a_command_that_waited_for_it() -> Result<()> {
-    needs!("mosquitto_pub");
     let nodes = Nodes::start(1).await?;
     let admin = nodes.admin(0)?;
     let key = admin.create_device("mosquito").await?;
@@ -88,6 +88,7 @@ async fn mosquitto_sub_hears_a_command_that_waited_for_it() -> Result<()> {
     Ok(())
 }
 
+#[needs("python:grpcio-reflection")]
 #[tokio::test]
 async fn a_grpc_client_needs_nothing_but_reflection() -> Result<()> {
     let nodes = Nodes::start(1).await?;

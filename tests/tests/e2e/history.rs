@@ -10,7 +10,7 @@ use drover_tests::clients::Device;
 use drover_tests::https::Https;
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs::{self, python};
-use drover_tests::until;
+use drover_tests::{needs, until};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -34,11 +34,23 @@ async fn import(arguments: &[String], file: &Path, options: &[&str]) -> Result<(
     Ok((json!([counts["stored"], counts["duplicates"], counts["brokenLines"]]), said))
 }
 
+/// Imports each file of an archive. Returns the number of its readings, which the hub must have already.
+async fn duplicates_in(arguments: &[String], archive: &Path) -> Option<u64> {
+    let mut duplicates = 0;
+    for file in files_in(archive) {
+        let (counts, _) = import(arguments, &file, &[]).await.ok()?;
+        assert_eq!(counts[0], 0, "{}", file.display());
+        duplicates += counts[1].as_u64()?;
+    }
+    Some(duplicates)
+}
+
 async fn sql(nodes: &Nodes, statement: &str) -> Result<String> {
     let csv = nodes.drover(0, &["sql", statement, "--csv"]).await?;
     Ok(csv.lines().skip(1).collect::<Vec<_>>().join(" "))
 }
 
+#[needs("python:duckdb", "python:pandas", "python:pyarrow")]
 #[tokio::test]
 async fn an_import_survives_broken_lines_a_failover_and_being_repeated() -> Result<()> {
     const ROWS: u64 = 12_000;
@@ -59,15 +71,7 @@ async fn an_import_survives_broken_lines_a_failover_and_being_repeated() -> Resu
     assert_eq!(import(&at_node, &file("duckdb.parquet"), &[]).await?.0, json!([2, 1, 0]));
     let pump = "SELECT value FROM readings WHERE device = 'pump' AND name = 't' ORDER BY time";
     assert_eq!(sql(&nodes, pump).await?, "21.1 0.25 0.5");
-    let archived = async || {
-        let mut duplicates = 0;
-        for archive in files_in(&file("imports")) {
-            let (counts, _) = import(&at_node, &archive, &[]).await.ok()?;
-            assert_eq!(counts[0], 0, "{archive:?}");
-            duplicates += counts[1].as_u64()?;
-        }
-        Some(duplicates)
-    };
+    let archived = async || duplicates_in(&at_node, &file("imports")).await;
     until("the archive has all five readings", archived, |found| *found == Some(5)).await;
     assert_eq!(files_in(&file("telemetry")), [""; 0].map(PathBuf::from));
 
@@ -167,5 +171,24 @@ async fn an_erased_device_leaves_no_byte_on_the_disk_even_if_the_node_restarts()
         status.contains("kept for 400 days; ") && status.contains("fit at the present rate")
     })
     .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_year_of_temperatures_is_imported_queried_and_archived() -> Result<()> {
+    let (nodes, archive) = (Nodes::start(1).await?, tempfile::tempdir()?);
+    let at_node = nodes.cli_arguments(0)?;
+    nodes.admin(0)?.create_device("seattle").await?;
+    let options = "--source imports --format parquet --every 1s --from-beginning";
+    run(&nodes, &format!("routes put all --to file://{} {options}", archive.path().display()))
+        .await?;
+
+    let file = programs::checkout().join("tests/data/seattle-temps.csv");
+    let rows = fs::read_to_string(&file)?.lines().count() as u64 - 1;
+    let (counts, _) = import(&at_node, &file, &["--device", "seattle", "--zone", "UTC"]).await?;
+    assert_eq!(counts, json!([rows, 0, 0]));
+    assert_eq!(sql(&nodes, "SELECT count(*) FROM readings").await?, rows.to_string());
+    let archived = async || duplicates_in(&at_node, archive.path()).await;
+    until("the archive has each reading", archived, |found| *found == Some(rows)).await;
     Ok(())
 }

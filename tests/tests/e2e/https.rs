@@ -16,7 +16,7 @@ use drover_tests::clients::{Admin, Device, HOST};
 use drover_tests::https::Https;
 use drover_tests::nodes::Nodes;
 use drover_tests::programs::{self, Running};
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -118,6 +118,7 @@ async fn does_its_job(nodes: &Nodes, folder: &Path, id: &str, mut given: Value) 
     Ok(())
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn azures_sdk_for_node_does_its_whole_job_over_https_with_each_credential() -> Result<()> {
     let (nodes, folder) = with_files(1).await?;
@@ -142,6 +143,7 @@ async fn azures_sdk_for_node_does_its_whole_job_over_https_with_each_credential(
     Ok(())
 }
 
+#[needs("python:azure-iot-device")]
 #[tokio::test]
 async fn azures_sdk_for_python_uploads_a_file() -> Result<()> {
     let (nodes, folder) = with_files(1).await?;

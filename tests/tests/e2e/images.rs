@@ -221,9 +221,9 @@ async fn a_request_that_lies_or_lacks_a_permission_stores_no_firmware() -> Resul
     Ok(())
 }
 
+#[needs("openssl")]
 #[tokio::test]
 async fn a_hub_with_a_key_takes_only_signed_images() -> Result<()> {
-    needs!("openssl");
     let hub = Hub::start().await?;
     let image = noise(1000);
     hub.write("image", &image)?;
@@ -273,9 +273,9 @@ async fn a_hub_with_a_key_takes_only_signed_images() -> Result<()> {
     Ok(())
 }
 
+#[needs("zstd")]
 #[tokio::test]
 async fn zstd_applies_the_deltas_from_the_versions_that_devices_run() -> Result<()> {
-    needs!("zstd");
     let hub = Hub::start().await?;
     let admin = hub.0.admin(0)?;
     let old = noise(300_000);
@@ -311,9 +311,9 @@ async fn zstd_applies_the_deltas_from_the_versions_that_devices_run() -> Result<
     Ok(())
 }
 
+#[needs("openssl", "python3")]
 #[tokio::test]
 async fn a_manifest_for_device_update_is_stored_only_with_a_whole_chain() -> Result<()> {
-    needs!("openssl", "python3");
     let hub = Hub::start().await?;
     let image = noise(1000);
     hub.write("pump.swu", &image)?;

@@ -9,7 +9,7 @@ use drover_proto::admin::{BulkCreateDevicesRequest, CreateDeviceRequest, ShardSt
 use drover_tests::clients::Device;
 use drover_tests::nodes::{Layout, Nodes};
 use drover_tests::programs::Running;
-use drover_tests::{service_sdks, until, until_ok};
+use drover_tests::{needs, service_sdks, until, until_ok};
 use serde_json::{Value, json};
 
 use crate::queries::lines;
@@ -90,11 +90,13 @@ async fn with_sdk(script: &str) -> Result<()> {
     backend.says("done").await.map(drop)
 }
 
+#[needs("python:azure-iot-hub")]
 #[tokio::test]
 async fn the_python_sdk_runs_jobs_and_configurations() -> Result<()> {
     with_sdk("jobs.py").await
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn the_node_sdk_runs_jobs_and_configurations() -> Result<()> {
     with_sdk("jobs.js").await

@@ -13,7 +13,7 @@ use drover_tests::certificates::{Authority, Identity};
 use drover_tests::clients::{ANSWER_TIMEOUT, Admin, Device, HOST, Login, number};
 use drover_tests::nodes::Nodes;
 use drover_tests::programs::{self, Running};
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
@@ -363,16 +363,19 @@ async fn over_both_transports(script: &str) -> Result<()> {
     Ok(())
 }
 
+#[needs("python:azure-iot-device")]
 #[tokio::test]
 async fn a_module_on_the_python_sdk_does_its_job_over_mqtt_and_websocket() -> Result<()> {
     over_both_transports("module_sdk.py").await
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn a_module_on_the_node_sdk_does_its_job_over_mqtt_and_websocket() -> Result<()> {
     over_both_transports("module_sdk.js").await
 }
 
+#[needs("python:azure-iot-device")]
 #[tokio::test]
 async fn a_module_on_the_python_sdk_reconnects_and_subscribes_nothing_again() -> Result<()> {
     let mut nodes = Nodes::start(1).await?;

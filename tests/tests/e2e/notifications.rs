@@ -1,11 +1,12 @@
 //! Tests notifications with aiosmtpd and Alertmanager, and the way from a reading to a person's name in the audit log.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;
 
 use anyhow::{Context, Result};
 use drover_base::clock;
+use drover_chaos::receiver::Receiver;
 use drover_chaos::{http, ports};
 use drover_proto::admin::{BulkCreateDevicesRequest, CreateDeviceRequest};
 use drover_tests::certificates::Authority;
@@ -111,9 +112,9 @@ async fn warm_truck(nodes: &Nodes) -> Result<Device> {
     truck.pop().context("one truck")
 }
 
+#[needs("debian-python:aiosmtpd")]
 #[tokio::test]
 async fn mail_waits_for_its_server_goes_to_the_next_contact_and_respects_a_shelf() -> Result<()> {
-    needs!("aiosmtpd");
     let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
     let shift = format!("{} --to gone@example.com --every 1", server.contact("shift", "smtp"));
     run(&nodes, 0, &shift).await?;
@@ -167,9 +168,9 @@ async fn mail_waits_for_its_server_goes_to_the_next_contact_and_respects_a_shelf
     Ok(())
 }
 
+#[needs("debian-python:aiosmtpd")]
 #[tokio::test]
 async fn each_site_of_a_large_group_is_called_until_it_acknowledges_its_own_alarms() -> Result<()> {
-    needs!("aiosmtpd");
     let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
     let mut inbox = server.start().await?;
     for name in ["north", "north-boss", "south", "south-boss"] {
@@ -217,9 +218,9 @@ async fn each_site_of_a_large_group_is_called_until_it_acknowledges_its_own_alar
     Ok(())
 }
 
+#[needs("debian-python:aiosmtpd")]
 #[tokio::test]
 async fn an_alarm_that_ends_without_a_recovery_says_why_even_in_a_late_message() -> Result<()> {
-    needs!("aiosmtpd");
     let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
     let mut inbox = server.start().await?;
     run(&nodes, 0, &format!("{} --every 1", server.contact("shift", "smtp"))).await?;
@@ -247,9 +248,9 @@ async fn an_alarm_that_ends_without_a_recovery_says_why_even_in_a_late_message()
     Ok(())
 }
 
+#[needs("debian-python:aiosmtpd")]
 #[tokio::test]
 async fn a_deleted_device_calls_no_contact_for_its_group() -> Result<()> {
-    needs!("aiosmtpd");
     let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
     let mut inbox = server.start().await?;
     for name in ["crew", "shift", "boss"] {
@@ -270,6 +271,21 @@ async fn a_deleted_device_calls_no_contact_for_its_group() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn a_webhook_is_told_of_an_alarm_and_of_its_end() -> Result<()> {
+    let (nodes, hook) =
+        (Nodes::start(1).await?, Receiver::start(Ipv4Addr::LOCALHOST.into(), 0).await?);
+    let put = "contacts put chat --type webhook --template [{{title}}] --every 1s";
+    run(&nodes, 0, &format!("{put} --url {}", hook.url("chat"))).await?;
+    run(&nodes, 0, "notifications put all --to chat").await?;
+    let latest = async || hook.taken().pop().map(|taken| taken.event).unwrap_or_default();
+    let mut truck = warm_truck(&nodes).await?;
+    until("the alarm", &latest, |title| title == "[high] truck-0: Cargo is warm").await;
+    truck.send(r#"{"t":5}"#).await?;
+    until("its end", &latest, |title| title == "[cleared] truck-0: Cargo is warm").await;
+    Ok(())
+}
+
 /// An Alertmanager with no state, whose only receiver drops everything.
 fn alertmanager(folder: &TempDir, address: SocketAddr) -> Result<Child> {
     let config = folder.path().join("alertmanager.yml");
@@ -287,10 +303,10 @@ async fn until_alerts(address: SocketAddr, count: usize) -> Result<Vec<Value>> {
     until("the alerts", alerts, |found| found.as_ref().is_ok_and(|it| it.len() == count)).await
 }
 
+#[needs("debian-python:aiosmtpd", "prometheus-alertmanager")]
 #[tokio::test]
 async fn alertmanager_gets_an_alarm_again_after_a_restart_and_a_webhook_hides_its_secret()
 -> Result<()> {
-    needs!("aiosmtpd", "prometheus-alertmanager");
     let (nodes, server, address) = (Nodes::start(1).await?, Inbox::new()?, ports::free()?);
     let (mut inbox, mut manager) = (server.start().await?, alertmanager(&server.folder, address)?);
     // An alert lives for ten times `every`, which is longer than a test waits. So only a message can resolve it.
@@ -329,10 +345,10 @@ async fn alertmanager_gets_an_alarm_again_after_a_restart_and_a_webhook_hides_it
     Ok(())
 }
 
+#[needs("debian-python:aiosmtpd")]
 #[tokio::test]
 async fn a_flood_in_all_shards_of_three_nodes_becomes_a_few_digests() -> Result<()> {
     const FLOOD: u64 = 5_000;
-    needs!("aiosmtpd");
     let nodes = Nodes::start_in(3, Layout { shards: 32, groups: 3 }, &[]).await?;
     let (mut admin, server) = (nodes.admin(0)?, Inbox::new()?);
     let mut inbox = server.start().await?;
@@ -358,9 +374,9 @@ async fn a_flood_in_all_shards_of_three_nodes_becomes_a_few_digests() -> Result<
     Ok(())
 }
 
+#[needs("chromium", "debian-python:aiosmtpd", "npm")]
 #[tokio::test]
 async fn a_mail_survives_the_leader_and_its_link_leads_to_a_name_in_the_audit_log() -> Result<()> {
-    needs!("aiosmtpd", "chromium");
     // With one group, the same node has the timers and the consumers, and sends the messages.
     let mut nodes = Nodes::start_in(3, Layout { shards: 4, groups: 1 }, &[]).await?;
     let server = Inbox::new()?;

@@ -22,9 +22,9 @@ fn mosquitto_pub(nodes: &Nodes, id: &str, user: &str) -> Command {
     command
 }
 
+#[needs("mosquitto_pub")]
 #[tokio::test]
 async fn a_client_for_other_brokers_keeps_its_will_and_its_old_user_name() -> Result<()> {
-    needs!("mosquitto_pub");
     let nodes = Nodes::start(1).await?;
     let admin = nodes.admin(0)?;
     let login_key = admin.create_device("plug").await?;
@@ -64,10 +64,10 @@ async fn thumbprint(certificate: &Path) -> Result<String> {
     Ok(said.trim().split_once('=').context("NAME=THUMBPRINT")?.1.to_owned())
 }
 
+#[needs("mosquitto_pub", "openssl")]
 #[tokio::test]
 async fn a_certificate_known_by_its_thumbprint_may_have_any_curve_and_any_extension() -> Result<()>
 {
-    needs!("mosquitto_pub", "openssl");
     let nodes = Nodes::start(1).await?;
     let admin = nodes.admin(0)?;
     let p256 = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"];
@@ -101,9 +101,9 @@ async fn exchange(nodes: &Nodes, bytes: &[u8]) -> Result<Vec<u8>> {
     Ok(answer)
 }
 
+#[needs("openssl")]
 #[tokio::test]
 async fn the_log_says_why_each_client_was_refused() -> Result<()> {
-    needs!("openssl");
     let nodes = Nodes::start(1).await?;
     let key = nodes.admin(0)?.create_device("pump").await?;
     let login = || Login::new("pump", &key);

@@ -115,9 +115,9 @@ async fn until_connected(admin: &Admin, id: &str, is_connected: bool) {
     until("the presence to change", look, |seen| *seen == Some(is_connected)).await;
 }
 
+#[needs("mosquitto_pub")]
 #[tokio::test]
 async fn a_will_survives_its_node_and_is_stored_once() -> Result<()> {
-    needs!("mosquitto_pub");
     let mut nodes = Nodes::start_with(3, &[("presence.gone_after", "3s")]).await?;
     let (admin, will) = (nodes.admin(1)?, "x".repeat(60_000));
     let cases = [("clean", 0), ("crashed", 1), ("revoked", 0), ("replaced", 1), ("lost", 1)];

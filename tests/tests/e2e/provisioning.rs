@@ -92,6 +92,7 @@ async fn refusal(nodes: &Nodes, sdk: Sdk, id: &str, scope: &str, key: &str) -> R
     start(nodes, sdk, id, scope, &with_key(key))?.says("refused").await
 }
 
+#[needs("npm", "python:azure-iot-device")]
 #[tokio::test]
 async fn each_client_registers_by_a_key_of_its_own_or_one_derived_for_it() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -118,6 +119,7 @@ async fn each_client_registers_by_a_key_of_its_own_or_one_derived_for_it() -> Re
     Ok(())
 }
 
+#[needs("npm", "python:azure-iot-device")]
 #[tokio::test]
 async fn each_client_registers_by_a_certificate_or_by_its_authority() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -144,6 +146,7 @@ async fn each_client_registers_by_a_certificate_or_by_its_authority() -> Result<
     Ok(())
 }
 
+#[needs("npm", "python:azure-iot-device")]
 #[tokio::test]
 async fn a_device_that_registers_again_keeps_its_twin_or_begins_anew_as_its_enrollment_says()
 -> Result<()> {
@@ -177,6 +180,7 @@ async fn a_device_that_registers_again_keeps_its_twin_or_begins_anew_as_its_enro
     Ok(())
 }
 
+#[needs("npm", "python:azure-iot-device")]
 #[tokio::test]
 async fn a_device_that_may_not_register_gets_the_exception_of_its_sdk() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -238,27 +242,31 @@ async fn scenario(name: &str, hubs: &[&Nodes]) -> Result<()> {
     Ok(())
 }
 
+#[needs("npm", "openssl")]
 #[tokio::test]
 async fn the_provisioning_service_sdk_manages_enrollments_and_registrations() -> Result<()> {
     scenario("service", &[&Nodes::start(3).await?]).await
 }
 
+#[needs("npm", "swtpm")]
 #[tokio::test]
 async fn only_the_enrolled_tpm_registers_and_then_signs_for_its_device() -> Result<()> {
-    needs!("swtpm");
     scenario("tpm", &[&Nodes::start(1).await?]).await
 }
 
+#[needs("npm", "openssl")]
 #[tokio::test]
 async fn a_claim_certificate_is_exchanged_for_one_of_the_devices_own() -> Result<()> {
     scenario("claims", &[&Nodes::start(1).await?]).await
 }
 
+#[needs("npm", "openssl", "python:azure-iot-device")]
 #[tokio::test]
 async fn a_webhook_chooses_the_hub_or_the_registration_fails() -> Result<()> {
     scenario("webhook", &[&Nodes::start(1).await?, &Nodes::start(1).await?]).await
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn devices_move_between_hubs_as_their_enrollment_says() -> Result<()> {
     let (mut home, east, west) =

@@ -243,10 +243,10 @@ async fn put(nodes: &Nodes, name: &str, to: &str, more: &[&str]) -> Result<Strin
     nodes.drover(0, &[&put, more].concat()).await
 }
 
+#[needs("libfaketime")]
 #[tokio::test]
 async fn a_receiver_that_fails_for_a_day_holds_up_nobody_and_catches_up_at_its_pace() -> Result<()>
 {
-    needs!("libfaketime");
     let (mut nodes, clock) = Nodes::start_with_clock().await?;
     let (failing, other) = (Receiver::start(HERE, 1).await?, Receiver::start(HERE, 0).await?);
     put(&nodes, "erp", &failing.url(""), &["--catch-up", "50"]).await?;

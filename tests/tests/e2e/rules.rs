@@ -265,9 +265,9 @@ async fn a_rule_that_commands_everything_is_bounded_by_its_budget_and_by_the_swi
     Ok(())
 }
 
+#[needs("libfaketime")]
 #[tokio::test]
 async fn a_clock_that_jumps_raises_no_alarm_and_a_trace_has_the_right_delay() -> Result<()> {
-    needs!("libfaketime");
     let (nodes, clock) = Nodes::start_with_clock().await?;
     let mut truck = trucks(&nodes, 1).await?;
     let when = "t > 0 for '1h' OR missing(t, '1h')";

@@ -21,6 +21,13 @@ async fn run(nodes: &Nodes, name: &str) -> Result<()> {
 }
 
 /// Each node leads some shards, so that scopes also travel between nodes.
+#[needs(
+    "npm",
+    "python:azure-iot-device",
+    "python:azure-iot-hub",
+    "python:grpcio-reflection",
+    "python:psycopg"
+)]
 #[tokio::test]
 async fn every_door_filters_or_refuses_a_scoped_caller() -> Result<()> {
     let nodes = Nodes::start_in(3, Layout { shards: 4, groups: 3 }, &[]).await?;
@@ -30,9 +37,9 @@ async fn every_door_filters_or_refuses_a_scoped_caller() -> Result<()> {
     Ok(())
 }
 
+#[needs("chromium", "npm", "python:azure-iot-device", "python:grpcio-reflection")]
 #[tokio::test]
 async fn a_scoped_person_works_in_the_console_and_sees_no_other_device() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(1).await?;
     run(&nodes, "fleet.py").await?;
     let mut person = person("scoped", &given(&nodes)?)?;

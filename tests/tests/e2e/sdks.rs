@@ -12,7 +12,7 @@ use drover_tests::certificates::{Authority, Identity};
 use drover_tests::clients::{ANSWER_TIMEOUT, Admin, HOST, number};
 use drover_tests::nodes::Nodes;
 use drover_tests::programs::{self, Running};
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
@@ -204,6 +204,7 @@ async fn with_tokens(nodes: &Nodes, id: &str, port: u16) -> Result<String> {
     Ok(json!({ "ca": nodes.ca(), "port": port, "tokens": tokens }).to_string())
 }
 
+#[needs("python:azure-iot-device")]
 #[tokio::test]
 async fn the_client_for_python_takes_tokens_and_receives_without_handlers() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -216,6 +217,7 @@ async fn the_client_for_python_takes_tokens_and_receives_without_handlers() -> R
     device.says("refused").await.map(drop)
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn the_client_for_node_takes_tokens_over_https() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -263,22 +265,26 @@ async fn by_each_credential(sdk: Sdk) -> Result<()> {
     try_join_all(jobs).await.map(drop)
 }
 
+#[needs("python:azure-iot-device")]
 #[tokio::test]
 async fn the_asyncio_client_for_python_does_its_whole_job_with_each_credential() -> Result<()> {
     by_each_credential(Sdk::PythonAsyncio).await
 }
 
+#[needs("python:azure-iot-device")]
 #[tokio::test]
 async fn the_sync_client_for_python_does_its_whole_job_with_each_credential() -> Result<()> {
     by_each_credential(Sdk::PythonSync).await
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn the_client_for_node_does_its_whole_job_with_each_credential() -> Result<()> {
     by_each_credential(Sdk::Node).await
 }
 
 /// While commands arrive, each client replaces its token twice, each time with a new connection.
+#[needs("npm", "python:azure-iot-device")]
 #[tokio::test]
 async fn every_client_renews_its_token_and_loses_no_command() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -310,6 +316,7 @@ async fn every_client_renews_its_token_and_loses_no_command() -> Result<()> {
 
 /// The node of all connections is killed and stays down. Commands accepted while a device is disconnected must reach it at
 /// another node, and so must all later ones.
+#[needs("npm", "python:azure-iot-device")]
 #[tokio::test]
 async fn every_client_goes_on_at_another_node_after_its_own_was_killed() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;

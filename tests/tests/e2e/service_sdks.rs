@@ -8,8 +8,8 @@ use drover_proto::admin::{CertificateAuthority, ListPoliciesRequest};
 use drover_tests::certificates::Authority;
 use drover_tests::clients::HOST;
 use drover_tests::nodes::Nodes;
-use drover_tests::programs;
 use drover_tests::service_sdks::{connect, script};
+use drover_tests::{needs, programs};
 use tempfile::TempDir;
 
 const VERSION: &str = "?api-version=2021-04-12";
@@ -21,6 +21,7 @@ pub(crate) fn folder() -> Result<(TempDir, String)> {
     Ok((folder, url))
 }
 
+#[needs("python:azure-iot-device", "python:azure-iot-hub")]
 #[tokio::test]
 async fn the_service_sdk_for_python_does_its_whole_job() -> Result<()> {
     let (_folder, url) = folder()?;
@@ -34,6 +35,7 @@ async fn the_service_sdk_for_python_does_its_whole_job() -> Result<()> {
     programs::run(script(&nodes, 0, "service.py")?.env("HUB", hub.trim()).arg(url)).await.map(drop)
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn the_service_sdk_for_node_does_its_whole_job() -> Result<()> {
     let (_folder, url) = folder()?;
@@ -43,12 +45,14 @@ async fn the_service_sdk_for_node_does_its_whole_job() -> Result<()> {
     programs::run(script(&nodes, 0, "service.js")?.arg(url)).await.map(drop)
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn each_error_of_a_back_end_is_an_exception_of_its_sdk() -> Result<()> {
     let nodes = Nodes::start_with(1, &[("uploads.url", "")]).await?;
     programs::run(script(&nodes, 0, "service_errors.js")?.arg("backEnd")).await.map(drop)
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn each_error_of_a_device_over_https_is_an_exception_of_its_sdk() -> Result<()> {
     let limits = [("limits.device_messages_per_second", "1"), ("limits.device_burst", "1")];
@@ -56,12 +60,14 @@ async fn each_error_of_a_device_over_https_is_an_exception_of_its_sdk() -> Resul
     programs::run(script(&nodes, 0, "service_errors.js")?.arg("device")).await.map(drop)
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn a_full_node_tells_the_sdk_to_try_again() -> Result<()> {
     let nodes = Nodes::start_with(1, &[("limits.requests", "8")]).await?;
     programs::run(script(&nodes, 0, "service_errors.js")?.arg("busy")).await.map(drop)
 }
 
+#[needs("npm")]
 #[tokio::test]
 async fn a_hub_without_a_majority_tells_the_sdk_to_try_again() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;

@@ -99,9 +99,9 @@ async fn with_readings(nodes: &Nodes) -> Result<Device> {
     Ok(pump)
 }
 
+#[needs("psql")]
 #[tokio::test]
 async fn psql_shows_the_tables_and_reads_what_was_just_acknowledged_at_any_node() -> Result<()> {
-    needs!("psql");
     let nodes = Nodes::start(3).await?;
     let reader = Reader::new(&nodes).await?;
     let mut pump = with_readings(&nodes).await?;
@@ -129,9 +129,9 @@ async fn psql_shows_the_tables_and_reads_what_was_just_acknowledged_at_any_node(
     Ok(())
 }
 
+#[needs("psql")]
 #[tokio::test]
 async fn twins_events_and_commands_are_tables() -> Result<()> {
-    needs!("psql");
     let nodes = Nodes::start(1).await?;
     let reader = Reader::new(&nodes).await?;
     let _pump = with_readings(&nodes).await?;
@@ -168,6 +168,7 @@ async fn twins_events_and_commands_are_tables() -> Result<()> {
     Ok(())
 }
 
+#[needs("python:SQLAlchemy", "python:pandas", "python:psycopg")]
 #[tokio::test]
 async fn drivers_bind_parameters_in_both_forms_and_pandas_reads_a_frame() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -201,9 +202,9 @@ const ON_SEARCH_PATH: &str = r#"quote_ident(table_schema) IN (
 
 /// The statements that Grafana's data source for PostgreSQL sends: for its lists of tables and columns, for a variable, and in place
 /// of its macros.
+#[needs("psql")]
 #[tokio::test]
 async fn a_dashboard_finds_tables_and_columns_and_groups_by_time() -> Result<()> {
-    needs!("psql");
     let nodes = Nodes::start(1).await?;
     let reader = Reader::new(&nodes).await?;
     let _pump = with_readings(&nodes).await?;
@@ -257,9 +258,9 @@ async fn a_dashboard_finds_tables_and_columns_and_groups_by_time() -> Result<()>
     Ok(())
 }
 
+#[needs("psql")]
 #[tokio::test]
 async fn a_bad_statement_gets_a_clear_answer_and_devices_go_on() -> Result<()> {
-    needs!("psql");
     let budget = [("sql.time", "5s"), ("sql.memory", "32MiB"), ("sql.rows", "100000")];
     let nodes = Nodes::start_with(1, &budget).await?;
     let reader = Reader::new(&nodes).await?;
@@ -312,9 +313,9 @@ async fn a_bad_statement_gets_a_clear_answer_and_devices_go_on() -> Result<()> {
     Ok(())
 }
 
+#[needs("psql")]
 #[tokio::test]
 async fn only_a_policy_that_may_read_opens_the_port_and_only_with_tls() -> Result<()> {
-    needs!("psql");
     let nodes = Nodes::start(1).await?;
     let login = async |user: &str, password: &str, mode: &str| {
         let mut psql = psql(&nodes, 0, user, password);
@@ -339,6 +340,7 @@ async fn only_a_policy_that_may_read_opens_the_port_and_only_with_tls() -> Resul
     Ok(())
 }
 
+#[needs("python:psycopg")]
 #[tokio::test]
 async fn a_query_ends_when_its_client_cancels_it_reads_too_slowly_or_goes() -> Result<()> {
     let nodes = Nodes::start_with(1, &[("sql.time", "5s"), ("sql.queries", "2")]).await?;
@@ -356,9 +358,9 @@ async fn a_query_ends_when_its_client_cancels_it_reads_too_slowly_or_goes() -> R
     Ok(())
 }
 
+#[needs("psql")]
 #[tokio::test]
 async fn a_zero_byte_of_a_device_cuts_no_text_and_costs_no_reading() -> Result<()> {
-    needs!("psql");
     let nodes = Nodes::start(1).await?;
     let reader = Reader::new(&nodes).await?;
     with_readings(&nodes).await?.send("\u{feff}{\"z\":\"a\\u0000b\"}\0").await?;
@@ -366,9 +368,9 @@ async fn a_zero_byte_of_a_device_cuts_no_text_and_costs_no_reading() -> Result<(
     Ok(())
 }
 
+#[needs("psql")]
 #[tokio::test]
 async fn a_subquery_about_data_is_computed_and_not_replaced() -> Result<()> {
-    needs!("psql");
     let nodes = Nodes::start(1).await?;
     let reader = Reader::new(&nodes).await?;
     let _pump = with_readings(&nodes).await?;
@@ -393,9 +395,9 @@ fn doubling() -> String {
     format!("WITH t0 AS (SELECT 1 AS v){steps} SELECT count(*) FROM t40")
 }
 
+#[needs("psql")]
 #[tokio::test]
 async fn a_statement_that_exhausts_the_engine_fails_and_the_node_continues() -> Result<()> {
-    needs!("psql");
     let nodes = Nodes::start_with(1, &[("sql.memory", "8MiB")]).await?;
     let reader = Reader::new(&nodes).await?;
     let mut pump = with_readings(&nodes).await?;
@@ -426,9 +428,9 @@ async fn a_statement_that_exhausts_the_engine_fails_and_the_node_continues() -> 
     Ok(())
 }
 
+#[needs("psql")]
 #[tokio::test]
 async fn an_engine_that_is_stuck_is_killed() -> Result<()> {
-    needs!("psql");
     let nodes = Nodes::start_with(1, &[("sql.time", "2s")]).await?;
     let reader = Reader::new(&nodes).await?;
     let slow = "SELECT translate(repeat('a', 1000000), repeat('b', 1000000), '')";
@@ -451,6 +453,7 @@ async fn an_engine_that_is_stuck_is_killed() -> Result<()> {
     Ok(())
 }
 
+#[needs("python:psycopg")]
 #[tokio::test]
 async fn connections_keep_their_settings_and_statements_when_the_engine_ends() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -461,9 +464,9 @@ async fn connections_keep_their_settings_and_statements_when_the_engine_ends() -
     Ok(())
 }
 
+#[needs("psql")]
 #[tokio::test]
 async fn the_engine_may_be_built_later_and_ends_with_its_node() -> Result<()> {
-    needs!("psql");
     let folder = tempfile::tempdir()?;
     let path = folder.path().join("drover");
     let mut nodes = Nodes::start_with(1, &[("sql_engine", &path.to_string_lossy())]).await?;
@@ -485,9 +488,9 @@ async fn the_engine_may_be_built_later_and_ends_with_its_node() -> Result<()> {
     Ok(())
 }
 
+#[needs("psql")]
 #[tokio::test]
 async fn truncated_messages_before_the_login_get_an_error_and_start_no_engine() -> Result<()> {
-    needs!("psql");
     let nodes = Nodes::start(1).await?;
     let framed =
         |kind: &[u8], body: &[u8]| [kind, &(body.len() as u32 + 4).to_be_bytes(), body].concat();

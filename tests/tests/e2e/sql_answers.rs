@@ -67,22 +67,22 @@ async fn compare(hub: Hub, script: &str) -> Result<()> {
     Ok(())
 }
 
+#[needs("postgres", "psql", "python:psycopg")]
 #[tokio::test]
 async fn everyday_questions_get_the_answers_of_postgresql() -> Result<()> {
-    needs!("psql", "postgres");
     let hub = Hub::start(&[]).await?;
     send_samples(&hub).await?;
     compare(hub, "questions.py").await
 }
 
+#[needs("postgres", "psql", "python:psycopg")]
 #[tokio::test]
 async fn no_function_cast_or_operator_differs_from_postgresql() -> Result<()> {
-    needs!("psql", "postgres");
     compare(Hub::start(&[]).await?, "expressions.py").await
 }
 
+#[needs("postgres", "psql", "python:psycopg")]
 #[tokio::test]
 async fn binary_values_are_those_of_postgresql_and_damaged_input_causes_no_panic() -> Result<()> {
-    needs!("psql", "postgres");
     compare(Hub::start(&[]).await?, "formats.py").await
 }

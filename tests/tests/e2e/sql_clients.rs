@@ -102,23 +102,33 @@ impl Servers {
 }
 
 async fn compare(client: &mut Command) -> Result<()> {
-    needs!("psql", "postgres");
     Servers::start().await?.compare(client).await
 }
 
+#[needs("npm")]
+#[tokio::test]
+async fn a_driver_reads_an_acknowledged_reading_at_the_sql_port() -> Result<()> {
+    let hub = Hub::start(&[]).await?;
+    let said = programs::run(hub.connect(&mut programs::node("postgres/drivers.js"))).await?;
+    assert!(said.contains(r#"parameters [{"value":21.5}]"#), "{said}");
+    Ok(())
+}
+
+#[needs("postgres", "psql", "python:psycopg")]
 #[tokio::test]
 async fn copy_writes_the_bytes_that_postgresql_writes() -> Result<()> {
     compare(python("statements.py").arg("copy.sql")).await
 }
 
+#[needs("postgres", "psql", "python:psycopg")]
 #[tokio::test]
 async fn cursors_transactions_and_settings_behave_as_in_postgresql() -> Result<()> {
     compare(python("statements.py").arg("session.sql")).await
 }
 
+#[needs("postgres", "psql", "python:psycopg")]
 #[tokio::test]
 async fn the_catalog_answers_questions_and_psql_as_postgresql_does() -> Result<()> {
-    needs!("psql", "postgres");
     let servers = Servers::start().await?;
     servers.compare(python("statements.py").arg("catalog.sql")).await?;
     servers.compare(psql().arg("--file").arg(file("psql.sql"))).await?;
@@ -132,29 +142,48 @@ async fn the_catalog_answers_questions_and_psql_as_postgresql_does() -> Result<(
     Ok(())
 }
 
+#[needs(
+    "postgres",
+    "psql",
+    "python:SQLAlchemy",
+    "python:pandas",
+    "python:psycopg",
+    "python:psycopg2-binary"
+)]
 #[tokio::test]
 async fn sqlalchemy_reflects_tables_and_psycopg_reads_named_cursors() -> Result<()> {
     compare(&mut python("reflection.py")).await
 }
 
+#[needs("postgres", "psql", "python:asyncpg", "python:psycopg")]
 #[tokio::test]
 async fn asyncpg_uses_its_pool_and_typed_parameters() -> Result<()> {
     compare(&mut python("asynchronous.py")).await
 }
 
+#[needs(
+    "postgres",
+    "psql",
+    "python:adbc-driver-postgresql",
+    "python:connectorx",
+    "python:polars",
+    "python:psycopg",
+    "python:pyarrow"
+)]
 #[tokio::test]
 async fn polars_reads_frames_through_connectorx_and_adbc() -> Result<()> {
     compare(&mut python("frames.py")).await
 }
 
+#[needs("npm", "postgres", "psql", "python:psycopg")]
 #[tokio::test]
 async fn the_drivers_for_node_read_rows_with_parameters_and_cursors() -> Result<()> {
     compare(&mut programs::node("postgres/drivers.js")).await
 }
 
+#[needs("psql", "python:psycopg")]
 #[tokio::test]
 async fn what_only_postgresql_can_do_is_refused_with_advice() -> Result<()> {
-    needs!("psql");
     let hub = Hub::start(&[]).await?;
     let declared = "BEGIN; DECLARE c CURSOR FOR SELECT * FROM readings; MOVE 2 IN c";
     let cursors: Vec<_> =
@@ -182,6 +211,7 @@ async fn what_only_postgresql_can_do_is_refused_with_advice() -> Result<()> {
     Ok(())
 }
 
+#[needs("python:psycopg")]
 #[tokio::test]
 async fn an_idle_cursor_gives_up_its_place_and_a_small_one_keeps_its_rows() -> Result<()> {
     let hub = Hub::start(&[("sql.queries", "1"), ("sql.time", "8s")]).await?;
@@ -203,30 +233,34 @@ mod large {
         python
     }
 
+    #[needs("file:/usr/share/java/postgresql.jar", "javac", "postgres", "psql", "python:psycopg")]
     #[tokio::test]
     async fn jdbc_reads_metadata_and_rows() -> Result<()> {
-        needs!("javac", "/usr/share/java/postgresql.jar");
         let mut java = Command::new("java");
         java.args(["-Duser.timezone=UTC", "-cp", "/usr/share/java/postgresql.jar"]);
         compare(java.arg(file("Jdbc.java"))).await
     }
 
+    #[needs(
+        "file:/usr/share/gocode/src/github.com/jackc/pgx/v4/go.mod",
+        "go",
+        "postgres",
+        "psql",
+        "python:psycopg"
+    )]
     #[tokio::test]
     async fn the_drivers_of_grafana_find_tables_and_read_series() -> Result<()> {
-        needs!("go", "/usr/share/gocode/src/github.com/jackc/pgx/v4/go.mod");
         let mut go = Command::new("go");
         go.envs([("GO111MODULE", "off"), ("GOPATH", "/usr/share/gocode")]);
         compare(go.arg("run").arg(file("drivers.go"))).await
     }
 
+    #[needs("odbcinst", "postgres", "psql", "python:duckdb", "python:psycopg", "python:pyodbc")]
     #[tokio::test]
     async fn odbc_and_duckdb_list_tables_and_read_rows() -> Result<()> {
-        needs!("psql", "postgres", "odbcinst");
-        if programs::has_large_client("large/installed.txt") {
-            let servers = Servers::start().await?;
-            servers.compare(&mut python("odbc.py")).await?;
-            servers.compare(&mut python("scanner.py")).await?;
-        }
+        let servers = Servers::start().await?;
+        servers.compare(&mut python("odbc.py")).await?;
+        servers.compare(&mut python("scanner.py")).await?;
         Ok(())
     }
 }

@@ -2,8 +2,9 @@
 
 use anyhow::{Context, Result};
 use drover_tests::nodes::{Nodes, program};
-use drover_tests::programs;
+use drover_tests::{needs, programs};
 
+#[needs("python:azure-iot-device")]
 #[tokio::test]
 async fn the_tutorial_works_as_written() -> Result<()> {
     let nodes = Nodes::start(1).await?;

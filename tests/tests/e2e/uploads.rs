@@ -8,7 +8,7 @@ use drover_tests::certificates::Authority;
 use drover_tests::clients::HOST;
 use drover_tests::https::Https;
 use drover_tests::nodes::Nodes;
-use drover_tests::programs;
+use drover_tests::{needs, programs};
 use tokio::process::Command;
 
 use crate::https::{begin, report, told, with_files};
@@ -143,6 +143,7 @@ async fn blocks_count_towards_their_file_and_files_towards_their_device() -> Res
     Ok(())
 }
 
+#[needs("python3")]
 #[tokio::test]
 async fn a_file_keeps_its_name_type_and_metadata_however_its_sdk_escapes() -> Result<()> {
     let (nodes, folder) = with_files(1).await?;

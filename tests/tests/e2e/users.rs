@@ -196,9 +196,9 @@ async fn a_session_ends_at_every_node_with_its_streams_and_one_administrator_sta
     Ok(())
 }
 
+#[needs("chromium", "npm")]
 #[tokio::test]
 async fn people_sign_in_with_a_password_or_at_a_provider_and_histories_name_them() -> Result<()> {
-    needs!("chromium");
     let nodes = Nodes::start(3).await?;
     let mut pump = console::pump(&nodes).await?;
     console::put_rule(&nodes).await?;
@@ -216,5 +216,20 @@ async fn people_sign_in_with_a_password_or_at_a_provider_and_histories_name_them
         while person.says("seen").await? != "all" {}
         person.says("done").await?;
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_scoped_user_sees_and_commands_only_the_devices_of_their_site() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    for (device, site) in [("pump", "north"), ("boiler", "south")] {
+        nodes.admin(0)?.create_device(device).await?;
+        run(&nodes, &format!(r#"twins patch {device} --tags {{"site":"{site}"}}"#)).await?;
+    }
+    let ada = Terminal::of(&nodes, "ada", "--role operator --scope tags.site='north'").await?;
+    let (_, listed) = ada.runs("devices list").await?;
+    assert!(listed.contains("pump") && !listed.contains("boiler"), "{listed}");
+    assert_eq!(ada.runs("commands send pump stop").await?.0, 0);
+    assert_ne!(ada.runs("commands send boiler stop").await?.0, 0);
     Ok(())
 }
