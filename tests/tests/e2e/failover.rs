@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
+use drover_chaos::amqp::hub as amqp;
+use drover_chaos::fleet::Fleet;
+use drover_chaos::nodes::HOST;
 use drover_proto::admin::{GetStatusRequest, NodeStatus};
-use drover_tests::clients::{Device, number};
-use drover_tests::nodes::Nodes;
+use drover_tests::clients::{Device, broker, number};
+use drover_tests::nodes::{Layout, Nodes};
 use drover_tests::{until, until_ok};
 
 /// More devices than shards, so that each node leads the shard of some.
@@ -51,6 +54,37 @@ async fn what_was_acknowledged_survives_the_death_of_each_node_in_turn() -> Resu
             assert_eq!(number(twin.reported.as_ref(), "round"), Some(2.0), "{id}");
         }
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn silent_devices_of_each_protocol_have_actors_at_the_next_leader() -> Result<()> {
+    let mut nodes = Nodes::start_in(3, Layout { shards: 4, groups: 1 }, &[]).await?;
+    let admin = nodes.admin(0)?;
+    let (mqtt_key, amqp_key) =
+        (admin.create_device("mqtt").await?, admin.create_device("amqp").await?);
+    let login = broker::create_device(&nodes, "plug", "generic").await?;
+    admin.create_device("offline").await?;
+    let leader = until_ok("a leader", async || {
+        admin.status().await?.nodes.iter().position(|node| node.leaders > 0).context("none")
+    })
+    .await;
+    let other = (leader + 1) % 3;
+    let mut device = Device::connect(nodes.mqtt(other), "mqtt", &mqtt_key).await?;
+    let _plug = broker::Client::connect(nodes.mqtt(other), &login).await?;
+    let fleet = Fleet::hub(Vec::new(), HOST, "amqp", &amqp_key).with_tls(nodes.tls()?);
+    let mut connection = amqp::devices(&fleet, [0], nodes.amqps(other)).await?;
+    let link = amqp::attach_telemetry(&mut connection, "amqp");
+    amqp::until_credit(&mut connection, link).await?;
+
+    nodes.kill(leader)?;
+    let admin = nodes.admin(other)?;
+    let at_leaders = async || {
+        let leaders = admin.status().await.ok()?.nodes.into_iter().filter(|node| node.leaders > 0);
+        Some(leaders.map(|node| node.actors).sum::<u32>())
+    };
+    until("an actor for each connection", at_leaders, |actors| *actors == Some(3)).await;
+    device.send("over the same connection").await?;
     Ok(())
 }
 
