@@ -5,7 +5,8 @@
 //! | [`listener`] | accepts sockets within limits, TLS, stop |
 //! | [`connection`] | moves bytes and requests between a socket, a session and the cluster |
 //! | [`socket`], [`context`] | the buffers of a connection; what all connections share |
-//! | [`codec`] | framing, checks of the standard's rules, packets |
+//! | [`packets`] | decodes and encodes the packets of all versions, for both dialects |
+//! | [`codec`] | the packets and limits of Azure's dialect |
 //! | [`login`], [`connect`] | read a CONNECT, and open a session for it through [`drover_edge::auth`] |
 //! | [`session`] | the state machine of a connection, without I/O |
 //! | [`topics`] | interprets topics |
@@ -22,6 +23,7 @@ mod devicebound;
 mod listener;
 pub mod login;
 pub mod metrics;
+pub mod packets;
 pub mod session;
 mod socket;
 pub mod status;

@@ -23,7 +23,6 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use super::broker::fanout::Feeds;
-use super::broker::packets::PACKET_BYTES_MAX;
 use super::close::CloseReason;
 use super::codec::CONNECT_BYTES_MAX;
 use super::config::Config;
@@ -31,6 +30,7 @@ use super::connection;
 use super::context::{ServerContext, counted};
 use super::metrics::Meters;
 use super::socket::Stream;
+use crate::packets::PACKET_BYTES_MAX;
 
 /// All MQTT listeners of a node. Cheap to clone.
 #[derive(Clone)]

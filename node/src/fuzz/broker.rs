@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use drover_cluster::wire::publication::Publication;
 use drover_core::ids::DeviceId;
-use drover_mqtt::broker::packets::{
+use drover_mqtt::broker::session::{Opened, Outcome, Request, Session};
+use drover_mqtt::packets::{
     self, Encoder, Greeting, Outgoing, Packet, Properties, Reason, Version,
 };
-use drover_mqtt::broker::session::{Opened, Outcome, Request, Session};
 use drover_mqtt::session::Now;
 
 pub(super) fn sessions() -> Vec<Vec<u8>> {

@@ -21,12 +21,12 @@ use tracing::debug;
 
 use super::fanout::{Output, Subscriber, plain_filter};
 use super::outlet::{Outlet, Role};
-use super::packets::{self, Encoder, Reason, Reply};
 use super::requests::{self, BackEnd, Change, Done};
 use super::session::{Answer, End, Request, Session};
 use crate::close::CloseReason;
 use crate::context::ServerContext;
 use crate::metrics::Meters;
+use crate::packets::{self, Encoder, Reason, Reply};
 use crate::session::Now;
 use crate::socket::{OUTPUT_BYTES_MAX, Socket, Stream, advance, poll_deadline};
 use crate::status;

@@ -17,11 +17,11 @@ use tracing::debug;
 use super::connection::{Client, Connection};
 use super::fanout::{Terms, plain_filter};
 use super::outlet::Role;
-use super::packets::{Connect, Encoder, Properties, Reason, Reply, Version, decode_connect};
 use super::session::{self, Opened, Session};
 use crate::close::CloseReason;
 use crate::context::ServerContext;
 use crate::metrics::Meters;
+use crate::packets::{Connect, Encoder, Properties, Reason, Reply, Version, decode_connect};
 use crate::socket::{Socket, Stream};
 
 /// Takes the CONNECT from the socket's input. `None`: the client was refused, and its socket is closed.

@@ -2,7 +2,6 @@
 //!
 //! | file | does |
 //! |---|---|
-//! | [`packets`] | decodes and encodes the packets of all versions |
 //! | [`greeting`] | answers the CONNECT, and opens the session in the cluster |
 //! | [`session`] | the state machine for what a client sends, without I/O |
 //! | [`requests`] | commits the messages of back ends. A device's messages go to its agent |
@@ -14,7 +13,6 @@ mod connection;
 pub mod fanout;
 mod greeting;
 mod outlet;
-pub mod packets;
 mod requests;
 pub mod session;
 
@@ -23,8 +21,8 @@ use std::sync::Arc;
 use drover_base::credentials::token::is_own_host;
 use drover_edge::peer::Peer;
 
-use self::packets::{Connect, Version, decode_connect};
 use crate::context::{ServerContext, counted};
+use crate::packets::{Connect, Version, decode_connect};
 use crate::socket::{Socket, Stream};
 
 /// Whether the input begins with a complete CONNECT that the broker answers.
@@ -63,8 +61,8 @@ pub(crate) fn start(socket: Socket<Box<dyn Stream>>, peer: Peer, shared: &Arc<Se
 
 #[cfg(test)]
 mod tests {
-    use super::packets::tests::{framed, text};
     use super::*;
+    use crate::packets::tests::{framed, text};
 
     fn connect(level: u8, client_id: &str, user: &str, password: &str) -> Vec<u8> {
         let properties = if level == 5 { &[0][..] } else { &[] };

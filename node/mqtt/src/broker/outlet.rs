@@ -9,10 +9,10 @@ use drover_types::agent::{self, Agent, Downlink, Next, Token};
 use tokio::sync::mpsc;
 
 use super::fanout::{self, Output, Subscriber};
-use super::packets::{Encoder, Outgoing, Reason, Reply, Step};
 use super::session::Receipt;
 use crate::close::CloseReason;
 use crate::metrics::Meters;
+use crate::packets::{Encoder, Outgoing, Reason, Reply, Step};
 use crate::status;
 
 /// The side of a connection that the leader of its shard speaks to.

@@ -14,9 +14,9 @@ use futures::future::BoxFuture;
 use tracing::debug;
 
 use super::fanout::{Options, Subscriber, hub_topics};
-use super::packets::{Reason, Subscription};
 use super::session::Outcome;
 use crate::context::ServerContext;
+use crate::packets::{Reason, Subscription};
 
 /// A request that has ended.
 pub(super) enum Done {

@@ -20,11 +20,11 @@ use tokio::time::Instant;
 
 use self::queue::Queue;
 pub use self::queue::{Answer, Outcome, Request};
-use super::packets::{
-    ALIASES_MAX, Connect, Packet, Publish, Reason, Reply, Step, Subscription, Version, Welcome,
-};
 use crate::close::CloseReason;
 use crate::config::Config;
+use crate::packets::{
+    ALIASES_MAX, Connect, Packet, Publish, Reason, Reply, Step, Subscription, Version, Welcome,
+};
 use crate::session::{KEEP_ALIVE_MAX_S, Now, silence_max};
 
 /// If this many replies wait to be sent, no more packets are accepted.

@@ -12,8 +12,8 @@ use drover_types::agent::Marks;
 use tokio::time::Instant;
 
 use crate::broker::fanout::hub_topics::is_hub_topic;
-use crate::broker::packets::{Reason, Reply, Step, Subscription, Version};
 use crate::config::Config;
+use crate::packets::{Reason, Reply, Step, Subscription, Version};
 
 /// The start of the keys of session entries that hold packet ids.
 const UNRELEASED: &str = "q/";

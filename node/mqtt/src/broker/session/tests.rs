@@ -1,7 +1,7 @@
 //! Tests of the broker's session, with a clock and a cluster that the test plays.
 
 use super::*;
-use crate::broker::packets::Properties;
+use crate::packets::Properties;
 
 const OK: Reason = Reason::SUCCESS;
 
