@@ -24,13 +24,12 @@ use tracing::warn;
 
 use super::broker::fanout::Feeds;
 use super::close::CloseReason;
-use super::codec::CONNECT_BYTES_MAX;
 use super::config::Config;
 use super::connection;
 use super::context::{ServerContext, counted};
 use super::metrics::Meters;
+use super::packets::{CONNECT_BYTES_MAX, PACKET_BYTES_MAX};
 use super::socket::Stream;
-use crate::packets::PACKET_BYTES_MAX;
 
 /// All MQTT listeners of a node. Cheap to clone.
 #[derive(Clone)]

@@ -8,10 +8,10 @@ use drover_core::ids::DeviceId;
 use drover_core::provisioning::InvalidRegistrationId;
 use drover_edge::api_version::{API_VERSION_MIN, is_served};
 use drover_edge::properties::{InvalidMessage, Properties};
-use mqtt_protocol_core::mqtt::packet::v3_1_1::Connect;
 use mqtt_protocol_core::mqtt::result_code::ConnectReturnCode;
 use percent_encoding::percent_decode_str;
 
+use super::packets::{Connect, Publish};
 use super::topics::{Publication, publication};
 
 /// The longest id of a model (DTDL: digital twin model identifier). The device's record and each of its messages get a copy.
@@ -93,10 +93,11 @@ impl Problem {
 /// Reads a CONNECT. Fails if its names are wrong or do not match.
 pub fn read(connect: &Connect, host_names: &[String]) -> Result<(Login, Terms), Refused> {
     // The client id of a module has the form DEVICE/MODULE, which is also the module's key.
-    let device = DeviceId::from_key(connect.client_id()).ok();
+    let device = DeviceId::from_key(&connect.client_id).ok();
     let refused = |problem| Refused { claimed: device.clone(), problem };
     let (host, rest) = connect
-        .user_name()
+        .user
+        .as_deref()
         .and_then(|name| name.split_once('/'))
         .filter(|(_, rest)| !rest.is_empty() && !rest.starts_with('/'))
         .ok_or_else(|| refused(Problem::UserName))?;
@@ -105,17 +106,17 @@ pub fn read(connect: &Connect, host_names: &[String]) -> Result<(Login, Terms), 
     }
     let Some(device) = device.clone() else { return Err(refused(Problem::IllegalClientId)) };
     let query =
-        query_behind(rest, connect.client_id()).ok_or_else(|| refused(Problem::OtherClientId))?;
+        query_behind(rest, &connect.client_id).ok_or_else(|| refused(Problem::OtherClientId))?;
     let query = Query::parse(query).map_err(refused)?;
     let will = read_will(connect, &device, query.model_id.as_deref());
     let login = Login {
         device,
-        password: connect.password().unwrap_or_default().to_vec(),
-        clean_session: connect.clean_session(),
+        password: connect.password.clone().unwrap_or_default(),
+        clean_session: connect.clean_start,
         model_id: query.model_id.clone(),
         will: will.clone().into_message(),
     };
-    Ok((login, Terms { keep_alive_s: connect.keep_alive(), model_id: query.model_id, will }))
+    Ok((login, Terms { keep_alive_s: connect.keep_alive_s, model_id: query.model_id, will }))
 }
 
 /// The part of a user name after the identity: a query, or nothing.
@@ -182,30 +183,30 @@ impl Will {
 
 /// Converts the will to a message. It is stored once, whatever its QoS.
 fn read_will(connect: &Connect, device: &DeviceId, model_id: Option<&str>) -> Will {
-    let Some(topic) = connect.will_topic() else { return Will::Absent };
-    let Some(Publication::Telemetry { bag }) = publication(topic, device) else {
+    let Some(will) = &connect.will else { return Will::Absent };
+    let Some(Publication::Telemetry { bag }) = publication(&will.topic, device) else {
         return Will::Dropped(DroppedWill::OtherTopic);
     };
-    match will_message(connect, bag, model_id) {
+    match will_message(will, bag, model_id) {
         Ok(message) => Will::Telemetry(message),
         Err(invalid) => Will::Dropped(invalid.into()),
     }
 }
 
 fn will_message(
-    connect: &Connect,
+    will: &Publish,
     bag: &str,
     model_id: Option<&str>,
 ) -> Result<Message, InvalidMessage> {
     let mut properties = Properties::parse(bag)?;
     properties.add_application("iothub-MessageType", Some("Will".into()));
-    if connect.will_retain() {
+    if will.retain {
         properties.add_application("mqtt-retain", Some("true".into()));
     }
     if let Some(model_id) = model_id {
         properties.add_system("dt-dataschema", model_id.to_owned());
     }
-    properties.with_body(connect.will_payload().unwrap_or_default())
+    properties.with_body(&will.payload)
 }
 
 struct Query {
@@ -236,15 +237,8 @@ impl Query {
 
 #[cfg(test)]
 mod tests {
-    use mqtt_protocol_core::mqtt::packet::Qos;
-
     use super::*;
-
-    fn connect(client_id: &str, user_name: &str) -> Connect {
-        let builder = Connect::builder().client_id(client_id).expect("a string");
-        let builder = builder.user_name(user_name).expect("a string");
-        builder.password(b"token".to_vec()).expect("bytes").build().expect("complete")
-    }
+    use crate::packets::tests::{connect_as as connect, publish_to};
 
     fn read_it(connect: &Connect) -> Result<(Login, Terms), Refused> {
         read(connect, &["hub".to_owned()])
@@ -344,18 +338,16 @@ mod tests {
         }
     }
 
-    fn with_will(topic: &str, qos: Qos, body: &[u8]) -> Will {
-        let builder = Connect::builder().client_id("d").expect("a string");
-        let builder = builder.user_name("hub/d").expect("a string");
-        let builder = builder.will_message(topic, body.to_vec(), qos, true);
-        read_it(&builder.expect("a will").build().expect("complete")).expect("a claim").1.will
+    fn with_will(topic: &str, qos: u8, body: &[u8]) -> Will {
+        let will = Some(Publish { retain: true, ..publish_to(topic, qos, body) });
+        read_it(&Connect { will, ..connect("d", "hub/d") }).expect("a claim").1.will
     }
 
     #[test]
     fn a_will_to_the_devices_own_telemetry_is_a_message_whatever_its_quality() {
         let expected = Properties::parse("a=b&iothub-MessageType=Will&mqtt-retain=true");
         let expected = expected.expect("valid").with_body(b"gone").expect("fits");
-        for qos in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce] {
+        for qos in 0..=2 {
             let will = with_will("devices/d/messages/events/a=b", qos, b"gone");
             assert_eq!(will, Will::Telemetry(expected.clone()), "{qos:?}");
         }
@@ -372,7 +364,7 @@ mod tests {
             ("$iothub/twin/PATCH/properties/reported/?$rid=1", OtherTopic),
             ("devices/d/messages/events/a=%FF", InvalidMessage(super::InvalidMessage::NotUtf8)),
         ] {
-            let will = with_will(topic, Qos::AtLeastOnce, b"Offline");
+            let will = with_will(topic, 1, b"Offline");
             assert_eq!(will, Will::Dropped(why), "{topic}");
             assert_eq!(will.into_message(), None);
         }

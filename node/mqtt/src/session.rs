@@ -27,7 +27,6 @@ use drover_core::ids::{CallId, CommandSequence, DeviceId, SessionEpoch, Version}
 use drover_core::mailbox::Settlement;
 use drover_core::method::CallReport;
 use drover_core::twin::Twin;
-use mqtt_protocol_core::mqtt::packet::v3_1_1::Connect;
 use mqtt_protocol_core::mqtt::result_code::ConnectReturnCode;
 use tokio::time::Instant;
 
@@ -40,6 +39,7 @@ use super::close::CloseReason;
 use super::codec::{self, Expects, Packet, Reply};
 use super::config::Config;
 use super::login::{self, DroppedWill, Login, Terms};
+use super::packets::Connect;
 use super::status;
 use drover_edge::auth::OpenError;
 use drover_edge::auth::provisioning::{Answer, Question};
@@ -287,8 +287,8 @@ impl Session {
     /// Received bytes are not a valid packet.
     pub fn handle_malformed(&mut self, error: codec::Error) {
         let fault = Fault::from(error);
-        let reply = match (&self.phase, error) {
-            (Phase::Silent, codec::Error::UnsupportedLevel { level: 5 }) => {
+        let reply = match (&self.phase, &fault) {
+            (Phase::Silent, Fault::Packet(codec::Error::UnsupportedLevel { level: 5 })) => {
                 Some(Reply::ConnackVersion5)
             }
             (Phase::Silent, _) => fault.code().map(refusal),
@@ -435,7 +435,7 @@ impl Session {
         let host_names = &self.config.host_names;
         let read = match registering::read(connect, host_names) {
             Some(read) => read.map(|claim| {
-                let registering = Registering::new(claim, connect.keep_alive());
+                let registering = Registering::new(claim, connect.keep_alive_s);
                 Phase::Registering(Box::new(registering))
             }),
             None => login::read(connect, host_names).map(|(login, terms)| {

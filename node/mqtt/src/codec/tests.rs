@@ -4,28 +4,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::*;
-
-/// Builds a frame from its first byte and the parts of its body.
-fn packet(first: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let body = parts.concat();
-    let mut bytes = vec![first];
-    let mut rest = body.len();
-    loop {
-        let more = rest > 127;
-        bytes.push((rest & 127) as u8 | if more { 128 } else { 0 });
-        rest >>= 7;
-        if !more {
-            break;
-        }
-    }
-    bytes.extend(body);
-    bytes
-}
-
-fn text(text: &str) -> Vec<u8> {
-    let length = u16::try_from(text.len()).expect("short");
-    [&length.to_be_bytes()[..], text.as_bytes()].concat()
-}
+use crate::packets::tests::{framed as packet, text};
 
 const TOPIC: &str = "devices/d/messages/events/";
 
@@ -71,9 +50,10 @@ fn packets_in_order_are_taken() {
         publish(0x30, &"/".repeat(65_535), b""),
     ] {
         let taken = whole(&bytes, Expects::Anything);
-        assert!(matches!(taken, Ok(Packet::Publish(_))), "{taken:?}");
+        assert!(matches!(taken, Ok(Packet::Publish { .. })), "{taken:?}");
     }
     assert_eq!(whole(&[0x40, 2, 0, 7], Expects::Anything), Ok(Packet::Puback(7)));
+    assert_eq!(whole(&[0x40, 2, 0, 0], Expects::Anything), Ok(Packet::Puback(0)));
     assert_eq!(whole(&[0xc0, 0], Expects::Anything), Ok(Packet::Pingreq));
     assert_eq!(whole(&[0xe0, 0], Expects::Anything), Ok(Packet::Disconnect));
     let filters =
@@ -172,6 +152,8 @@ fn each_broken_rule_of_the_others_is_refused() {
         ("pingresp", vec![0xd0, 0]),
         ("auth", vec![0xf0, 0]),
         ("type 0", vec![0x00, 0]),
+        ("a wrong first byte, without the rest", vec![0x36]),
+        ("a second connect", connect(0x02, &[])),
         ("length in two bytes for one", vec![0xc0, 0x80, 0]),
         ("length in five bytes", vec![0x30, 0xff, 0xff, 0xff, 0xff, 0x7f]),
     ];
@@ -207,6 +189,8 @@ fn the_largest_message_fits() {
     let topic = format!("{TOPIC}{}", "k".repeat(65_535 - TOPIC.len()));
     let bytes = publish(0x32, &topic, &[&[0, 1][..], &vec![7; 256 * 1024]].concat());
     assert!(whole(&bytes, Expects::Anything).is_ok());
+    let longer = publish(0x30, TOPIC, &vec![7; PACKET_BYTES_MAX]);
+    assert_eq!(decode(&longer[..4], Expects::Anything), Err(Error::TooLong));
 }
 
 #[test]
@@ -249,6 +233,9 @@ fn what_the_hub_sends_is_what_the_standard_says() {
         |packet_id| Reply::Publish { topic: "t".into(), packet_id, dup: false, payload: vec![9] };
     assert_eq!(encoded(publish(None)), [0x30, 4, 0, 1, b't', 9]);
     assert_eq!(encoded(publish(Some(1))), [0x32, 6, 0, 1, b't', 0, 1, 9]);
+    let again =
+        |packet_id| Reply::Publish { topic: "t".into(), packet_id, dup: true, payload: vec![] };
+    assert_eq!([None, Some(1)].map(|id| encoded(again(id))[0]), [0x30, 0x3a]);
 }
 
 /// Random bytes, and valid packets with a few bytes changed, removed or doubled.

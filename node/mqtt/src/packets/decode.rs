@@ -6,13 +6,12 @@ use super::fields::{
     ALIAS_MAXIMUM, AUTHENTICATION_DATA, AUTHENTICATION_METHOD, CONTENT_TYPE, CORRELATION, Fields,
     MAXIMUM_PACKET_SIZE, MESSAGE_EXPIRY, PAYLOAD_FORMAT, REASON_STRING, RECEIVE_MAXIMUM,
     REQUEST_PROBLEMS, REQUEST_RESPONSES, RESPONSE_TOPIC, SESSION_EXPIRY, SUBSCRIPTION_ID,
-    TOPIC_ALIAS, WILL_DELAY, require,
+    TOPIC_ALIAS, WILL_DELAY, check_filter, check_topic_name, remaining_length, require,
 };
 use super::{
-    Connect, FILTERS_MAX, PACKET_BYTES_MAX, Packet, Properties, Publish, Reason, Step,
-    Subscription, Version,
+    CONNECT_BYTES_MAX, Connect, FILTERS_MAX, PACKET_BYTES_MAX, Packet, Properties, Publish, Reason,
+    Step, Subscription, Version,
 };
-use crate::codec::{CONNECT_BYTES_MAX, check_filter, check_topic_name, remaining_length};
 
 const OF_CONNECT: &[u8] = &[
     SESSION_EXPIRY,
@@ -41,8 +40,8 @@ pub struct Greeting {
 
 /// Takes the CONNECT from the start of `bytes`. `None` if it is incomplete, too long, or of no known version.
 pub fn decode_connect(bytes: &[u8]) -> Option<Greeting> {
-    let (0x10, mut body, length) = frame(bytes, CONNECT_BYTES_MAX).ok()?? else { return None };
-    let (name, level) = (body.binary().ok()?, body.byte().ok()?);
+    let (mut body, length) = connect_frame(bytes).ok()??;
+    let (name, level) = protocol(&mut body).ok()?;
     let version = match (name, level & !BRIDGE) {
         (b"MQIsdp", 3) => Version::V3_1,
         (b"MQTT", 4) => Version::V3_1_1,
@@ -53,45 +52,99 @@ pub fn decode_connect(bytes: &[u8]) -> Option<Greeting> {
     Some(Greeting { version, connect, length })
 }
 
+/// The protocol level of the CONNECT at the start of `bytes`, even an unknown one. `None` if more bytes are needed.
+pub(crate) fn protocol_level(bytes: &[u8]) -> Result<Option<u8>, Reason> {
+    let Some((mut body, _)) = connect_frame(bytes)? else { return Ok(None) };
+    protocol(&mut body).map(|(_, level)| Some(level))
+}
+
 /// Takes the first packet from `bytes`: the packet and its length, or `None` if more bytes are needed.
 pub fn decode(bytes: &[u8], version: Version) -> Result<Option<(Packet, usize)>, Reason> {
-    let Some((mut first, mut body, length)) = frame(bytes, PACKET_BYTES_MAX)? else {
-        return Ok(None);
-    };
-    // Version 3.1 repeats other packets than PUBLISH with this flag too.
-    if version == Version::V3_1 && matches!(first, 0x6a | 0x8a | 0xaa) {
-        first &= !DUP;
-    }
-    let packet = match first {
-        0x30..=0x3f => publish(first, version, &mut body)?,
-        0x40 => ack(Step::Puback, version, &mut body)?,
-        0x50 => ack(Step::Pubrec, version, &mut body)?,
-        0x62 => ack(Step::Pubrel, version, &mut body)?,
-        0x70 => ack(Step::Pubcomp, version, &mut body)?,
-        0x82 => subscribe(version, &mut body)?,
-        0xa2 => unsubscribe(version, &mut body)?,
-        0xc0 => Packet::Pingreq,
-        0xe0 => {
+    decode_within(bytes, version, PACKET_BYTES_MAX)
+}
+
+/// Like [`decode`], with another limit for the length.
+pub(crate) fn decode_within(
+    bytes: &[u8],
+    version: Version,
+    bytes_max: usize,
+) -> Result<Option<(Packet, usize)>, Reason> {
+    let Some(&first) = bytes.first() else { return Ok(None) };
+    let kind = kind(first, version)?;
+    let Some((mut body, length)) = frame(bytes, bytes_max)? else { return Ok(None) };
+    let packet = match kind {
+        Kind::Publish { qos } => publish(first, qos, version, &mut body)?,
+        Kind::Ack(step) => ack(step, version, &mut body)?,
+        Kind::Subscribe => subscribe(version, &mut body)?,
+        Kind::Unsubscribe => unsubscribe(version, &mut body)?,
+        Kind::Pingreq => Packet::Pingreq,
+        Kind::Disconnect => {
             let (code, properties) = reason(version, &[SESSION_EXPIRY, REASON_STRING], &mut body)?;
             Packet::Disconnect { publishes_will: code != 0, expiry_s: properties.session_expiry_s }
         }
-        0x10 => return Err(Reason::protocol_error("a client sends CONNECT once")),
-        0xf0 => return Err(Reason { code: 0x82, ..Reason::AUTHENTICATION }),
-        _ => return Err(Reason::malformed("a packet has the type and flags of a client's")),
     };
     body.end()?;
     Ok(Some((packet, length)))
 }
 
-/// The first byte, the body and the whole length of a packet.
-fn frame(bytes: &[u8], bytes_max: usize) -> Result<Option<(u8, Fields<'_>, usize)>, Reason> {
-    let Some((&first, rest)) = bytes.split_first() else { return Ok(None) };
+enum Kind {
+    Publish { qos: u8 },
+    Ack(Step),
+    Subscribe,
+    Unsubscribe,
+    Pingreq,
+    Disconnect,
+}
+
+/// Reads the first byte. A wrong one is refused without waiting for the rest of its packet.
+fn kind(mut first: u8, version: Version) -> Result<Kind, Reason> {
+    // Version 3.1 repeats other packets than PUBLISH with this flag too.
+    if version == Version::V3_1 && matches!(first, 0x6a | 0x8a | 0xaa) {
+        first &= !DUP;
+    }
+    Ok(match first {
+        0x30..=0x3f => {
+            let qos = qos(first >> 1)?;
+            require(qos > 0 || first & DUP == 0, "a publish of quality 0 is no duplicate")?;
+            Kind::Publish { qos }
+        }
+        0x40 => Kind::Ack(Step::Puback),
+        0x50 => Kind::Ack(Step::Pubrec),
+        0x62 => Kind::Ack(Step::Pubrel),
+        0x70 => Kind::Ack(Step::Pubcomp),
+        0x82 => Kind::Subscribe,
+        0xa2 => Kind::Unsubscribe,
+        0xc0 => Kind::Pingreq,
+        0xe0 => Kind::Disconnect,
+        0x10 => return Err(Reason::protocol_error("a client sends CONNECT once")),
+        0xf0 if version == Version::V5 => {
+            return Err(Reason { code: 0x82, ..Reason::AUTHENTICATION });
+        }
+        _ => return Err(Reason::malformed("a packet has the type and flags of a client's")),
+    })
+}
+
+/// The body and the whole length of a packet.
+fn frame(bytes: &[u8], bytes_max: usize) -> Result<Option<(Fields<'_>, usize)>, Reason> {
+    let Some(rest) = bytes.get(1..) else { return Ok(None) };
     let Some((length, width)) = remaining_length(rest)? else { return Ok(None) };
     let end = 1 + width + length;
     if end > bytes_max {
         return Err(Reason::TOO_LARGE);
     }
-    Ok(bytes.get(1 + width..end).map(|body| (first, Fields(body), end)))
+    Ok(bytes.get(1 + width..end).map(|body| (Fields(body), end)))
+}
+
+fn connect_frame(bytes: &[u8]) -> Result<Option<(Fields<'_>, usize)>, Reason> {
+    require(matches!(bytes, [] | [0x10, ..]), "the first packet is a CONNECT without flags")?;
+    frame(bytes, CONNECT_BYTES_MAX)
+}
+
+/// The name and the level of the protocol.
+fn protocol<'a>(body: &mut Fields<'a>) -> Result<(&'a [u8], u8), Reason> {
+    let name = body.binary()?;
+    require(matches!(name, b"MQTT" | b"MQIsdp"), "the protocol is named MQTT")?;
+    Ok((name, body.byte()?))
 }
 
 fn connect(version: Version, mut body: Fields<'_>) -> Result<Connect, Reason> {
@@ -138,9 +191,7 @@ fn qos(bits: u8) -> Result<u8, Reason> {
     require(qos != 3, "there is no quality of service 3").map(|()| qos)
 }
 
-fn publish(first: u8, version: Version, body: &mut Fields<'_>) -> Result<Packet, Reason> {
-    let qos = qos(first >> 1)?;
-    require(qos > 0 || first & DUP == 0, "a publish of quality 0 is no duplicate")?;
+fn publish(first: u8, qos: u8, version: Version, body: &mut Fields<'_>) -> Result<Packet, Reason> {
     let topic = body.text()?;
     let packet_id = if qos > 0 { body.packet_id()? } else { 0 };
     let properties = body.properties(version, OF_PUBLISH)?;

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use super::{Properties, Reason, Version};
-use crate::codec;
 
 pub(super) const PAYLOAD_FORMAT: u8 = 0x01;
 pub(super) const MESSAGE_EXPIRY: u8 = 0x02;
@@ -35,10 +34,40 @@ pub(super) fn require(holds: bool, rule: &str) -> Result<(), Reason> {
     if holds { Ok(()) } else { Err(Reason::malformed(rule)) }
 }
 
-impl From<codec::Error> for Reason {
-    fn from(error: codec::Error) -> Self {
-        Self::with_text(0x81, &error)
+/// The remaining length and its width. It must have at most four bytes, and no more than necessary.
+pub(super) fn remaining_length(bytes: &[u8]) -> Result<Option<(usize, usize)>, Reason> {
+    let mut length = 0;
+    for width in 1..=4 {
+        let Some(&byte) = bytes.get(width - 1) else { return Ok(None) };
+        length |= usize::from(byte & 0x7f) << (7 * (width - 1));
+        if byte & 0x80 == 0 {
+            return if byte == 0 && width > 1 {
+                Err(Reason::malformed("a remaining length is as short as it can be"))
+            } else {
+                Ok(Some((length, width)))
+            };
+        }
     }
+    Err(Reason::malformed("a remaining length has at most four bytes"))
+}
+
+pub(super) fn check_topic_name(topic: &str) -> Result<(), Reason> {
+    require(!topic.is_empty(), "a topic has at least one character")?;
+    require(!topic.contains('+') && !topic.contains('#'), "a topic name has no wildcard")
+}
+
+/// A wildcard must be alone in its level, and `#` must be in the last level.
+pub(super) fn check_filter(filter: &str) -> Result<(), Reason> {
+    require(!filter.is_empty(), "a filter has at least one character")?;
+    let mut levels = filter.split('/').peekable();
+    while let Some(level) = levels.next() {
+        let is_last = levels.peek().is_none();
+        if level.contains('+') && level != "+" || level.contains('#') && !(level == "#" && is_last)
+        {
+            return Err(Reason::malformed("a wildcard stands alone in its level, # in the last"));
+        }
+    }
+    Ok(())
 }
 
 /// The part of a packet that was not read yet.
@@ -65,7 +94,7 @@ impl<'a> Fields<'a> {
 
     fn variable(&mut self) -> Result<usize, Reason> {
         // An incomplete number is longer than the rest, so `take` fails.
-        let (number, width) = codec::remaining_length(self.0)?.unwrap_or((0, usize::MAX));
+        let (number, width) = remaining_length(self.0)?.unwrap_or((0, usize::MAX));
         self.take(width).map(|_| number)
     }
 
@@ -131,7 +160,7 @@ impl<'a> Fields<'a> {
             PAYLOAD_FORMAT => into.is_utf8 = self.flag()?,
             MESSAGE_EXPIRY => into.message_expiry_s = Some(self.long()?),
             CONTENT_TYPE => into.content_type = Some(self.text()?),
-            RESPONSE_TOPIC => codec::check_topic_name(into.response_topic.insert(self.text()?))?,
+            RESPONSE_TOPIC => check_topic_name(into.response_topic.insert(self.text()?))?,
             CORRELATION => into.correlation = Some(Bytes::copy_from_slice(self.binary()?)),
             SUBSCRIPTION_ID => into.subscription_id = Some(self.variable()? as u32),
             SESSION_EXPIRY => into.session_expiry_s = Some(self.long()?),

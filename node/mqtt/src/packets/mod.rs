@@ -1,7 +1,7 @@
 //! One model of packets for MQTT 3.1, 3.1.1 and 5. A packet of an older version is one of version 5 without properties.
 //!
-//! The decoder checks each rule of the standard while it reads the field. The parsers that Azure's dialect uses do not fit
-//! here: they refuse version 3.1, bridges and a password without a user name.
+//! The decoder checks each rule of the standard while it reads the field. It is the only one that reads what clients send:
+//! the broker uses it directly, and Azure's dialect through [`crate::codec`].
 
 mod decode;
 mod encode;
@@ -13,8 +13,13 @@ pub(super) mod tests;
 use bytes::Bytes;
 
 pub use self::decode::{Greeting, decode, decode_connect};
+pub(crate) use self::decode::{decode_within, protocol_level};
 pub use self::encode::{Encoder, Outgoing};
 pub use self::reason::Reason;
+
+/// The longest CONNECT: a will of 64 KiB with its topic, the names and a token. It is smaller than
+/// [`PACKET_BYTES_MAX`], because the client is not authenticated yet.
+pub const CONNECT_BYTES_MAX: usize = 80 * 1024;
 
 /// The longest packet after CONNECT. The list of devices that Zigbee2MQTT publishes needs about 3 KB for each.
 pub const PACKET_BYTES_MAX: usize = 1024 * 1024;
@@ -63,7 +68,6 @@ pub struct Publish {
     pub properties: Properties,
 }
 
-/// It has no `Debug`, because user name and password can be secrets (S-11).
 #[derive(Clone, PartialEq, Eq)]
 pub struct Connect {
     pub version: Version,
@@ -76,6 +80,13 @@ pub struct Connect {
     pub keep_alive_s: u16,
     pub will: Option<Publish>,
     pub properties: Properties,
+}
+
+/// Omits the names and the password, because each can be a secret (S-11).
+impl std::fmt::Debug for Connect {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connect").field("version", &self.version).finish_non_exhaustive()
+    }
 }
 
 /// The steps in which a message is acknowledged, with the first bytes of their packets.

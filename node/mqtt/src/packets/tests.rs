@@ -15,6 +15,18 @@ pub(crate) fn text(text: &str) -> Vec<u8> {
     [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
 }
 
+/// A CONNECT of version 3.1.1 with the password `token` and a keep-alive of 60 s.
+pub(crate) fn connect_as(client_id: &str, user: &str) -> Connect {
+    let fields = [client_id, user, "token"].map(text).concat();
+    let bytes = framed(0x10, &[&text("MQTT"), &[4, 0xc2, 0, 60], &fields]);
+    decode_connect(&bytes).expect("complete").connect.expect("valid")
+}
+
+pub(crate) fn publish_to(topic: &str, qos: u8, payload: &[u8]) -> Publish {
+    let (topic, payload) = (topic.to_owned(), Bytes::copy_from_slice(payload));
+    Publish { topic, payload, qos, retain: false, properties: Properties::default() }
+}
+
 /// Properties with their length.
 fn list(properties: &[u8]) -> Vec<u8> {
     framed(0, &[properties])[1..].to_vec()

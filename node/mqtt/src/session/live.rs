@@ -24,7 +24,6 @@ use drover_edge::azure_error;
 use drover_edge::device::methods::method_report;
 use drover_edge::device::twin::{INVALID_TWIN, TwinStatus, render_patch, render_twin, twin_status};
 use drover_edge::properties::{InvalidMessage, Properties};
-use mqtt_protocol_core::mqtt::packet::v3_1_1::Publish;
 use mqtt_protocol_core::mqtt::result_code::ConnectReturnCode;
 use tokio::time::Instant;
 
@@ -39,6 +38,7 @@ use crate::codec::{Packet, Reply};
 use crate::config::Config;
 use crate::devicebound;
 use crate::login::Terms;
+use crate::packets::Publish;
 use crate::status::{self, Remedy};
 use crate::topics::{self, Publication};
 
@@ -169,7 +169,9 @@ impl Live {
         now: Instant,
     ) -> Result<(), End> {
         match packet {
-            Packet::Publish(publish) => self.handle_publish(&publish, now)?,
+            Packet::Publish { packet_id, publish } => {
+                self.handle_publish(packet_id, &publish, now)?
+            }
             Packet::Puback(packet_id) => {
                 self.packet_ids.release(packet_id);
                 if let Some(sequence) = self.commands.acknowledge(packet_id) {
@@ -197,9 +199,14 @@ impl Live {
         Ok(())
     }
 
-    fn handle_publish(&mut self, publish: &Publish, now: Instant) -> Result<(), End> {
-        let ack = publish.packet_id().map(|packet_id| Ack { packet_id, received: now });
-        let topic = publish.topic_name();
+    fn handle_publish(
+        &mut self,
+        packet_id: Option<u16>,
+        publish: &Publish,
+        now: Instant,
+    ) -> Result<(), End> {
+        let ack = packet_id.map(|packet_id| Ack { packet_id, received: now });
+        let topic = publish.topic.as_str();
         let publication =
             topics::publication(topic, &self.device).ok_or_else(|| illegal_topic(topic))?;
         let work = match publication {
@@ -213,10 +220,10 @@ impl Live {
             Publication::PatchReported { request_id, expected } => Work::PatchReported {
                 request: TwinRequest { id: request_id.into(), ack },
                 expected,
-                payload: publish.payload().as_slice().into(),
+                payload: publish.payload[..].into(),
             },
             Publication::MethodResponse { status, call } => {
-                let report = method_report(status, publish.payload().as_slice());
+                let report = method_report(status, &publish.payload);
                 Work::ReportCall(CallReported { call, report, ack })
             }
         };
@@ -226,13 +233,13 @@ impl Live {
 
     fn message(&self, bag: &str, publish: &Publish) -> Result<Message, InvalidMessage> {
         let mut properties = Properties::parse(bag)?;
-        if publish.retain() {
+        if publish.retain {
             properties.add_application("mqtt-retain", Some("true".into()));
         }
         if let Some(model_id) = &self.model_id {
             properties.add_system("dt-dataschema", model_id.to_string());
         }
-        properties.with_body(publish.payload().as_slice())
+        properties.with_body(&publish.payload)
     }
 
     fn enqueue(&mut self, work: Work) {

@@ -12,7 +12,6 @@ use drover_base::credentials::enrollment::Applicant;
 use drover_base::credentials::token::is_own_host;
 use drover_core::device::Qos;
 use drover_edge::auth::provisioning::{Answer, Question};
-use mqtt_protocol_core::mqtt::packet::v3_1_1::{Connect, Publish};
 use mqtt_protocol_core::mqtt::result_code::ConnectReturnCode;
 use tokio::time::Instant;
 
@@ -21,6 +20,7 @@ use super::{End, Outgoing, refusal};
 use crate::close::CloseReason;
 use crate::codec::{Packet, Reply};
 use crate::login::{Problem, Refused};
+use crate::packets::{Connect, Publish};
 use crate::topics::{self, Provisioning};
 
 /// Who wants to register, with the token.
@@ -60,19 +60,19 @@ enum Awaited {
 /// Reads the CONNECT of a device that registers: `{id scope}/registrations/{registration id}/{query}`. `None`: it connects to the
 /// hub, whose user names begin with a host name.
 pub(super) fn read(connect: &Connect, host_names: &[String]) -> Option<Result<Claim, Refused>> {
-    let (scope, rest) = connect.user_name()?.split_once('/')?;
+    let (scope, rest) = connect.user.as_deref()?.split_once('/')?;
     let rest = rest.strip_prefix("registrations/")?;
     if scope.is_empty() || is_own_host(scope, host_names) {
         return None;
     }
     let id = rest.split('/').next().unwrap_or_default();
     let refused = |problem| Refused { claimed: id.parse().ok(), problem };
-    if !id.eq_ignore_ascii_case(connect.client_id()) {
+    if !id.eq_ignore_ascii_case(&connect.client_id) {
         return Some(Err(refused(Problem::OtherClientId)));
     }
     let claim = id.parse().map(|id| Claim {
         applicant: Applicant { scope: scope.to_owned(), id },
-        password: connect.password().unwrap_or_default().to_vec(),
+        password: connect.password.clone().unwrap_or_default(),
     });
     Some(claim.map_err(|invalid| refused(Problem::IllegalRegistrationId(invalid))))
 }
@@ -97,7 +97,9 @@ impl Registering {
 
     pub(super) fn handle_packet(&mut self, packet: Packet) -> Result<(), End> {
         match packet {
-            Packet::Publish(publish) => return self.handle_publish(&publish),
+            Packet::Publish { packet_id, publish } => {
+                return self.handle_publish(packet_id, &publish);
+            }
             Packet::Subscribe { packet_id, filters } => {
                 let granted = filters.iter().map(|(filter, qos)| self.subscribe(filter, *qos));
                 let granted = granted.collect();
@@ -122,18 +124,18 @@ impl Registering {
         is_known.then_some(qos)
     }
 
-    fn handle_publish(&mut self, publish: &Publish) -> Result<(), End> {
-        let topic = publish.topic_name();
+    fn handle_publish(&mut self, packet_id: Option<u16>, publish: &Publish) -> Result<(), End> {
+        let topic = publish.topic.as_str();
         let (request_id, question) = match topics::provisioning(topic) {
             Some(Provisioning::Register { request_id }) => {
-                (request_id, Question::Register(publish.payload().as_slice().into()))
+                (request_id, Question::Register(publish.payload[..].into()))
             }
             Some(Provisioning::Operation { request_id, operation }) => {
                 (request_id, Question::Operation(operation.to_owned()))
             }
             None => return Err(illegal_topic(topic).into()),
         };
-        let ack = publish.packet_id().map(|packet_id| Reply::Puback(packet_id).into());
+        let ack = packet_id.map(|packet_id| Reply::Puback(packet_id).into());
         self.replies.extend(ack);
         if let (Question::Operation(polled), Some((id, result))) = (&question, &self.result)
             && polled == id
@@ -202,6 +204,7 @@ impl Registering {
 mod tests {
     use super::*;
     use crate::config::Config;
+    use crate::packets::tests::{connect_as, publish_to};
     use crate::session::{Now, Outcome, Request, Session};
 
     const NOW_MS: u64 = 1_700_000_000_000;
@@ -216,9 +219,7 @@ mod tests {
             let now = Now { instant: Instant::now(), unix_ms: NOW_MS };
             let config = Config { host_names: vec!["hub".into()], ..Config::default() };
             let mut client = Self { session: Session::new(Arc::new(config), now), now };
-            let connect = Connect::builder().client_id(client_id).expect("a string");
-            let connect = connect.user_name(user_name).expect("a string").keep_alive(60);
-            client.send(Packet::Connect(Box::new(connect.build().expect("complete"))));
+            client.send(Packet::Connect(Box::new(connect_as(client_id, user_name))));
             client
         }
 
@@ -228,8 +229,7 @@ mod tests {
         }
 
         fn publish(&mut self, topic: &str) {
-            let publish = Publish::builder().topic_name(topic).expect("a topic").payload(b"{}");
-            self.send(Packet::Publish(publish.build().expect("complete")));
+            self.send(Packet::Publish { packet_id: None, publish: publish_to(topic, 0, b"{}") });
         }
 
         fn asked(&mut self) -> Option<Question> {

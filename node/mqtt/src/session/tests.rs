@@ -13,10 +13,10 @@ use drover_core::ids::{DeliveryNumber, Etag, GroupId, LogTime};
 use drover_core::mailbox::{Ack, Attempt, Command, Ending, State};
 use drover_core::method::{Call, MethodResponse};
 use drover_core::twin::{Configured, Metadata, Section};
-use mqtt_protocol_core::mqtt::packet::Qos as PacketQos;
-use mqtt_protocol_core::mqtt::packet::v3_1_1::Publish;
 
 use super::*;
+use crate::packets::Publish;
+use crate::packets::tests::{connect_as, publish_to};
 
 const TELEMETRY: &str = "devices/d/messages/events/";
 /// The token of these tests expires ten minutes after they begin.
@@ -104,25 +104,12 @@ impl Device {
 }
 
 fn connect(user_name: &str, will: Option<&[u8]>) -> Packet {
-    let builder = Connect::builder().client_id("d").expect("a string").keep_alive(60);
-    let builder = builder.user_name(user_name).expect("a string");
-    let builder = builder.password(b"token".to_vec()).expect("bytes");
-    let builder = match will {
-        Some(will) => builder
-            .will_message(TELEMETRY, will.to_vec(), PacketQos::AtLeastOnce, false)
-            .expect("a will"),
-        None => builder,
-    };
-    Packet::Connect(Box::new(builder.build().expect("complete")))
+    let will = will.map(|will| publish_to(TELEMETRY, 1, will));
+    Packet::Connect(Box::new(Connect { will, ..connect_as("d", user_name) }))
 }
 
 fn publish(topic: &str, packet_id: Option<u16>, payload: &[u8]) -> Packet {
-    let builder = Publish::builder().topic_name(topic).expect("a topic").payload(payload.to_vec());
-    let builder = match packet_id {
-        Some(id) => builder.qos(PacketQos::AtLeastOnce).packet_id(id),
-        None => builder.qos(PacketQos::AtMostOnce),
-    };
-    Packet::Publish(builder.build().expect("complete"))
+    Packet::Publish { packet_id, publish: publish_to(topic, packet_id.is_some().into(), payload) }
 }
 
 fn subscribe(packet_id: u16, filters: &[(&str, Qos)]) -> Packet {
@@ -340,8 +327,8 @@ fn properties_and_retain_are_stored_with_the_message() {
     device.send(connect("hub/d/?model-id=dtmi%3Ax%3B1", None));
     device.open();
     let topic = format!("{TELEMETRY}%24.ct=application%2Fjson&k=v");
-    let retained = Publish::builder().topic_name(topic).expect("a topic").retain(true);
-    device.send(Packet::Publish(retained.payload(b"{}".to_vec()).build().expect("complete")));
+    let publish = Publish { retain: true, ..publish_to(&topic, 0, b"{}") };
+    device.send(Packet::Publish { packet_id: None, publish });
     let Some(Request::Append(messages)) = device.request() else { panic!("no append") };
     let message = decoded(&messages[0]);
     let pairs = |properties: Vec<drover_proto::record::Property>| -> Vec<_> {
