@@ -8,7 +8,8 @@ use aes::Aes128;
 use aes::cipher::{AsyncStreamCipher as _, KeyIvInit as _};
 use drover_core::device::Key;
 use hmac::{Hmac, Mac};
-use num_bigint::BigUint;
+use rsa::rand_core::OsRng;
+use rsa::{BigUint, Oaep, RsaPublicKey};
 use sha2::{Digest as _, Sha256};
 
 const DIGEST_BYTES: usize = 32;
@@ -38,7 +39,7 @@ pub struct UnfitKey;
 #[derive(Debug)]
 pub struct PublicKey {
     name: Vec<u8>,
-    modulus: BigUint,
+    rsa: RsaPublicKey,
 }
 
 impl PublicKey {
@@ -57,28 +58,19 @@ impl PublicKey {
             && matches!(u32::from_be_bytes(*exponent), 0 | EXPONENT)
             && modulus.len() == MODULUS_BYTES
             && modulus[0] != 0;
-        is_fit.then(|| Self { name: name(public), modulus: BigUint::from_bytes_be(modulus) })
+        let rsa = RsaPublicKey::new(BigUint::from_bytes_be(modulus), EXPONENT.into()).ok()?;
+        is_fit.then(|| Self { name: name(public), rsa })
     }
 
     /// The outer wrapper: a secret that is bound to the object of this name, and then the seed that opens it.
-    fn protect(&self, label: &[u8], name: &[u8], secret: Vec<u8>) -> Vec<u8> {
+    fn protect(&self, label: &str, name: &[u8], secret: Vec<u8>) -> Vec<u8> {
         let seed: [u8; DIGEST_BYTES] = rand::random();
         let encrypted = encrypt(kdf_a(&seed, b"STORAGE\0", name), secret);
         let integrity =
             mac(&kdf_a::<DIGEST_BYTES>(&seed, b"INTEGRITY\0", &[]), &[&encrypted, name]);
-        [sized(&[sized(&integrity), encrypted].concat()), sized(&self.oaep(label, &seed))].concat()
-    }
-
-    /// RSAES-OAEP with SHA-256 (RFC 8017, section 7.1.1).
-    fn oaep(&self, label: &[u8], message: &[u8; DIGEST_BYTES]) -> Vec<u8> {
-        let padding = [0; MODULUS_BYTES - 3 * DIGEST_BYTES - 2];
-        let mut block = [&Sha256::digest(label)[..], &padding, &[1], message].concat();
-        let mut seed: [u8; DIGEST_BYTES] = rand::random();
-        mask(&mut block, &seed);
-        mask(&mut seed, &block);
-        let encoded = BigUint::from_bytes_be(&[&seed[..], &block].concat());
-        let encrypted = encoded.modpow(&EXPONENT.into(), &self.modulus).to_bytes_be();
-        [vec![0; MODULUS_BYTES - encrypted.len()], encrypted].concat()
+        let padding = Oaep::new_with_label::<Sha256, _>(label);
+        let seed = self.rsa.encrypt(&mut OsRng, padding, &seed).expect("a seed fits in 2048 bits");
+        [sized(&[sized(&integrity), encrypted].concat()), sized(&seed)].concat()
     }
 }
 
@@ -94,8 +86,8 @@ pub fn wrap(key: &Key, endorsement: &PublicKey, storage_root: &PublicKey) -> Vec
     let integrity = sized(&Sha256::digest([&sensitive[..], &name].concat()));
     let inner_key: [u8; AES_KEY_BYTES] = rand::random();
     let inner = encrypt(inner_key, [integrity, sensitive].concat());
-    let credential = endorsement.protect(b"IDENTITY\0", &storage_root.name, sized(&inner_key));
-    let duplicate = storage_root.protect(b"DUPLICATE\0", &name, inner);
+    let credential = endorsement.protect("IDENTITY\0", &storage_root.name, sized(&inner_key));
+    let duplicate = storage_root.protect("DUPLICATE\0", &name, inner);
     [credential, duplicate, sized(&public), empty].concat()
 }
 
@@ -129,15 +121,6 @@ fn kdf_a<const BYTES: usize>(seed: &[u8], label: &[u8], context: &[u8]) -> [u8; 
 fn encrypt(key: [u8; AES_KEY_BYTES], mut bytes: Vec<u8>) -> Vec<u8> {
     cfb_mode::Encryptor::<Aes128>::new(&key.into(), &[0; 16].into()).encrypt(&mut bytes);
     bytes
-}
-
-/// XOR with MGF1 (RFC 8017, appendix B.2.1).
-fn mask(bytes: &mut [u8], seed: &[u8]) {
-    let stream =
-        (0_u32..).flat_map(|counter| Sha256::digest([seed, &counter.to_be_bytes()].concat()));
-    for (byte, mask) in bytes.iter_mut().zip(stream) {
-        *byte ^= mask;
-    }
 }
 
 #[cfg(test)]
