@@ -1,6 +1,8 @@
 //! `drover import`. This file has `azure`, which brings the registry in line with a file that Azure IoT Hub has exported.
 
 mod batches;
+mod csv;
+mod lines;
 mod parquet_file;
 mod readings;
 mod table;

@@ -1,54 +1,48 @@
-//! Reads CSV and JSON lines for an import. Each line stands alone, so that a stray quote costs only its own line.
+//! Reads CSV and JSON lines for an import. A broken line is reported, and the others are imported.
 
 use std::borrow::Cow;
-use std::io::{BufRead, Read as _};
+use std::io::BufRead;
 
 use drover_core::document::{Object, Value};
 use drover_core::json::{parse_object, render_object, render_value};
 
 use super::batches::{Batches, Row};
+use super::csv::Parser;
+use super::lines::Lines;
 use super::table::{Cell, NAME, Options, Place, Table, VALUE, find, object};
 use super::times::Times;
 
-const LINE_BYTES_MAX: u64 = 1024 * 1024;
-const SEPARATORS: [char; 3] = [',', ';', '\t'];
+const SEPARATORS: [u8; 3] = *b",;\t";
 
 enum Format {
-    Csv(Table, char),
+    Csv(Table, Parser),
     Json(Options, Times),
 }
 
 pub(super) fn read(
-    mut source: impl BufRead,
+    source: impl BufRead,
     options: Options,
     batches: &mut Batches,
 ) -> Result<(), String> {
-    let (mut options, mut format, mut bytes) = (Some(options), None, Vec::new());
-    for number in 1.. {
-        bytes.clear();
-        let read = source.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut bytes);
-        match read.map_err(|error| error.to_string())? as u64 {
-            0 => break,
-            LINE_BYTES_MAX if !bytes.ends_with(b"\n") => {
-                source.skip_until(b'\n').map_err(|error| error.to_string())?;
-                batches.end_line(number, Err(format!("it has more than {LINE_BYTES_MAX} bytes")));
-                continue;
-            }
-            _ if bytes.trim_ascii().is_empty() => continue,
-            _ => {}
-        }
-        // Spreadsheets on Windows write Latin-1.
-        let latin = |_| Cow::Owned(bytes.iter().copied().map(char::from).collect());
-        let line = str::from_utf8(&bytes).map_or_else(latin, Cow::Borrowed);
-        let line = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    let (mut options, mut format, mut lines) = (Some(options), None, Lines::new(source));
+    while let Some((number, line)) = lines.take()? {
+        let Ok(line) = &line else {
+            batches.end_line(number, line.map(drop));
+            continue;
+        };
         if let Some(options) = options.take()
-            && let Format::Csv(..) = format.insert(recognize(line, options)?)
+            && let Format::Csv(..) = format.insert(recognize(line, &mut lines, options)?)
         {
             continue;
         }
         let outcome = match &mut format {
-            Some(Format::Csv(table, separator)) => {
-                cells(line, *separator).and_then(|cells| table.add(number, &cells, batches))
+            Some(Format::Csv(table, parser)) => {
+                let (fields, count) = parser.record(line, &mut lines)?;
+                lines.skip(count);
+                fields.map_err(str::to_owned).and_then(|fields| {
+                    let cells: Vec<_> = fields.into_iter().map(Cell::Untyped).collect();
+                    table.add(number, &cells, batches)
+                })
             }
             Some(Format::Json(options, times)) => add_json(number, line, options, times, batches),
             None => Ok(()),
@@ -58,7 +52,11 @@ pub(super) fn read(
     format.map(drop).ok_or_else(|| "it is empty".to_owned())
 }
 
-fn recognize(first: &str, options: Options) -> Result<Format, String> {
+fn recognize(
+    first: &str,
+    lines: &mut Lines<impl BufRead>,
+    options: Options,
+) -> Result<Format, String> {
     if first.contains('\0') {
         return Err("it is neither Parquet nor text in UTF-8: unpack or convert it".to_owned());
     }
@@ -66,43 +64,21 @@ fn recognize(first: &str, options: Options) -> Result<Format, String> {
         let times = Times::new(options.zone.clone());
         return Ok(Format::Json(options, times));
     }
-    let fields = |separator: &char| cells(first, *separator).map_or(0, |cells| cells.len());
-    let separator = SEPARATORS.into_iter().max_by_key(fields).unwrap_or(',');
-    let names = fields_of(first, separator)
-        .map_err(|problem| format!("its header is broken: {problem}"))?;
+    let mut widths = Vec::new();
+    for separator in SEPARATORS {
+        let (names, _) = Parser::new(separator).record(first, lines)?;
+        widths.push((separator, names.map_or(0, |names| names.len())));
+    }
+    let (separator, width) = widths.into_iter().max_by_key(|it| it.1).expect("three separators");
+    let mut parser = Parser::new(separator);
+    parser.width = Some(width);
+    let (names, count) = parser.record(first, lines)?;
+    lines.skip(count);
+    let names = names.map_err(|problem| format!("its header is broken: {problem}"))?;
     let names: Vec<_> = names.into_iter().map(Cow::into_owned).collect();
     let mut table = Table::new(&names, None, options)?;
-    table.has_decimal_comma = separator != ',';
-    Ok(Format::Csv(table, separator))
-}
-
-fn cells(line: &str, separator: char) -> Result<Vec<Cell<'_>>, String> {
-    Ok(fields_of(line, separator)?.into_iter().map(Cell::Untyped).collect())
-}
-
-/// Splits a line as RFC 4180 says, and drops the spaces around each field.
-fn fields_of(mut line: &str, separator: char) -> Result<Vec<Cow<'_, str>>, String> {
-    let mut fields = Vec::with_capacity(8);
-    loop {
-        let mut field = Cow::Borrowed("");
-        line = line.trim_start_matches(' ');
-        let is_quoted = line.starts_with('"');
-        while let Some(inner) = line.strip_prefix('"') {
-            let (part, rest) = inner.split_once('"').ok_or("a quote is not closed")?;
-            field.to_mut().extend([part, if rest.starts_with('"') { "\"" } else { "" }]);
-            line = rest;
-        }
-        let (plain, rest) =
-            line.split_once(separator).map_or((line, None), |(it, rest)| (it, Some(rest)));
-        match plain.trim_end_matches(' ') {
-            "" => {}
-            _ if is_quoted => return Err("a field continues after its quotes".to_owned()),
-            plain => field = plain.into(),
-        }
-        fields.push(field);
-        let Some(rest) = rest else { return Ok(fields) };
-        line = rest;
-    }
+    table.has_decimal_comma = separator != b',';
+    Ok(Format::Csv(table, parser))
 }
 
 fn add_json(
@@ -188,6 +164,13 @@ mod tests {
         assert_eq!(broken, 3);
         let (samples, _) = imported("ts,device,power,power.max,fault\n@1,a,1,2,none");
         assert_eq!(samples, [r#"a 1 {"power":1,"power.max":2,"fault":"none"}"#]);
+    }
+
+    #[test]
+    fn a_quoted_field_may_contain_a_line_break() {
+        let csv = "\"long\nnote\";ts;device;name;value\nx;@1;a;t;\"door\nopen\"\nx;@2;a;t;1,5";
+        let expected = [r#"a 1 {"t":"door\nopen"}"#, r#"a 2 {"t":1.5}"#];
+        assert_eq!(imported(csv), (expected.map(str::to_owned).into(), 0));
     }
 
     #[test]
