@@ -19,7 +19,8 @@
 //! | `controllers` | upkeep of the cluster | clients |
 //!
 //! A layer uses only those above it in this table. Every request enters through [`Cluster`]. Beside the layers stand [`admission`],
-//! which every listener of a node has, [`socket_pair`], which connects a node to its SQL engine, and [`opaque`], which shortens compilation.
+//! which every listener of a node has, [`socket_pair`], which connects a node to its SQL engine,
+//! [`this_program`], which it starts for that, and [`opaque`], which shortens compilation.
 
 pub mod admission;
 pub mod apply;
@@ -49,6 +50,7 @@ mod start;
 pub mod storage;
 #[cfg(test)]
 mod tests;
+pub mod this_program;
 mod timer_delay;
 pub mod wire;
 

@@ -6,15 +6,12 @@ use std::error::Error;
 use std::os::fd::AsFd;
 use std::process::{ExitCode, exit};
 use std::time::Duration;
-use std::{fs, io, thread};
+use std::{io, thread};
 
 use drover_cluster::socket_pair::{self, MESSAGE_BYTES_MAX};
 use drover_core::ids::ShardCount;
 use drover_proto::engine::engine_server::EngineServer;
-use rustix::process::{
-    DumpableBehavior, Resource, Rlimit, getppid, getrlimit, set_dumpable_behavior,
-    setpriority_process, setrlimit,
-};
+use rustix::process::{Resource, Rlimit, getppid, getrlimit, setpriority_process, setrlimit};
 use tokio::net::UnixStream;
 use tokio::runtime::{Builder, Runtime};
 use tonic::service::Routes;
@@ -94,11 +91,19 @@ fn memory_limit(budget: &Budget, shards: ShardCount) -> u64 {
 }
 
 fn confine(memory_bytes: u64) -> io::Result<()> {
-    // If the machine runs out of memory first, the kernel should kill this process. Both writes fail if /proc is read-only.
-    fs::write("/proc/self/oom_score_adj", "1000").ok();
-    fs::write("/proc/self/comm", "drover-sql").ok();
-    // Unlike RLIMIT_CORE, this also prevents dumps that are piped to a program.
-    set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    #[cfg(target_os = "linux")]
+    confine_on_linux()?;
     let limit = Some(memory_bytes.min(getrlimit(Resource::Data).current.unwrap_or(u64::MAX)));
     Ok(setrlimit(Resource::Data, Rlimit { current: limit, maximum: limit })?)
+}
+
+#[cfg(target_os = "linux")]
+fn confine_on_linux() -> io::Result<()> {
+    use rustix::process::{DumpableBehavior, set_dumpable_behavior};
+
+    // If the machine runs out of memory first, the kernel should kill this process. Both writes fail if /proc is read-only.
+    std::fs::write("/proc/self/oom_score_adj", "1000").ok();
+    std::fs::write("/proc/self/comm", "drover-sql").ok();
+    // Unlike RLIMIT_CORE, this also prevents dumps that are piped to a program.
+    Ok(set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
 }

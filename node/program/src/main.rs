@@ -20,8 +20,9 @@ fn main() -> ExitCode {
         Some(_) | None => {}
     }
     let arguments = Arguments::parse();
-    // Without this thread, an idle node keeps the memory of its last peak.
-    if arguments.runs_a_node()
+    // Without this thread, an idle node keeps the memory of its last peak. jemalloc has none on macOS.
+    if cfg!(target_os = "linux")
+        && arguments.runs_a_node()
         && let Err(error) = background_thread::write(true)
     {
         eprintln!("drover: an idle node will not return freed memory to the system: {error}");

@@ -100,9 +100,11 @@ impl Threads {
     }
 }
 
-/// On Linux each thread has its own niceness.
+/// Only on Linux does each thread have its own niceness. Elsewhere the call would slow the whole node.
 fn give_way(niceness: i32) {
-    if let Err(error) = setpriority_process(None, niceness) {
+    if cfg!(target_os = "linux")
+        && let Err(error) = setpriority_process(None, niceness)
+    {
         debug!(%error, "the priority of threads cannot be lowered");
     }
 }

@@ -87,7 +87,7 @@ pub(super) fn create_if_missing(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// The fifth field of a line is the mount point (`proc_pid_mountinfo(5)`).
+/// The fifth field of a line is the mount point (`proc_pid_mountinfo(5)`). Without `/proc`, no folder counts as one.
 fn is_mount_point(folder: &Path) -> bool {
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     mounts.lines().filter_map(|line| line.split(' ').nth(4)).any(|point| Path::new(point) == folder)
@@ -204,6 +204,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn only_a_mounted_folder_counts_as_a_volume() {
         assert!(is_mount_point(Path::new("/proc")) && !is_mount_point(Path::new("/proc/self")));
     }

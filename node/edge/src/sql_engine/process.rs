@@ -10,6 +10,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use drover_cluster::socket_pair::{self, MESSAGE_BYTES_MAX};
+use drover_cluster::this_program;
 use drover_proto::engine::engine_client::EngineClient;
 use drover_proto::engine::store_server::StoreServer;
 use drover_proto::engine::{Empty, Failure};
@@ -32,8 +33,6 @@ use super::{CANCELLED, INTERNAL, OUT_OF_MEMORY, TOO_LARGE, UNAVAILABLE, failure}
 pub const ENGINE_COMMAND: &str = "sql-engine";
 /// Names another program to run as the engine.
 const PROGRAM_VARIABLE: &str = "DROVER_SQL_ENGINE";
-/// Unlike the program's path, this still names the running version after a package upgrade.
-const THIS_PROGRAM: &str = "/proc/self/exe";
 
 /// The time between two health checks, and the shortest time between two starts.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -122,8 +121,9 @@ impl Process {
 fn spawn(queries: u32) -> io::Result<(Child, UnixStream, UnixStream)> {
     let ((requests, input), (reads, output)) = (UnixStream::pair()?, UnixStream::pair()?);
     // The memory limit counts mapped pages, so the allocator must unmap what it frees and must not spread it over many arenas.
-    let allocator = format!("retain:false,background_thread:true,narenas:{queries}");
-    let child = Command::new(other_program().unwrap_or_else(|| THIS_PROGRAM.into()))
+    let has_thread = cfg!(target_os = "linux");
+    let allocator = format!("retain:false,background_thread:{has_thread},narenas:{queries}");
+    let child = Command::new(other_program().map_or_else(this_program::path, Ok)?)
         .arg0("drover")
         .arg(ENGINE_COMMAND)
         .env("_RJEM_MALLOC_CONF", allocator)

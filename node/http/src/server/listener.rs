@@ -22,7 +22,6 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -38,6 +37,7 @@ use crate::azure::paths;
 /// The largest header of a request. Tokens and the SDKs' user agents need two or three thousand bytes.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// Unsent bytes that the kernel keeps for one connection. By default it keeps megabytes for a client that does not read.
+#[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 /// The answer to a request of a route.
 const NO_RECEIVER: &str =
@@ -71,7 +71,8 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     // Accepted sockets inherit the option.
-    if let Err(error) = SockRef::from(&listener).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = socket2::SockRef::from(&listener).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
         debug!(%error, "the unsent bytes of HTTP connections cannot be limited");
     }
     let tasks = TaskTracker::new();

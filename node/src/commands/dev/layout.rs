@@ -170,7 +170,7 @@ fn tls(server: &KeyPair, peer: KeyPair, ca: PathBuf) -> Tls {
 /// The names by which this machine can reach itself.
 fn host_names() -> Vec<String> {
     let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()];
-    let machine = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let machine = whoami::hostname().unwrap_or_default();
     let machine = machine.trim().to_ascii_lowercase();
     if !machine.is_empty() && machine.is_ascii() {
         names.push(machine);

@@ -1,25 +1,25 @@
 //! Starts the decoder's process, and kills it when a call takes too long.
 //!
-//! The limit counts CPU time, so a busy machine delays a codec and does not make it fail.
+//! The limit counts CPU time, so a busy machine delays a codec and does not make it fail. Systems other than Linux
+//! have no `/proc` to read it from, and count the elapsed time.
 
 use std::io;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
 use std::time::Duration;
 
+use drover_cluster::this_program;
 use metrics::counter;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::frames::{OUTPUT_BYTES_MAX, OVERRUN, RETURNED, frame};
 use crate::metrics::DECODER_STARTS;
 
 /// The hidden subcommand that runs codecs.
 pub const DECODER_COMMAND: &str = "decoder";
-/// Unlike the program's path, this still names the running version after a package upgrade.
-const THIS_PROGRAM: &str = "/proc/self/exe";
 #[cfg(not(test))]
 const ARGUMENTS: [&str; 1] = [DECODER_COMMAND];
 /// In the tests of this package, a test stands in for the subcommand.
@@ -54,7 +54,7 @@ impl Process {
         let (mut socket, theirs) = UnixStream::pair()?;
         let theirs = theirs.into_std()?;
         theirs.set_nonblocking(false)?;
-        let child = Command::new(THIS_PROGRAM)
+        let child = Command::new(this_program::path()?)
             .arg0("drover")
             .args(ARGUMENTS)
             // The environment may have secrets.
@@ -81,9 +81,17 @@ impl Process {
     /// Fails if the process ends or stays silent.
     pub(super) async fn call(&mut self, source: &str, input: &str) -> io::Result<Answer> {
         let stat = format!("/proc/{}/stat", self.child.id().unwrap_or_default());
-        let allowed = cpu_ms(&stat)? + CPU_MS_MAX;
+        let began = Instant::now();
+        let used_ms = || {
+            if cfg!(target_os = "linux") {
+                cpu_ms(&stat)
+            } else {
+                Ok(began.elapsed().as_millis() as u64)
+            }
+        };
+        let allowed = used_ms()? + CPU_MS_MAX;
         let watching = async {
-            while cpu_ms(&stat)? <= allowed {
+            while used_ms()? <= allowed {
                 sleep(CHECK_EVERY).await;
             }
             Ok(Answer::Overrun(format!("{CPU_MS_MAX} ms of CPU time")))
