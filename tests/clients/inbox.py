@@ -9,6 +9,7 @@ import json
 import logging
 import ssl
 import sys
+import threading
 import warnings
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
@@ -16,9 +17,12 @@ from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
 
 LOGIN = (b"hub@example.com", b"PLANTED-se/cret")
+READY = threading.Event()
 
 
 def say(kind, content):
+    # A waiting mail can arrive while the other ports still open. Tests skip all lines before "ready".
+    READY.wait()
     sys.stdout.write(f"{kind} {json.dumps(content)}\n")
 
 
@@ -74,6 +78,7 @@ def main(folder, port):
     Controller(Mailbox(), port=port + 1, ssl_context=tls, auth_require_tls=False, **common).start()
     hooks = HTTPServer(("127.0.0.1", port + 2), Hook)
     print("ready")
+    READY.set()
     hooks.serve_forever()
 
 
