@@ -18,7 +18,6 @@ mod members;
 mod methods;
 mod modules;
 mod network;
-mod old_segments;
 mod partition;
 mod past;
 mod planned;

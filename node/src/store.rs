@@ -19,10 +19,15 @@ fn folder(config: &Config) -> PathBuf {
     config.node.data.join("store")
 }
 
+/// Refuses a data folder of another format, without changing it.
+pub(crate) fn check_format(data: &Path) -> Result<(), Error> {
+    storage::check_format(&data.join("store"))
+        .map_err(|error| Error::Unsupported(error.to_string()))
+}
+
 /// Refuses a data folder of another format, or one that the key file does not open. Call it before anything writes into the folder.
 pub(crate) fn check(config: &Config) -> Result<(), Error> {
-    let checked = storage::check_format(&folder(config));
-    checked.map_err(|error| Error::Unsupported(error.to_string()))?;
+    check_format(&config.node.data)?;
     key::read(config).map(drop)
 }
 

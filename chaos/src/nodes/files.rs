@@ -89,7 +89,7 @@ impl Layout {
         Ok((home, own.ports()))
     }
 
-    /// For `DROVER_KEY_FILE`. An older build ignores that variable, but would refuse the setting.
+    /// For `DROVER_KEY_FILE`.
     pub(super) fn key_file(&self) -> PathBuf {
         self.folder.join(KEY_FILE)
     }

@@ -87,7 +87,6 @@ fn words() -> Vec<String> {
                     added == word && is_here(kind) || added == place
                 }
                 Addition::Function(added) | Addition::Name(added) => added == word && is_query,
-                Addition::QuotedName => false,
             });
             lines.push(format!("word {place} {word} @{level}"));
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::ids::{CutCount, LogTime, Offset, ShardId};
-use drover_core::readings::{self, rollup::DAY_MS};
+use drover_core::readings::rollup::DAY_MS;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
@@ -16,7 +16,6 @@ use crate::error::unreadable;
 use crate::metrics;
 use crate::raft::shard_group::ShardGroup;
 use crate::shard::shared::Shared;
-use crate::storage::segments::SealState;
 use crate::storage::segments::rewrite::{self, Next};
 use crate::storage::segments::seal::{self, Encoded};
 use crate::storage::{Error, Storage, at_length, rollups, state};
@@ -35,10 +34,6 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         if !std::mem::take(&mut has_more) {
             sleep(shared.config.limits.retention_interval).await;
-        }
-        // A snapshot could take a segment to a node whose build cannot read it.
-        if shared.meta().is_none_or(|meta| meta.levels.active < readings::LEVEL) {
-            continue;
         }
         let replicas = shared.router.replicas();
         known.retain(|shard, _| replicas.contains_key(shard));
@@ -90,9 +85,7 @@ async fn look(
         })
         .await?
     {
-        // Rewriting skips segments that have no rollups yet.
-        let sealed = SealState::of(storage, shard)?;
-        done.cuts = if sealed.rolled < sealed.until && is_put { done.cuts } else { cuts };
+        done.cuts = cuts;
     }
     let sealing = shared.config.sealing;
     let now = shared.clock.aged(sealing.after_ms);

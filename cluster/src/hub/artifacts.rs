@@ -8,17 +8,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_core::firmware::Artifact;
-use drover_core::ids::GroupId;
-use drover_core::level::FeatureLevel;
 use futures::future::BoxFuture;
 
 use crate::artifacts::Artifacts;
 pub use crate::artifacts::{ARTIFACT_BYTES_MAX, ArtifactReader, Digest, PART_BYTES};
-use crate::error::{Error, error_of};
+use crate::error::Error;
 use crate::hub::cluster::Cluster;
-
-/// Nodes of an earlier level store no artifacts.
-const LEVEL: FeatureLevel = FeatureLevel::new(2);
 
 impl Cluster {
     /// The indexes of the parts that are not stored yet. `parts`: the SHA-256 of each part, in the file's order. Of equal parts
@@ -59,7 +54,7 @@ impl Cluster {
     }
 
     fn uploads(&self) -> Result<&Arc<Artifacts>, Error> {
-        self.shared.check_level(LEVEL).map_err(|failure| error_of(GroupId::Meta, failure))?;
+        self.meta().ok_or(Error::NotInitialized)?;
         Ok(&self.shared.artifacts)
     }
 }

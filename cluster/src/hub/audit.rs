@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use drover_core::access;
 use drover_core::audit::{Actor, ActorKind, Audited, Category, Pending, Record, Repeats};
 use drover_core::change::Change;
 use drover_core::document::Object;
@@ -66,13 +65,8 @@ impl Cluster {
         self.record_event(Category::Secret, &format!("{noun}.read-secret"), target, &Object::new());
     }
 
-    /// Whether all members can read records. Until then, changes are made without them.
-    pub(crate) fn is_auditing(&self) -> bool {
-        self.shared.check_level(access::LEVEL).is_ok()
-    }
-
     pub(super) fn audited(&self, change: Change) -> Result<Change, Error> {
-        let Some(actor) = current_actor().filter(|_| self.is_auditing()) else { return Ok(change) };
+        let Some(actor) = current_actor() else { return Ok(change) };
         let change = change.audited(&actor);
         if let Change::AuditedDevice(_, _, record) | Change::AuditedStream(_, record) = &change {
             self.check_allowance(record)?;
@@ -81,7 +75,7 @@ impl Cluster {
     }
 
     pub(super) fn audit_of(&self, change: &MetaChange) -> Result<Option<Box<Audited>>, Error> {
-        let actor = current_actor().filter(|_| self.is_auditing());
+        let actor = current_actor();
         let Some(audited) = actor.and_then(|it| Audited::of(&it, change)) else { return Ok(None) };
         self.check_allowance(&audited.record)?;
         Ok(Some(Box::new(audited)))
@@ -110,7 +104,7 @@ impl Cluster {
             device.as_str(),
         )
         .with(&members([("name", text(method.to_string()))]));
-        if actor.kind != ActorKind::User || !self.is_auditing() {
+        if actor.kind != ActorKind::User {
             self.record(record);
             return Ok(());
         }
@@ -130,7 +124,7 @@ impl Cluster {
         Box::pin(async move {
             let queue = &self.shared.audit;
             let (mut unsent, mut has_taken) = (queue.unsent.lock().await, false);
-            while !(unsent.is_empty() && has_taken) && self.is_auditing() {
+            while !(unsent.is_empty() && has_taken) && self.meta().is_some() {
                 if unsent.is_empty() {
                     (*unsent, has_taken) = (queue.tally.lock().take(self.now(), repeats), true);
                     continue;
@@ -147,7 +141,7 @@ impl Cluster {
     /// Empties the outbox of group 0. Several nodes may do so at once: the shard drops the records that it has already.
     pub(crate) fn relay_audit(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let (request, mut has_more) = (Request::AuditOutbox, self.is_auditing());
+            let (request, mut has_more) = (Request::AuditOutbox, self.meta().is_some());
             while has_more {
                 let here = || self.shared.outbox_here();
                 let (records, is_full) =

@@ -7,7 +7,6 @@ use std::ops::Range;
 use drover_core::change::Refusal;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
-use drover_core::readings;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
@@ -68,7 +67,6 @@ impl Cluster {
             .filter(|store| state::stream(*store, shard).is_ok_and(|stream| stream.next >= next));
         match current.and_then(|store| Former::of(store, shard).ok()) {
             Some(former) => Ok(former),
-            None if self.shared.check_level(readings::LEVEL).is_err() => Ok(Former::default()),
             None => self.read(shard, GetFormer).await,
         }
     }

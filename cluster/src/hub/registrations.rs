@@ -85,7 +85,6 @@ impl Cluster {
         id: &RegistrationId,
         if_match: Condition,
     ) -> Result<(), Error> {
-        // That a registration exists also shows that the feature level allows this change.
         let (device, _) = self.registration(id).await?;
         self.ask(&device, ForgetRegistration { if_match }).await
     }

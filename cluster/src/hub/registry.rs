@@ -121,7 +121,6 @@ impl Cluster {
 
     /// The device that has the token with this digest, as [`Self::credentials`] returns it.
     pub async fn device_with_token(&self, token: [u8; 32]) -> Result<Option<Device>, Error> {
-        self.check_broker()?;
         let Some(hinted) = self.hint(token).await? else { return Ok(None) };
         let found = self.credentials(&hinted).await?;
         Ok(found.filter(|device| device.authentication.tokens().contains(&token)))

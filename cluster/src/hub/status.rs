@@ -195,8 +195,8 @@ mod tests {
 
     /// A replica of these shards. Each has as many devices as its number.
     fn view(shards: std::ops::Range<u32>, leader: u32, leads: bool) -> GroupSummary {
-        let further = (shards.start + 1..shards.end)
-            .map(|number| ShardSummary { device_count: number.into(), ..ShardSummary::default() });
+        let summary =
+            |number: u32| ShardSummary { device_count: number.into(), ..ShardSummary::default() };
         GroupSummary {
             group: GroupId::Shard(shard(shards.start)),
             leader: Some(NodeId::new(leader, 0)),
@@ -205,12 +205,8 @@ mod tests {
             committed_index: 0,
             replicas: [1, 2, 3].map(|node| (NodeId::new(node, 0), None)).into(),
             learners: Vec::new(),
-            first_offset: Offset::default(),
-            next_offset: Offset::default(),
-            device_count: shards.start.into(),
             load: 7,
-            occupancy: None,
-            further_shards: Some(further.collect()),
+            shards: shards.map(summary).collect(),
         }
     }
 

@@ -368,4 +368,4 @@ impl Introduction {
 }
 
 /// The version of the protocol between peers. A node refuses any other. Additions get a feature level instead.
-pub const FORMAT: u32 = 2;
+pub const FORMAT: u32 = 4;

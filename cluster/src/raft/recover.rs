@@ -16,7 +16,6 @@ use std::sync::Arc;
 use drover_core::ids::{GroupId, LogTime, NodeId, ReplicaId, ShardId, Span};
 use drover_core::membership::MembershipChange;
 use drover_core::meta::{Meta, MetaChange, MetaEntry};
-use drover_core::splits;
 use futures::TryStreamExt as _;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
 use prost::Message as _;
@@ -131,11 +130,10 @@ pub async fn recover(
     for (span, replica) in &replicas {
         groups.extend(span.first().map(|first| (first, replica.id.incarnation())));
     }
-    let mut changes = vec![MembershipChange::Recover { survivor: survey.node }];
-    // Below this level each shard is a group for ever.
-    if applied_meta(&**storage)?.allows(splits::LEVEL).is_ok() {
-        changes.push(MembershipChange::Regroup { groups });
-    }
+    let mut changes = vec![
+        MembershipChange::Recover { survivor: survey.node },
+        MembershipChange::Regroup { groups },
+    ];
 
     let peer = PeerNode::of(&survey.meta, survey.node).unwrap_or_default();
     let mut writes = Vec::new();

@@ -65,9 +65,6 @@ fn group_summary(shared: &Shared, id: GroupId, group: &Group) -> GroupSummary {
             occupancy: shared.occupancy.lock().get(&shard).copied().filter(|_| leads),
         }
     };
-    let mut shards = group.span().shards().map(of_shard);
-    let first = shards.next().unwrap_or_default();
-    let further: Vec<_> = shards.collect();
     let matched: BTreeMap<_, _> = progress.matched.into_iter().collect();
     let replica = |node: NodeId| (node, matched.get(&node).copied());
     GroupSummary {
@@ -78,11 +75,7 @@ fn group_summary(shared: &Shared, id: GroupId, group: &Group) -> GroupSummary {
         committed_index: progress.committed_index,
         replicas: progress.voters.into_iter().map(replica).collect(),
         learners: learners.into_iter().map(|learner| replica(learner.node())).collect(),
-        first_offset: first.first_offset,
-        next_offset: first.next_offset,
-        device_count: first.device_count,
         load: group.load(),
-        occupancy: first.occupancy,
-        further_shards: (!further.is_empty()).then_some(further),
+        shards: group.span().shards().map(of_shard).collect(),
     }
 }

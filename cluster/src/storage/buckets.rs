@@ -103,7 +103,7 @@ impl Subject<'_> {
         name: &str,
         kept_from: Option<LogTime>,
     ) -> Result<Option<(Buckets, Offset)>, Error> {
-        let Some(hours) = chart.hours().filter(|_| view.sealed.rolled > Offset::default()) else {
+        let Some(hours) = chart.hours().filter(|_| view.sealed.until > Offset::default()) else {
             return Ok(None);
         };
         let add = |(buckets, is_lacking): &mut (Buckets, bool), stored: rollups::Stored| {

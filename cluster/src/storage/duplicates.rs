@@ -55,13 +55,12 @@ pub fn find(
                 let next = times.get(times.partition_point(|time| time.get() < bounds.earliest_ms));
                 match opened {
                     _ if next.is_none_or(|time| time.get() > bounds.latest_ms) => {}
-                    // Segments from before feature level 4 have no times of samples.
-                    Opened::Rows(segment, rows) if run.record.measured.is_some() => {
+                    Opened::Rows(segment, rows) => {
                         for rows in rows_at(&segment, &rows, &times)? {
                             search(segment.rows(rows)?);
                         }
                     }
-                    Opened::Rows(..) | Opened::Messages(_) => search(opened.messages()?),
+                    Opened::Messages(messages) => search(messages),
                 }
             }
         }

@@ -271,13 +271,13 @@ fn file_name(table: Table, number: u32) -> String {
     format!("{}-{number:06}.sst", table.name())
 }
 
-/// The shards that a complete import replaces. The file `complete` of a build without splits is empty.
+/// The shards that a complete import replaces.
 fn replaced_by(folder: &Path) -> Result<Span, Error> {
     let name = folder.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let number = name.split('-').next().and_then(|number| number.parse().ok());
     let width = fs::read(folder.join(COMPLETE)).map_err(|error| of_file(folder, &error))?;
-    let width = width.try_into().map_or(1, u32::from_be_bytes);
-    let span = |group| Span::of(group, width);
+    let width = width.try_into().ok().map(u32::from_be_bytes);
+    let span = |group| Span::of(group, width?);
     number.and_then(GroupId::from_number).and_then(span).ok_or_else(|| Error::Corrupt {
         what: format!("{} is not the folder of an import", folder.display()),
     })

@@ -35,7 +35,7 @@
 //! | `Index` | hash of a tag and its value, device id | empty: the device has this tag |
 //! | `Segment` | first offset, version, number | a piece of the file |
 //! | `Segment` | first offset, version, `0xffffffff` | `record.v1.SegmentRuns` |
-//! | `Segment` | `0xffffffffffffffff`, `0x00` | `SealState`, three numbers of 8 bytes |
+//! | `Segment` | `0xffffffffffffffff`, `0x00` | `SealState`, two numbers of 8 bytes |
 //! | `Segment` | `0xffffffffffffffff`, `0x01` | the history is sealed up to this offset, 8 bytes |
 //! | `Segment` | `0xffffffffffffffff`, `0x02`, offset | offsets of a chunk that may be late, and a bound for their times |
 //! | `Segment` | `0xffffffffffffffff`, `0x03`, device id | a reused id, and the first offset of its present device |

@@ -62,10 +62,9 @@ impl Run {
 
     /// Bounds for the times of its samples.
     pub(super) fn measured(&self) -> record::Measured {
-        // Only segments from before feature level 4 have none.
-        let behind_ms = if keys::is_sealed(&self.stored.0) { BEHIND_MS_MAX } else { LATE_MS };
+        // The run of a chunk has bounds only if a sample may be late.
         self.record.measured.unwrap_or(record::Measured {
-            earliest_ms: self.at.minus_ms(behind_ms).get(),
+            earliest_ms: self.at.minus_ms(LATE_MS).get(),
             latest_ms: self.at.get().max(self.record.last_at_ms).saturating_add(AHEAD_MS_MAX),
         })
     }

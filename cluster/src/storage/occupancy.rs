@@ -84,7 +84,7 @@ impl Segments {
         for_each(storage, Table::Stream, sealed, |found| {
             let chunk = stream::chunk(found)?;
             if let Some(segment) = Segment::of(storage, shard, &chunk) {
-                let weight = segment.weight()?;
+                let weight = segment.weight();
                 all.stored_bytes += weight.stored_bytes;
                 all.item_bytes += weight.item_bytes;
                 if now.since_ms(segment.last_at()) < RATE_OVER_MS {

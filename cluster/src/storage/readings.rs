@@ -150,10 +150,9 @@ impl<'a> Subject<'a> {
         let Self { storage, shard, device, .. } = *self;
         let messages = between_cuts(storage, shard, |view| {
             let mut messages = self.unsealed(view)?;
-            let has_rollups = view.sealed.rolled >= view.sealed.until;
             // The last message tells the state of the clock, which rollups do not know.
-            if !has_rollups || !messages.iter().any(|stored| stored.source == Source::Telemetry) {
-                let limit = if has_rollups { PageLimit { messages: 1, ..NEWEST } } else { NEWEST };
+            if !messages.iter().any(|stored| stored.source == Source::Telemetry) {
+                let limit = PageLimit { messages: 1, ..NEWEST };
                 messages.extend(stream::newest(storage, shard, device, limit)?);
             }
             Ok(messages)

@@ -79,7 +79,7 @@ pub fn fold<T: Default>(
     times: &Range<LogTime>,
     add: impl Fn(&mut T, Stored),
 ) -> Result<(T, Offset), Error> {
-    let mut known = SealState::of(storage, shard)?.rolled;
+    let mut known = SealState::of(storage, shard)?.until;
     loop {
         let (mut folded, mut until) = (T::default(), known);
         for_each(storage, Table::Rollup, between(shard, device, times), |found| {

@@ -87,7 +87,7 @@ fn summary(
         *sources.entry(*source).or_default() += bytes;
     }
     let bytes = sources.values().sum();
-    let weight = Segment::of(storage, shard, chunk).map(|segment| segment.weight()).transpose()?;
+    let weight = Segment::of(storage, shard, chunk).map(|segment| segment.weight());
     Ok(ChunkSummary {
         stored: weight.map_or(bytes, |weight| stored_part(weight, bytes)),
         first: first.max(from),

@@ -1,19 +1,16 @@
-//! The audit log: its limits, changes that race, and an upgrade.
+//! The audit log: its limits, and changes that race.
 
 use drover_core::audit::{Actor, ActorKind, Entry, Filter, Protocol, VERSIONS_MAX};
 use drover_core::definitions::Kind;
 use drover_core::documents::{members, text};
 use drover_core::ids::LogTime;
-use drover_core::level::FeatureLevel;
-use drover_core::meta::Meta;
 use futures::future::join_all;
 
 use super::*;
 use crate::features::audit::ReadAudit;
 use crate::hub::audit::acting;
 use crate::hub::methods::MethodCall;
-use crate::storage::{Batch, Table, Write, audit, keys};
-use crate::wire::record;
+use crate::storage::audit;
 
 fn ada() -> Actor {
     Actor::new(ActorKind::User, "ada", "10.0.0.7", Protocol::Grpc)
@@ -130,29 +127,4 @@ async fn changes_and_relays_that_race_keep_each_version_once() {
     kept.sort();
     assert_eq!(kept, reasons.map(text));
     until("an empty outbox", async || audit::outbox(stored).is_ok_and(|it| it.0.is_empty())).await;
-}
-
-#[tokio::test]
-async fn changes_succeed_without_records_until_the_upgrade_has_ended() {
-    let node = single().await;
-    let mut meta = Meta::clone(&node.cluster.meta().expect("a cluster"));
-    (meta.levels.active, meta.levels.is_held) = (FeatureLevel::new(6), true);
-    let put = Write::Put { table: Table::Group, key: keys::meta(), value: record::encode(&meta) };
-    node.cluster.shared.storage.write(Batch { writes: vec![put] }).expect("a sound disk");
-    let Node { cluster, .. } = &restart(node).await;
-    until("the node is ready", async || cluster.ready().is_ok()).await;
-
-    acting(ada(), create(cluster, &id("pump"))).await;
-    halt(cluster, "before").await;
-    let read = ReadAudit { filter: Filter::default(), before: None, limit: 1, is_first: true };
-    let refused = cluster.audit_log(read).await.expect_err("there is no log yet").to_string();
-    assert!(refused.contains("needs feature level 7"), "{refused}");
-
-    cluster.finish_upgrade().await.expect("its only node supports the level");
-    halt(cluster, "after").await;
-    let actions: Vec<_> =
-        records(cluster, "").await.into_iter().map(|it| it.record.action).collect();
-    assert_eq!(actions, ["halt.update"]);
-    let kept = cluster.versions(Kind::Halt, "all", Some(0)).await.expect("versions");
-    assert_eq!(kept[0].former.document["reason"], text("before"));
 }

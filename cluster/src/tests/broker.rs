@@ -16,8 +16,10 @@ use crate::wire::publication::{Meaning, Publication};
 /// A cluster whose clock follows tokio's paused time.
 async fn hub(count: u32) -> Vec<Node> {
     let nodes = sealing_soon(count, None).await;
-    until("the level rises", async || nodes.iter().all(|it| it.cluster.check_broker().is_ok()))
-        .await;
+    until("all nodes know the cluster", async || {
+        nodes.iter().all(|it| it.cluster.meta().is_some())
+    })
+    .await;
     nodes
 }
 

@@ -123,10 +123,10 @@ async fn the_logs_of_earlier_builds_give_the_same_records_when_this_one_applies_
     }
 }
 
-pub(super) fn open_fixture(name: &str, folder: &Path) -> Arc<dyn Storage> {
+fn open_fixture(name: &str, folder: &Path) -> Arc<dyn Storage> {
     let fixture = format!("../tests/data/fixtures/{name}/store");
     copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join(fixture), folder);
-    // The key of all tests with real nodes, which has encrypted the fixtures from level 7 on.
+    // The key of all tests with real nodes, which has encrypted the fixtures.
     let keys = vec![MasterKey { id: "fixtures".to_owned(), bytes: [7; 32] }];
     let settings = Settings { keys, ..Settings::new(folder.to_owned()) };
     Arc::new(RocksStorage::open(settings).expect("it opens"))

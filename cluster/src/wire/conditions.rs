@@ -20,8 +20,6 @@ pub(crate) fn utf8_body(content: &Content) -> Option<Value> {
 pub(crate) enum Body {
     Unread,
     Samples,
-    /// All samples count at the time when they were received, because some builds of the cluster know no late alarms.
-    SamplesAsReceived,
 }
 
 /// Shows an item as rules see it. `None`: this build cannot read it.
@@ -37,11 +35,6 @@ pub(crate) fn with_item<T>(
     let is_read = body != Body::Unread && content.has_readings();
     let mut samples = if is_read { content.samples(stored.at, stored.source) } else { Vec::new() };
     samples.sort_by_key(|sample| sample.time);
-    if body == Body::SamplesAsReceived {
-        for sample in &mut samples {
-            sample.time = stored.at;
-        }
-    }
     let whole = (is_read && samples.is_empty()).then(|| utf8_body(&content)).flatten();
     Some(with_content(stored, &content, whole, twin, |message| {
         look(Item { source: stored.source, message, samples: &samples })

@@ -114,8 +114,7 @@ pub struct Encryption {
     pub is_rewriting: bool,
 }
 
-/// A node's report about one of its replicas. Offsets, devices and occupancy are those of the group's first shard: older builds
-/// have one shard in each group, and know only these.
+/// A node's report about one of its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct GroupSummary {
     #[n(0)]
@@ -133,32 +132,19 @@ pub struct GroupSummary {
     /// The learners: replicas without a vote.
     #[n(6)]
     pub learners: Vec<(NodeId, Option<u64>)>,
-    #[n(7)]
-    pub first_offset: Offset,
-    #[n(8)]
-    pub next_offset: Offset,
-    #[n(9)]
-    pub device_count: u64,
     /// The write load in bytes per second.
-    #[n(10)]
+    #[n(7)]
     pub load: u64,
-    /// Only from a leader.
-    #[n(11)]
-    pub occupancy: Option<Occupancy>,
-    /// The shards behind the first, in order.
-    #[n(12)]
-    pub further_shards: Option<Vec<ShardSummary>>,
+    /// In the order of their numbers.
+    #[n(8)]
+    pub shards: Vec<ShardSummary>,
 }
 
 impl GroupSummary {
     /// `None` if the replica does not hold this shard.
     pub fn shard(&self, shard: ShardId) -> Option<ShardSummary> {
         let GroupId::Shard(first) = self.group else { return None };
-        let Some(place) = shard.number().checked_sub(first.number())?.checked_sub(1) else {
-            let Self { first_offset, next_offset, device_count, occupancy, .. } = *self;
-            return Some(ShardSummary { first_offset, next_offset, device_count, occupancy });
-        };
-        self.further_shards.as_ref()?.get(place as usize).copied()
+        self.shards.get(shard.number().checked_sub(first.number())? as usize).copied()
     }
 }
 

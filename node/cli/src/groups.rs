@@ -22,7 +22,7 @@ impl Group<'_> {
     }
 }
 
-/// The meta group, then the groups of shards. Older nodes name no groups, because each of their shards is one.
+/// The meta group, then the groups of shards.
 pub(super) fn of(status: &ClusterStatus) -> impl Iterator<Item = Group<'_>> {
     let runs = status.shards.chunk_by(|one, next| one.group.is_some() && one.group == next.group);
     runs.filter_map(|shards| Some(Group { first: shards.first()?, shards }))

@@ -4,8 +4,8 @@ use clap::{Args, Subcommand};
 use drover_base::clock;
 use drover_proto::admin::read_stream_request::From as Start;
 use drover_proto::admin::{
-    CommitCursorRequest, GetHubRequest, GetStatusRequest, Message, Property, ReadHistoryRequest,
-    ReadStreamRequest, ReadStreamResponse, TailRequest,
+    CommitCursorRequest, GetHubRequest, Message, Property, ReadHistoryRequest, ReadStreamRequest,
+    ReadStreamResponse, TailRequest,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost_types::Timestamp;
@@ -218,13 +218,9 @@ impl ShardReader {
 }
 
 pub(super) async fn shards(client: &Client) -> Result<Vec<u32>, Failure> {
-    // A scoped caller may not read the status. An older node has the count only there.
+    // A scoped caller may not read the status.
     let count = client.call(GetHubRequest {}).await?.shard_count;
-    if count > 0 {
-        return Ok((0..count).collect());
-    }
-    let status = client.call(GetStatusRequest {}).await?;
-    Ok(status.shards.iter().filter_map(|shard| shard.shard).collect())
+    Ok((0..count).collect())
 }
 
 fn print_response(

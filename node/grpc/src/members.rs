@@ -73,7 +73,6 @@ impl Members for Service {
             generation: node.generation().into(),
             certificate: sign(node)?.to_vec(),
             authorities: self.trusted(&signer),
-            active_level: meta.levels.active.get().into(),
         }))
     }
 

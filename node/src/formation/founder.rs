@@ -14,7 +14,6 @@ use drover_base::tls::signer;
 use drover_cluster::Cluster;
 use drover_cluster::hub::initial::Initialization;
 use drover_core::ids::NodeId;
-use drover_core::level;
 use drover_core::meta::Member;
 use drover_proto::admin::JoinResponse;
 use rcgen::PublicKeyData as _;
@@ -55,7 +54,6 @@ pub(super) async fn begin(config: &Config) -> Result<(), Error> {
         number: 1,
         certificate: signer::sign(&authority, NodeId::new(1, 0), &public_key, now_s)?.to_vec(),
         authorities: vec![authority.certificate.to_vec()],
-        active_level: level::supported().get().into(),
         ..JoinResponse::default()
     })
 }

@@ -4,7 +4,6 @@
 //! identity/peer.key     made before the first request, so that a repeated request comes from the same node
 //! identity/peer.pem     the node's certificate, signed by the cluster's CA
 //! identity/peer-ca.pem  the CAs that sign the certificates of peers
-//! identity/level        the feature level of the cluster when the node joined
 //! identity/node         number and generation; written last, so it exists only if the other files do
 //! ```
 
@@ -14,7 +13,6 @@ use std::path::{Path, PathBuf};
 use drover_base::config::Config;
 use drover_base::tls::authority::{make_private_folder, write_secret};
 use drover_base::tls::{self, pem};
-use drover_core::level::FeatureLevel;
 use drover_proto::admin::JoinResponse;
 
 use super::Error;
@@ -39,11 +37,6 @@ impl Identity {
         self.file("node").exists()
     }
 
-    /// The feature level of the cluster when this node joined it. `None` if it has not, or if an older build has.
-    pub fn joined_at(&self) -> Option<FeatureLevel> {
-        fs::read_to_string(self.file("level")).ok()?.parse().ok().map(FeatureLevel::new)
-    }
-
     /// The node's key. It is made at the first call.
     pub fn key(&self) -> Result<rcgen::KeyPair, Error> {
         key_at(&self.file("peer.key"))
@@ -54,7 +47,6 @@ impl Identity {
         for (name, text) in [
             ("peer.pem", pem(&joined.certificate)),
             ("peer-ca.pem", authorities),
-            ("level", joined.active_level.to_string()),
             ("node", format!("{}.{}\n", joined.number, joined.generation)),
         ] {
             write_secret(&self.file(name), &text)?;

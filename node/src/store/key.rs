@@ -8,15 +8,13 @@ use std::time::Duration;
 use drover_base::config::Config;
 use drover_base::encryption::{self, Key, KeyFile, USUAL_FILE};
 use drover_base::tls::authority::make_private_folder;
-use drover_cluster::storage::{self, MasterKey, RocksStorage, Storage as _, state};
-use drover_core::access::LEVEL;
+use drover_cluster::storage::{self, MasterKey, RocksStorage, Storage as _};
 use metrics::gauge;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use crate::error::Error;
-use crate::join::identity::Identity;
 use crate::metrics::{STORAGE_ENCRYPTED, STORAGE_KEY_PROBLEM};
 
 /// How often the key file is read. Kubernetes replaces the file of a Secret without a signal.
@@ -58,13 +56,9 @@ pub(super) fn read(config: &Config) -> Result<Option<KeyFile>, Error> {
     )))
 }
 
-/// The keys to open the store with. A new store is encrypted at once, unless its node may still go back to an older build.
+/// The keys to open the store with. A new store is encrypted at once.
 pub(super) fn for_opening(config: &Config) -> Result<Vec<MasterKey>, Error> {
     let Some(file) = read(config)? else { return Ok(Vec::new()) };
-    let may_go_back = Identity::of(config).joined_at().is_some_and(|level| level < LEVEL);
-    if may_go_back && needed(config)?.is_none() {
-        return Ok(Vec::new());
-    }
     Ok(file.keys().map(master).collect())
 }
 
@@ -98,8 +92,6 @@ fn is_mount_point(folder: &Path) -> bool {
 enum State {
     Encrypted,
     NoKey,
-    NoCluster,
-    LevelTooLow,
     BadFile(String),
     Failed(String),
 }
@@ -109,7 +101,7 @@ pub(crate) async fn keep_encrypted(store: Weak<RocksStorage>, path: PathBuf) {
     if path.as_os_str().is_empty() {
         return;
     }
-    let (path, mut logged) = (Arc::<Path>::from(path), State::NoCluster);
+    let (path, mut logged) = (Arc::<Path>::from(path), State::Encrypted);
     while let Some(store) = store.upgrade() {
         let path = Arc::clone(&path);
         let Ok(state) = spawn_blocking(move || follow(&store, &path)).await else { return };
@@ -131,13 +123,6 @@ fn follow(store: &RocksStorage, path: &Path) -> State {
         Err(encryption::Error::Missing(_)) if encryption.is_none() => return State::NoKey,
         Err(error) => return State::BadFile(error.to_string()),
     };
-    if encryption.is_none() {
-        // The meta group reports it if its state cannot be read.
-        let Ok(Some(meta)) = state::meta(store) else { return State::NoCluster };
-        if meta.allows(LEVEL).is_err() {
-            return State::LevelTooLow;
-        }
-    }
     match store.encrypt_with(&master(file.current())) {
         Ok(()) => State::Encrypted,
         Err(error) => State::Failed(error.to_string()),
@@ -146,11 +131,10 @@ fn follow(store: &RocksStorage, path: &Path) -> State {
 
 fn log(state: &State) {
     match state {
-        State::Encrypted | State::NoCluster => {}
+        State::Encrypted => {}
         State::NoKey => warn!(
             "secrets on this disk are not encrypted, because storage.key_file does not exist: see docs/operate/encryption.md"
         ),
-        State::LevelTooLow => info!("secrets will be encrypted at feature level {LEVEL}"),
         State::BadFile(problem) => error!(
             problem,
             "this node could not start again: put the key file back before it stops, or create a new one with drover cluster key create"
@@ -161,7 +145,6 @@ fn log(state: &State) {
 
 #[cfg(test)]
 mod tests {
-    use drover_proto::admin::JoinResponse;
 
     use super::*;
 
@@ -170,20 +153,6 @@ mod tests {
         config.node.data = folder.join("data");
         config.storage.key_file = folder.join("keys/encryption.key");
         config
-    }
-
-    #[tokio::test]
-    async fn a_node_that_joins_below_level_7_keeps_a_store_that_older_builds_can_open() {
-        for (active_level, is_encrypted) in [(0, false), (6, false), (7, true)] {
-            let folder = tempfile::tempdir().expect("a folder");
-            let config = config(folder.path());
-            crate::store::prepare(&config).expect("a new key");
-            let identity = Identity::of(&config);
-            identity.key().expect("a writable folder");
-            identity.keep(&JoinResponse { active_level, ..JoinResponse::default() }).expect("kept");
-            let store = crate::store::open(&config).await.expect("a new store");
-            assert_eq!(store.encryption().is_some(), is_encrypted, "level {active_level}");
-        }
     }
 
     #[tokio::test]

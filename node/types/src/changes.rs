@@ -63,8 +63,7 @@ pub async fn check_homes(
     after: &Catalog,
     change: &Change,
 ) -> Result<(), Error> {
-    // No topic is in use before the cluster has the broker's feature level.
-    let Some(meta) = cluster.meta().filter(|_| cluster.check_broker().is_ok()) else {
+    let Some(meta) = cluster.meta() else {
         return Ok(());
     };
     let mut losses = Vec::new();

@@ -9,21 +9,18 @@ use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use drover_base::encryption::KeyFile;
-use drover_cluster::storage::{
-    self, Batch, RocksStorage, Settings, Storage as _, Table, Write, keys, state,
-};
-use drover_cluster::wire::record;
+use drover_cluster::storage::{RocksStorage, Settings, state};
 use drover_proto::admin::PutDefinitionRequest;
 use drover_tests::clients::Device;
 use drover_tests::nodes::{Nodes, program};
-use drover_tests::programs::{self, checkout};
+use drover_tests::programs;
 use drover_tests::until;
 use serde_json::json;
 use tokio::process::Command;
 
 use crate::backup::restore;
-use crate::fixtures::{KEY, READ_S, copy};
-use crate::history::{files_in, has};
+use crate::fixtures::KEY;
+use crate::history::files_in;
 
 const KEY_IS_MISSING: i32 = 14;
 /// A secret counts as found if this many of its bytes are. LZ4 leaves random bytes as they are, except at their ends.
@@ -272,31 +269,4 @@ async fn no_file_has_a_secret_and_only_the_key_opens_stores_and_backups() -> Res
     new.until_ready().await;
     Device::connect(new.mqtt(0), "pump", &pump).await?.send("restored").await?;
     secrets.check_hidden_in(&new.data(0))
-}
-
-#[tokio::test]
-async fn a_data_folder_of_level_6_stays_as_it_is_while_the_level_is_held() -> Result<()> {
-    const ISSUER: &[u8] = b"BEGIN PRIVATE KEY";
-    let mut nodes = Nodes::prepare_at(READ_S)?;
-    let folder = nodes.data(0).join("store");
-    fs::create_dir_all(nodes.data(0))?;
-    copy(&checkout().join("tests/data/fixtures/level-6/store"), &folder).await?;
-    let store = open_plain(&nodes)?;
-    let mut meta = state::meta(&store)?.context("a cluster")?;
-    meta.levels.is_held = true;
-    let hold = Write::set(Table::Group, keys::meta(), Some(record::encode(&meta)));
-    store.write(Batch { writes: vec![hold] })?;
-    storage::synced(&store).await?;
-    drop(store);
-
-    nodes.restart(0)?;
-    nodes.keep_admin_key(&format!("operator {KEY}"))?;
-    nodes.until_ready().await;
-    let waits = |log: &String| log.contains("secrets will be encrypted at feature level 7");
-    until("the node to find its key", async || nodes.log(0), waits).await;
-    assert!(fs::read(folder.join("fence"))?.starts_with(b"drvfnce2") && has(&folder, ISSUER));
-    nodes.drover(0, &["cluster", "upgrade", "finish"]).await?;
-    until_encrypted(&nodes).await?;
-    assert!(!has(&folder, ISSUER));
-    Device::connect(nodes.mqtt(0), "pump", KEY).await?.send("{}").await
 }

@@ -5,6 +5,7 @@
 
 mod firmware;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -19,24 +20,28 @@ use drover_proto::admin::{
 };
 use drover_tests::certificates::Authority;
 use drover_tests::clients::{Admin, Device};
-use drover_tests::nodes::Nodes;
+use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs::{self, checkout};
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::process::Command;
 
 use crate::backup::restore;
+use crate::history::{files_in, has};
 
 /// 2026-01-01T00:00:00Z.
 const WRITTEN_S: i64 = 1_767_225_600;
 /// Before the commands expire.
-pub(crate) const READ_S: i64 = WRITTEN_S + 20 * 60;
+const READ_S: i64 = WRITTEN_S + 20 * 60;
 /// The key of the device and of the policy.
 pub(crate) const KEY: &str = "AAAAAAAAAAAAAAAAAAAAAAAA";
 const SEALED_MESSAGES: u32 = 100;
 /// Kind, name and document, one definition on each line.
 const DEFINITIONS: &str = include_str!("../../data/fixtures/definitions.txt");
+/// The fence files of empty stores of the formats 1 to 3, which development builds wrote.
+const OLDER_FENCES: [&[u8]; 3] =
+    [b"drvfnce1\x59\x41\xb6\x8a", b"drvfnce2\xc0\x48\xe7\x30", b"drvfnce3\xb7\x4f\xd7\xa6"];
 
 fn fixtures() -> Result<Vec<PathBuf>> {
     let of_level = |level| checkout().join(format!("tests/data/fixtures/level-{level}"));
@@ -49,6 +54,7 @@ fn fixtures() -> Result<Vec<PathBuf>> {
     Ok(all)
 }
 
+#[needs("libfaketime")]
 #[tokio::test]
 async fn the_data_folder_of_each_level_opens() -> Result<()> {
     for fixture in fixtures()? {
@@ -57,6 +63,7 @@ async fn the_data_folder_of_each_level_opens() -> Result<()> {
     Ok(())
 }
 
+#[needs("libfaketime")]
 #[tokio::test]
 async fn the_backup_of_each_level_is_restored() -> Result<()> {
     for fixture in fixtures()? {
@@ -65,18 +72,39 @@ async fn the_backup_of_each_level_is_restored() -> Result<()> {
     Ok(())
 }
 
+/// All files below a folder, with their bytes.
+fn contents(folder: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
+    files_in(folder).into_iter().map(|file| Ok((file.clone(), fs::read(file)?))).collect()
+}
+
 #[tokio::test]
 async fn a_data_folder_of_another_format_is_refused_and_stays_as_it_is() -> Result<()> {
-    let mut nodes = Nodes::prepare_at(READ_S)?;
-    let store = nodes.data(0).join("store");
+    let mut nodes = Nodes::start(1).await?;
+    nodes.kill(0)?;
+    for (fence, format) in OLDER_FENCES.into_iter().zip(1..) {
+        fs::write(nodes.data(0).join("store/fence"), fence)?;
+        let before = contents(&nodes.data(0))?;
+        nodes.restart(0)?;
+        assert_eq!(nodes.wait_for_end(0)?, Some(12));
+        let (log, problem) = (nodes.log(0), format!("has format {format}"));
+        assert!(log.contains(&problem) && log.contains("Run the build that wrote it"), "{log}");
+        ensure!(contents(&nodes.data(0))? == before, "a folder of format {format} was changed");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_development_hub_of_another_format_gets_no_new_settings_or_certificates() -> Result<()> {
+    let folder = TempDir::new()?;
+    let store = folder.path().join("node-1/data/store");
     fs::create_dir_all(&store)?;
-    // The fence file of an empty store of format 1.
-    fs::write(store.join("fence"), b"drvfnce1\x59\x41\xb6\x8a")?;
-    nodes.restart(0)?;
-    assert_eq!(nodes.wait_for_end(0)?, Some(12));
-    let log = nodes.log(0);
-    assert!(log.contains("has format 1") && log.contains("Run the build that wrote it"), "{log}");
-    assert_eq!((fs::read_dir(nodes.data(0))?.count(), fs::read_dir(store)?.count()), (1, 1));
+    fs::write(store.join("fence"), OLDER_FENCES[2])?;
+    let mut dev = Command::new(program()?);
+    let ended =
+        programs::output(dev.args(["dev", "--prepare", "--data"]).arg(folder.path())).await?;
+    let said = String::from_utf8(ended.stderr)?;
+    assert!(ended.status.code() == Some(12) && said.contains("drover dev --fresh"), "{said}");
+    assert_eq!(files_in(folder.path()), [store.join("fence")]);
     Ok(())
 }
 
@@ -100,7 +128,7 @@ mod on_demand {
     }
 }
 
-pub(crate) async fn copy(from: &Path, to: &Path) -> Result<()> {
+async fn copy(from: &Path, to: &Path) -> Result<()> {
     programs::run(Command::new("cp").args(["-R", "--no-preserve=mode"]).arg(from).arg(to))
         .await
         .map(drop)
@@ -156,7 +184,7 @@ async fn write(fixture: &Path) -> Result<()> {
         .drover(0, &["cluster", "backup", "create", &fixture.join("backup").to_string_lossy()])
         .await?;
     nodes.kill(0)?;
-    let has_segment = crate::history::has(&nodes.data(0), b"PAR1");
+    let has_segment = has(&nodes.data(0), b"PAR1");
     ensure!(has_segment, "the restarted node has no segment");
 
     copy(&nodes.data(0).join("store"), &fixture.join("store")).await?;
@@ -262,9 +290,7 @@ async fn check(nodes: &Nodes, fixture: &Path) -> Result<()> {
     let level = async || admin.status().await.ok().map(|status| status.active_level);
     until("the level to rise", level, |level| *level == Some(FeatureLevel::LATEST.get().into()))
         .await;
-    if !fixture.ends_with("level-1") {
-        firmware::check(nodes).await?;
-    }
+    firmware::check(nodes).await?;
 
     let bodies: Vec<_> =
         admin.messages_of("pump").await?.into_iter().map(|message| message.body).collect();

@@ -18,8 +18,3 @@ pub use records::{BrokerRecords, BrokerWrite, Timer, Wakeup};
 pub use relay::{Outbox, Parcel, RelayNumber, Relays};
 pub use retained::{Account, Claim, Holdings, Retained, Usage};
 pub use session::{Entry, Login, SessionState, Terms};
-
-use crate::level::FeatureLevel;
-
-/// The feature level that brought the broker, children of gateways, and decoders.
-pub const LEVEL: FeatureLevel = FeatureLevel::new(5);

@@ -5,79 +5,10 @@
 
 use super::Kind;
 use crate::document::{Object, Value};
-use crate::firmware;
 use crate::level::FeatureLevel;
 
 /// One row for each addition, such as `(Addition::Key(Kind::Route, "compression"), FeatureLevel::new(2))`.
-pub const ALL: &[(Addition, FeatureLevel)] = &[
-    (Addition::Kind(Kind::Firmware), firmware::LEVEL),
-    (Addition::Kind(Kind::Campaign), firmware::LEVEL),
-    (Addition::Kind(Kind::SigningKey), firmware::LEVEL),
-    // Also the source of this name.
-    (Addition::Name("firmware"), firmware::LEVEL),
-    (Addition::Word(Kind::Route, "builtin"), FeatureLevel::new(3)),
-    (Addition::Key(Kind::Route, "fallback"), FeatureLevel::new(3)),
-    (Addition::Key(Kind::Rule, "schedule"), crate::readings::LEVEL),
-    (Addition::Key(Kind::Rule, "staleAfter"), crate::readings::LEVEL),
-    (Addition::QuotedName, crate::readings::LEVEL),
-    (Addition::Kind(Kind::DeviceType), crate::readings::LEVEL),
-    (Addition::Word(Kind::Route, "imports"), crate::readings::LEVEL),
-    (Addition::Word(Kind::Route, "publications"), crate::broker::LEVEL),
-    (Addition::Kind(Kind::Codec), crate::broker::LEVEL),
-    (Addition::Key(Kind::DeviceType, "children"), crate::broker::LEVEL),
-    (Addition::Key(Kind::DeviceType, "common"), crate::broker::LEVEL),
-    (Addition::Key(Kind::DeviceType, "description"), crate::broker::LEVEL),
-    (Addition::Key(Kind::DeviceType, "dialect"), crate::broker::LEVEL),
-    (Addition::Key(Kind::DeviceType, "down"), crate::broker::LEVEL),
-    (Addition::Key(Kind::DeviceType, "examples"), crate::broker::LEVEL),
-    (Addition::Key(Kind::DeviceType, "own"), crate::broker::LEVEL),
-    (Addition::Key(Kind::DeviceType, "owner"), crate::broker::LEVEL),
-    (Addition::Key(Kind::DeviceType, "private"), crate::broker::LEVEL),
-    (Addition::Key(Kind::DeviceType, "settings"), crate::broker::LEVEL),
-    (Addition::Key(Kind::DeviceType, "up"), crate::broker::LEVEL),
-    (Addition::Key(Kind::DeviceType, "will"), crate::broker::LEVEL),
-    (Addition::Key(Kind::Route, "raw"), crate::broker::LEVEL),
-    (Addition::Name("$topic"), crate::broker::LEVEL),
-    (Addition::Name("$decodeError"), crate::broker::LEVEL),
-    (Addition::Kind(Kind::MqttUser), crate::broker::LEVEL),
-    (Addition::Word(Kind::Route, "audit"), crate::access::LEVEL),
-    (Addition::Kind(Kind::Notification), crate::access::LEVEL),
-    (Addition::Key(Kind::Route, "contact"), crate::access::LEVEL),
-    (Addition::Kind(Kind::User), crate::access::LEVEL),
-    (Addition::Kind(Kind::IdentityProvider), crate::access::LEVEL),
-    (Addition::Kind(Kind::Session), crate::access::LEVEL),
-    (Addition::Word(Kind::Policy, "service-operate"), crate::access::LEVEL),
-    (Addition::Key(Kind::Policy, "scope"), crate::access::LEVEL),
-    (Addition::Kind(Kind::Drawing), crate::access::LEVEL),
-    (Addition::Name("wasActive"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "deviceType"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "devices"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "height"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "latitude"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "lines"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "longitude"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "max"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "min"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "off"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "on"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "points"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "property"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "readings"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "reported"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "severity"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "step"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "tracks"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "unit"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "x"), crate::access::LEVEL),
-    (Addition::Key(Kind::Board, "y"), crate::access::LEVEL),
-    (Addition::Word(Kind::Board, "alarms"), crate::access::LEVEL),
-    (Addition::Word(Kind::Board, "drawing"), crate::access::LEVEL),
-    (Addition::Word(Kind::Board, "fleet"), crate::access::LEVEL),
-    (Addition::Word(Kind::Board, "map"), crate::access::LEVEL),
-    (Addition::Word(Kind::Board, "setpoint"), crate::access::LEVEL),
-    (Addition::Word(Kind::Board, "switch"), crate::access::LEVEL),
-    (Addition::Word(Kind::Board, "table"), crate::access::LEVEL),
-];
+pub const ALL: &[(Addition, FeatureLevel)] = &[];
 
 /// Something that earlier builds cannot parse.
 ///
@@ -94,8 +25,6 @@ pub enum Addition {
     Function(&'static str),
     /// A name or a keyword of the query language, in any kind.
     Name(&'static str),
-    /// `[["key"]]` in any kind, and `[[key]]` at the start of a name in the conditions of rules and campaigns.
-    QuotedName,
 }
 
 /// The level of a change. `document` is `None` if the change deletes.
@@ -126,20 +55,11 @@ impl Addition {
                 Self::Word(of, word) => of == kind && has_word(text, word, ""),
                 Self::Function(name) => has_word(text, name, "("),
                 Self::Name(name) => has_word(text, name, ""),
-                Self::QuotedName => has_quoted_name(kind, text),
                 Self::Kind(_) | Self::Key(..) => false,
             },
             Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) => false,
         }
     }
-}
-
-fn has_quoted_name(kind: Kind, text: &str) -> bool {
-    text.match_indices("[[").any(|(start, _)| {
-        let is_first = !text[..start].ends_with('.');
-        text[start + 2..].starts_with('"')
-            || is_first && matches!(kind, Kind::Rule | Kind::Campaign)
-    })
 }
 
 /// Whether the text has a word, followed by `next`. Case and underscores do not count, as in the names of functions.

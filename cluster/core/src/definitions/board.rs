@@ -260,12 +260,11 @@ fn decimal(members: &mut Members<'_>, key: &str) -> Result<Option<f64>, Violatio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::definitions::additions;
     use crate::testing::object;
 
     const TILE: &str = "{device:pump,module:ai,reading:flow,show:figure,width:3,label:Flow}";
-    /// Tiles that builds before the control room do not know.
-    const LATER: [&str; 9] = [
+    /// Each way to show something, and each option.
+    const OTHERS: [&str; 9] = [
         "{device:pump,reading:flow,height:3}",
         "{device:pump,reading:flow,lines:[{device:fan,reading:speed}]}",
         "{show:fleet,reading:flow}",
@@ -313,11 +312,9 @@ mod tests {
     }
 
     #[test]
-    fn only_the_tiles_of_the_control_room_need_its_feature_level() {
-        let level = |tile| additions::level(additions::ALL, Kind::Board, Some(&board(&[tile])));
-        assert_eq!(level(TILE).get(), 1);
-        for tile in LATER {
-            assert_eq!((read(&[tile]), level(tile)), (Ok(Board), crate::access::LEVEL), "{tile}");
+    fn every_kind_of_tile_is_read() {
+        for tile in OTHERS {
+            assert_eq!(read(&[tile]), Ok(Board), "{tile}");
         }
     }
 

@@ -109,7 +109,6 @@ impl Notification {
 
     /// Refuses to remove a contact that a notification names.
     pub(super) fn release_contact(name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
-        // A guard that names the kind `notification` needs its feature level, and a contact has that level.
         if !is_contact(all, name) {
             return Ok(());
         }

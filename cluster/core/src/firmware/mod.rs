@@ -20,8 +20,3 @@ mod tests;
 pub mod window;
 
 pub use artifact::Artifact;
-
-use crate::level::FeatureLevel;
-
-/// The feature level that brought firmware updates.
-pub const LEVEL: FeatureLevel = FeatureLevel::new(2);

@@ -5,11 +5,7 @@
 use std::collections::BTreeSet;
 
 use crate::ids::{DeviceId, Etag};
-use crate::level::FeatureLevel;
 use crate::named::named;
-
-/// The feature level of users, scopes, the audit log, notifications and encrypted secrets.
-pub const LEVEL: FeatureLevel = FeatureLevel::new(7);
 
 /// A device's identity as its connection has proved it. Only `drover_node::identity` makes one, from a token or a
 /// certificate; everything else passes it on.

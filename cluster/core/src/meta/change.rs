@@ -64,18 +64,13 @@ impl MetaChange {
     pub fn level(&self) -> FeatureLevel {
         match self {
             Self::Rename { .. } => level::of_next_release().unwrap_or(FeatureLevel::FIRST),
-            Self::Membership(
-                MembershipChange::PlanSplit { .. }
-                | MembershipChange::EndSplit { .. }
-                | MembershipChange::Regroup { .. },
-            ) => crate::splits::LEVEL,
             Self::Initialize(..)
             | Self::Place { .. }
             | Self::Membership(_)
             | Self::Level(_)
+            | Self::ForgetAudit { .. }
             | Self::EndRestore => FeatureLevel::FIRST,
             Self::Define(change, _) | Self::RestoreDefinition(change) => change.level(),
-            Self::ForgetAudit { .. } => crate::access::LEVEL,
         }
     }
 }

@@ -23,7 +23,7 @@ impl FeatureLevel {
     /// The base level: every build supports it, and a change needs it unless it declares a later one.
     pub const FIRST: Self = Self(1);
     /// The level that this build supports. It grows by one with each release that can write more than the previous one can read.
-    pub const LATEST: Self = Self(7);
+    pub const LATEST: Self = Self(1);
 
     pub const fn new(level: u16) -> Self {
         Self(level)
@@ -47,14 +47,14 @@ pub fn supported() -> FeatureLevel {
     of_next_release().unwrap_or(FeatureLevel::LATEST)
 }
 
-/// Makes this process stand for the next release: it supports one more level, and needs that level to rename a cluster. For test
-/// programs, which run two builds side by side; `tests/tests/tidy.rs` fails if anything in the product names it.
+/// Makes this process stand for the next release: it supports one more level, needs that level to rename a cluster, and adds a
+/// table to its store. For test programs, which run two builds side by side; `tests/tests/tidy.rs` fails if anything in the product names it.
 pub fn pretend() {
     IS_PRETENDING.store(true, Ordering::Relaxed);
 }
 
 /// `None`, except in a test program that stands for the next release.
-pub(crate) fn of_next_release() -> Option<FeatureLevel> {
+pub fn of_next_release() -> Option<FeatureLevel> {
     IS_PRETENDING.load(Ordering::Relaxed).then_some(FeatureLevel(FeatureLevel::LATEST.0 + 1))
 }
 

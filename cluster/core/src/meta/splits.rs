@@ -8,11 +8,8 @@ use std::collections::BTreeSet;
 use minicbor::{Decode, Encode};
 
 use crate::ids::{NodeId, ShardCount, ShardId, Span};
-use crate::level::FeatureLevel;
 use crate::meta::Meta;
 
-/// Groups of several shards need this level.
-pub const LEVEL: FeatureLevel = FeatureLevel::new(6);
 /// No split makes more groups than this: clusters with more have slower timers, and all groups must agree on those.
 pub const GROUPS_MAX: usize = 128;
 /// Load alone makes no more groups for each node than this. More would only make entries smaller.
@@ -109,8 +106,7 @@ pub fn next(meta: &Meta, busy: &BTreeSet<ShardId>) -> Option<ShardId> {
         && !membership.is_paused
         && !membership.departures.keys().any(|node| membership.is_leaving(*node))
         && meta.restoring.is_none();
-    if !is_calm || meta.is_splitting() || meta.allows(LEVEL).is_err() || !meta.has_room_for_group()
-    {
+    if !is_calm || meta.is_splitting() || !meta.has_room_for_group() {
         return None;
     }
     let nodes = meta.members.keys().filter(|node| meta.keeps_replicas(**node)).count();
@@ -133,7 +129,6 @@ mod tests {
     fn whole(nodes: u32) -> Meta {
         let mut meta = cluster(nodes);
         meta.placement.retain(|first, _| *first == ShardId::FIRST);
-        meta.levels.active = LEVEL;
         meta
     }
 
@@ -159,9 +154,6 @@ mod tests {
         assert_eq!(settle(&mut whole(50), &none), [1; 16]);
         assert_eq!(settle(&mut whole(3), &first), [1, 1, 2, 4, 8]);
         assert_eq!([5, 6, 7, 9, 50, 999].map(|nodes| needed(nodes, 3)), [8, 8, 16, 16, 128, 128]);
-        let mut old = whole(4);
-        old.levels.active = FeatureLevel::new(5);
-        assert_eq!(settle(&mut old, &first), [16]);
     }
 
     #[test]

@@ -106,7 +106,7 @@ pub struct Baseline {
     /// The lowest and the highest value that would have been usual.
     #[n(15)]
     pub usual: [f32; 2],
-    /// `None` before the first reading, and in a state that was saved below [`extremes::LEVEL`].
+    /// `None` before the first reading.
     #[n(16)]
     pub extremes: Option<Extremes>,
 }

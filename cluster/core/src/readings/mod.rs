@@ -19,11 +19,8 @@ use crate::decimal::Decimal;
 use crate::document::{Object, Value};
 use crate::encoding::encoded_as;
 use crate::ids::{LogTime, Offset};
-use crate::level::FeatureLevel;
 use crate::query::{Partial, Segment, number_of};
 
-/// The feature level of device time: segments with samples, rollups, imports, device types and late alarms.
-pub const LEVEL: FeatureLevel = FeatureLevel::new(4);
 /// The longest text or number that is a reading, in characters. Longer ones stay in the body of their message.
 pub const TEXT_CHARACTERS_MAX: usize = 128;
 /// The maximum length of a reading's name, in bytes, without an array index.

@@ -158,14 +158,12 @@ impl Instance {
         Remembered { rule: etag, through, at, when, until, timeline }
     }
 
-    /// Continues with a state that was saved. An older build has saved no latest values, and `rate` in another form.
+    /// Continues with a state that was saved. It lacks the latest values if they did not fit.
     pub(super) fn remember(&mut self, rule: &Rule, saved: &Remembered) {
         let (when, until) = self.states.split_at_mut(rule.when.memory_len());
         let pairs = when.iter_mut().zip(&saved.when.0).chain(until.iter_mut().zip(&saved.until.0));
         for (state, saved) in pairs {
-            if !matches!((&*state, saved), (State::Rate(_), State::Numbers(_))) {
-                state.clone_from(saved);
-            }
+            state.clone_from(saved);
         }
         if let Some(Timeline { latest, lag_s, disorder }) = &saved.timeline {
             (self.latest, self.lag_s) = (*latest, *lag_s);

@@ -62,13 +62,8 @@ impl Change {
     /// The feature level that must be active before this may be proposed.
     pub fn level(&self) -> FeatureLevel {
         match self {
-            Self::Device(id, change) if id.is_child() || id.is_client() => {
-                change.level().max(crate::broker::LEVEL)
-            }
-            Self::Device(_, change) => change.level(),
-            Self::Stream(change) => change.level(),
-            Self::AuditedDevice(_, change, _) => change.level().max(crate::access::LEVEL),
-            Self::AuditedStream(change, _) => change.level().max(crate::access::LEVEL),
+            Self::Device(_, change) | Self::AuditedDevice(_, change, _) => change.level(),
+            Self::Stream(change) | Self::AuditedStream(change, _) => change.level(),
         }
     }
 }

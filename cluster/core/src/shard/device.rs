@@ -12,7 +12,6 @@ use minicbor::{Decode, Encode};
 use crate::document::Object;
 use crate::encoding::encoded_as;
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, ModuleId, Offset, SessionEpoch};
-use crate::level::FeatureLevel;
 use crate::mailbox;
 use crate::named::named;
 pub use crate::presence::{Channel, Presence, Qos, Subscriptions};
@@ -89,17 +88,6 @@ impl Authentication {
             Self::Password(_) => "password",
             Self::Token(_) => "token",
             Self::Shared { .. } => "shared",
-        }
-    }
-
-    /// The feature level that brought this kind.
-    pub fn level(&self) -> FeatureLevel {
-        match self {
-            Self::Password(_) | Self::Token(_) | Self::Shared { .. } => crate::broker::LEVEL,
-            Self::Sas { .. }
-            | Self::SelfSigned { .. }
-            | Self::CertificateAuthority { .. }
-            | Self::None => FeatureLevel::FIRST,
         }
     }
 

@@ -6,13 +6,9 @@
 use minicbor::{Decode, Encode};
 
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
-use crate::level::FeatureLevel;
 use crate::mutants::{Mutation, is_planted};
-use crate::operations::{Decide, Operation as _};
-use crate::query::baseline::extremes;
+use crate::operations::Decide;
 use crate::query::rule_condition::Memory;
-use crate::query::window::State;
-use crate::readings;
 use crate::refusal::Refusal;
 use crate::rules::timeline::Timeline;
 use crate::stream::RulesProgress;
@@ -54,7 +50,7 @@ pub struct Remembered {
     pub when: Memory,
     #[n(4)]
     pub until: Memory,
-    /// `None`: the rule has seen no sample, or the cluster was below [`readings::LEVEL`].
+    /// `None`: the rule has seen no sample.
     #[n(5)]
     pub timeline: Option<Timeline>,
 }
@@ -66,51 +62,6 @@ pub struct Saved {
     pub from: Offset,
     #[n(1)]
     pub rules: Vec<Etag>,
-}
-
-impl Run {
-    /// The feature level that replicas need to read it.
-    pub fn level_needed(&self) -> FeatureLevel {
-        let rules = self.remembered.iter().flat_map(|(_, rules)| rules);
-        let states = rules.clone().flat_map(|rule| rule.when.0.iter().chain(&rule.until.0));
-        let of_states = states.filter_map(|state| match state {
-            State::Baseline(baseline) => baseline.extremes.map(|_| extremes::LEVEL),
-            State::Rate(_) | State::Latest(_) => Some(readings::LEVEL),
-            State::Unknown
-            | State::Held(_)
-            | State::Seen(_)
-            | State::Constant { .. }
-            | State::Numbers(_) => None,
-        });
-        let of_timelines = rules.filter(|rule| rule.timeline.is_some()).map(|_| readings::LEVEL);
-        let of_decisions = self.decisions.iter().map(|(_, decide)| decide.level());
-        of_states.chain(of_timelines).chain(of_decisions).max().unwrap_or(FeatureLevel::FIRST)
-    }
-
-    /// Leaves out what some builds of the cluster cannot read: the reasons for the ends of alarms, and state that the next leader
-    /// learns again.
-    pub fn downgrade(&mut self, is_active: impl Fn(FeatureLevel) -> bool) {
-        for (_, decide) in &mut self.decisions {
-            decide.downgrade(&is_active);
-        }
-        if is_active(readings::LEVEL) {
-            return;
-        }
-        let has_extremes = is_active(extremes::LEVEL);
-        for rule in self.remembered.iter_mut().flat_map(|(_, rules)| rules) {
-            rule.timeline = None;
-            for Memory(states) in [&mut rule.when, &mut rule.until] {
-                states.retain(|state| !matches!(state, State::Latest(_)));
-                for state in states {
-                    if let State::Rate(rate) = state {
-                        *state = State::Numbers(Box::new(rate.numbers.clone()));
-                    } else if let State::Baseline(baseline) = state {
-                        baseline.extremes = baseline.extremes.filter(|_| has_extremes);
-                    }
-                }
-            }
-        }
-    }
 }
 
 impl RulesProgress {
@@ -129,35 +80,6 @@ impl RulesProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::change::StreamChange;
-    use crate::query::baseline::Baseline;
-
-    #[test]
-    fn newer_state_needs_its_level_and_a_downgraded_run_has_none() {
-        let run = |extremes, is_in_until| {
-            let baseline = Baseline { days: 9, extremes, ..Baseline::default() };
-            let mut both = [Memory(vec![State::Baseline(Box::new(baseline))]), Memory::default()];
-            both.rotate_left(usize::from(is_in_until));
-            let ([when, until], at) = (both, LogTime::new(1));
-            let (rule, through) = (Etag::new(1), Offset::new(1));
-            let rule = Remembered { rule, through, at, when, until, timeline: None };
-            let remembered = vec![(DeviceId::from_key("pump").expect("an id"), vec![rule])];
-            Run { number: 0, next: None, until: at, decisions: Vec::new(), remembered, saved: None }
-        };
-        let level = |run: &Run| StreamChange::RunRules(Box::new(run.clone())).level();
-        for is_in_until in [false, true] {
-            let mut new = run(Some(extremes::Extremes::default()), is_in_until);
-            assert_eq!(level(&new), extremes::LEVEL);
-            let Remembered { when, timeline, .. } = &mut new.remembered[0].1[0];
-            when.0.push(State::Latest(None));
-            *timeline = Some(Timeline::default());
-            assert_eq!(level(&new), readings::LEVEL);
-            new.downgrade(|level| level <= extremes::LEVEL);
-            assert_eq!(level(&new), extremes::LEVEL);
-            new.downgrade(|level| level == FeatureLevel::FIRST);
-            assert_eq!((level(&new), new), (FeatureLevel::FIRST, run(None, is_in_until)));
-        }
-    }
 
     #[test]
     fn a_run_after_another_one_is_refused_and_changes_nothing() {

@@ -1,12 +1,11 @@
 //! Methods of the [`Cluster`] handle that read the audit log, and the earlier versions of definitions.
 
-use drover_core::access;
 use drover_core::audit::{Page, Version};
 use drover_core::definitions::Kind;
-use drover_core::ids::{GroupId, ShardId};
+use drover_core::ids::ShardId;
 
 use super::reads::{ListVersions, ReadAudit};
-use crate::error::{Error, check_limit, error_of};
+use crate::error::{Error, check_limit};
 use crate::hub::cluster::Cluster;
 
 /// A search returns a page that is not full after this many reads of each shard.
@@ -15,7 +14,7 @@ const ROUNDS_MAX: usize = 4;
 impl Cluster {
     /// A page of the whole log. It includes every change that was acknowledged before the first page was requested (P10).
     ///
-    /// Fails below feature level 7, and if a shard has no leader.
+    /// Fails if a shard has no leader.
     pub async fn audit_log(&self, mut read: ReadAudit) -> Result<Page, Error> {
         let limit = check_limit(read.limit)? as usize;
         self.prepare_read(read.is_first).await?;
@@ -47,18 +46,12 @@ impl Cluster {
         name: &str,
         wanted: Option<u64>,
     ) -> Result<Vec<Version>, Error> {
-        self.check_audit_level()?;
         self.relay_audit().await?;
         self.read(ShardId::FIRST, ListVersions { kind, name: name.to_owned(), wanted }).await
     }
 
     async fn prepare_read(&self, is_first_page: bool) -> Result<(), Error> {
         self.check_unscoped()?;
-        self.check_audit_level()?;
         if is_first_page { self.settle_audit().await } else { Ok(()) }
-    }
-
-    fn check_audit_level(&self) -> Result<(), Error> {
-        self.shared.check_level(access::LEVEL).map_err(|failure| error_of(GroupId::Meta, failure))
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_core::access::ProvenDevice;
-use drover_core::broker::{self, Account, Entry, Post, RelayNumber};
+use drover_core::broker::{Account, Entry, Post, RelayNumber};
 use drover_core::change::{DeviceSpec, Refusal, Sender};
 use drover_core::device::Device;
 use drover_core::document::{Object, json_size};
@@ -19,7 +19,7 @@ use super::reads::{
     AwaitParcel, CheckQuota, GetHint, ListChildren, ListClients, ReadEntries, ReadRetained,
     RetainedPage,
 };
-use crate::error::{Error, error_of};
+use crate::error::Error;
 use crate::hub::cluster::{Cluster, PageStart};
 use crate::hub::session::Session;
 use crate::sessions::rate_limit::{RateLimit, check_rate};
@@ -98,12 +98,6 @@ impl Session {
 }
 
 impl Cluster {
-    /// Fails while the cluster's feature level is below that of the broker.
-    pub fn check_broker(&self) -> Result<(), Error> {
-        let group = self.shared.groups.group_of(ShardId::FIRST);
-        self.shared.check_level(broker::LEVEL).map_err(|failure| error_of(group, failure))
-    }
-
     /// Whether this node leads the shard of a device.
     pub fn leads(&self, device: &DeviceId) -> bool {
         self.shard_of(device).is_ok_and(|shard| serving(&self.shared, shard).is_ok())
@@ -207,14 +201,12 @@ impl Cluster {
         filter: &str,
         after: Option<&str>,
     ) -> Result<RetainedPage, Error> {
-        self.check_broker()?;
         let read = ReadRetained { filter: filter.to_owned(), after: after.map(str::to_owned) };
         self.read(shard, read).await
     }
 
     /// All entries of the session of a device or of a hidden identity, sorted by name.
     pub async fn session_entries(&self, id: &DeviceId) -> Result<Vec<(Box<str>, Bytes)>, Error> {
-        self.check_broker()?;
         let (shard, mut all) = (self.shard_of(id)?, Vec::<(Box<str>, Bytes)>::new());
         loop {
             let after = all.last().map(|(name, _)| name.clone());
@@ -235,7 +227,6 @@ impl Cluster {
         from: Option<PageStart>,
         limit: u32,
     ) -> Result<(Vec<ClientSession>, Option<PageStart>), Error> {
-        self.check_broker()?;
         let read = |after, limit| ListClients { user: user.map(str::to_owned), after, limit };
         let (found, next) = self.scan(from, limit, read).await?;
         Ok((found.into_iter().filter_map(ClientSession::of).collect(), next))
@@ -254,7 +245,6 @@ impl Cluster {
 
     /// The ids of a gateway's children, sorted.
     pub async fn children(&self, gateway: &DeviceId) -> Result<Vec<DeviceId>, Error> {
-        self.check_broker()?;
         let (shard, mut all, mut after) = (self.shard_of(gateway)?, Vec::new(), None);
         loop {
             let page = self.read(shard, ListChildren { gateway: gateway.clone(), after }).await?;
@@ -273,7 +263,6 @@ impl Cluster {
 
     /// The device that may have the token of this hash. Its record decides.
     pub async fn hint(&self, hash: [u8; 32]) -> Result<Option<DeviceId>, Error> {
-        self.check_broker()?;
         let shard = self.shard_of_hint(hash)?;
         self.with_permit(shard, || self.read(shard, GetHint { hash })).await
     }

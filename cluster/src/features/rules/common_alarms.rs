@@ -108,10 +108,7 @@ async fn round(cluster: &Cluster, leader: &MetaLeader) -> bool {
         PAUSE
     };
     // The time is from before the reading: an alarm has waited in vain only if all that came meanwhile were seen.
-    let mut decisions = common_cause::plan(&survey, &rules(cluster), now);
-    for (_, decide) in &mut decisions {
-        decide.downgrade(|level| cluster.shared.check_level(level).is_ok());
-    }
+    let decisions = common_cause::plan(&survey, &rules(cluster), now);
     // If another leader has decided during the reading, its parts may not fit together.
     if !decisions.is_empty() && leader.still_leads().await {
         for some in decisions.chunks(DECISIONS_AT_ONCE) {

@@ -43,8 +43,6 @@ pub(super) struct Reading<'s> {
     shard: ShardId,
     engine: Engine,
     twins: Arc<Twins>,
-    /// Whether the feature level allows late alarms.
-    pub(super) has_device_time: bool,
     /// The number of runs that are committed.
     pub(super) runs: u64,
     /// The next item to read.
@@ -142,7 +140,6 @@ impl<'s> Reading<'s> {
             shard,
             engine,
             twins: Arc::clone(&rules.twins),
-            has_device_time: false,
             runs: progress.runs,
             next: next.min(live_from),
             live_from,
@@ -383,16 +380,15 @@ impl<'s> Reading<'s> {
         }
         let row = if needs.twin { self.row(device)? } else { None };
         let row = row.as_ref().map(Records::row);
-        let samples = if self.has_device_time { Body::Samples } else { Body::SamplesAsReceived };
+        let body = if needs.body { Body::Samples } else { Body::Unread };
         let Self { storage, shard, .. } = *self;
-        let decided =
-            with_item(stored, if needs.body { samples } else { Body::Unread }, row, |item| {
-                if self.engine.must_recall(device, item, *at) {
-                    let telemetry = Telemetry { storage, shard, device, generation: *generation };
-                    telemetry.recall(&mut self.engine, (*offset, *at), item.samples[0].time)?;
-                }
-                Ok::<_, Error>(self.engine.take(device, item, *at, *offset))
-            });
+        let decided = with_item(stored, body, row, |item| {
+            if self.engine.must_recall(device, item, *at) {
+                let telemetry = Telemetry { storage, shard, device, generation: *generation };
+                telemetry.recall(&mut self.engine, (*offset, *at), item.samples[0].time)?;
+            }
+            Ok::<_, Error>(self.engine.take(device, item, *at, *offset))
+        });
         // An item that this build cannot read tells the rules nothing.
         self.decisions.extend(decided.transpose()?.into_iter().flatten());
         Ok(())

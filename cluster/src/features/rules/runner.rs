@@ -5,7 +5,6 @@ use std::time::Duration;
 use drover_core::change::{Change, StreamChange};
 use drover_core::definitions::Kind;
 use drover_core::ids::LogTime;
-use drover_core::readings;
 use drover_core::run::Run;
 use drover_core::stream::{RulesProgress, Stream};
 use tokio::time::{Instant, sleep};
@@ -89,8 +88,6 @@ impl Runner {
         // The first position is noted at once. Otherwise, each of many changes of rules would read the same items again.
         let (mut note_at, mut saved_at) = (Instant::now(), Instant::now());
         loop {
-            reading.has_device_time =
-                reading.has_device_time || self.leader.shared.check_level(readings::LEVEL).is_ok();
             reading.skip()?;
             let is_busy = reading.left(*end.borrow_and_update()) >= BUSY_ITEMS;
             let is_due = reading.due().is_some_and(|due| due <= self.leader.shared.clock.now());
@@ -212,8 +209,7 @@ impl Runner {
         }
     }
 
-    async fn propose_next(&self, reading: &mut Reading<'_>, mut run: Run) -> bool {
-        run.downgrade(|level| self.leader.shared.check_level(level).is_ok());
+    async fn propose_next(&self, reading: &mut Reading<'_>, run: Run) -> bool {
         let number = reading.runs;
         reading.runs = number.wrapping_add(1);
         self.propose(Run { number, ..run }).await

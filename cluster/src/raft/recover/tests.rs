@@ -63,7 +63,7 @@ async fn store(changes: &[MembershipChange]) -> Arc<dyn Storage> {
         members: nodes().map(|node| (node, member.clone())).into(),
         placement: [(shard(0), nodes().into())].into(),
         membership: drover_core::membership::Membership::default(),
-        levels: Levels { active: splits::LEVEL, ..Levels::default() },
+        levels: Levels::default(),
         restoring: None,
         version: 0,
     };

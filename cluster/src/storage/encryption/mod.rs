@@ -46,7 +46,7 @@ impl RocksStorage {
     }
 
     /// Makes `master` the only key that opens the store. On return, no file of the store has a secret in plaintext or under a
-    /// former key. Builds below feature level 7 refuse the store from now on.
+    /// former key.
     ///
     /// It blocks, possibly for minutes, while other threads read and write. It returns at once if there is nothing to do. Call it
     /// every few seconds: it also replaces a spent data key, and continues after an error or a restart.

@@ -35,7 +35,7 @@ use prost::Message as _;
 
 use self::footers::FileId;
 pub use self::footers::Footers;
-use self::pieces::{Pieces, UNSTATED_PIECE_BYTES};
+use self::pieces::Pieces;
 pub use self::read_ahead::ReadAhead;
 use self::reader::Reader;
 pub use self::readings::ReadingColumns;
@@ -44,10 +44,8 @@ use super::{Error, Storage, Table, Write, keys, stream};
 /// How far a stream is sealed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SealState {
-    /// The first offset that is not sealed.
+    /// The first offset that is not sealed. The samples before it are in the rollups.
     pub until: Offset,
-    /// The first offset whose samples are not in the rollups. It is behind `until` only after an upgrade to feature level 4.
-    pub rolled: Offset,
     /// How often a segment was put in place. A read that saw another number may have missed records.
     changes: u64,
 }
@@ -56,19 +54,16 @@ impl SealState {
     pub fn of(storage: &dyn Storage, shard: ShardId) -> Result<Self, Error> {
         let value = storage.get(Table::Segment, &keys::sealed(shard))?;
         let Some(value) = value else { return Ok(Self::default()) };
-        let (until, changes, rolled) = match value.as_chunks::<8>() {
-            (&[until, changes], []) => (until, changes, [0; 8]),
-            (&[until, changes, rolled], []) => (until, changes, rolled),
-            _ => return Err(corrupt(shard, "how far it is sealed cannot be read")),
+        let (&[until, changes], []) = value.as_chunks::<8>() else {
+            return Err(corrupt(shard, "how far it is sealed cannot be read"));
         };
-        let [until, changes, rolled] = [until, changes, rolled].map(u64::from_be_bytes);
-        Ok(Self { until: Offset::new(until), rolled: Offset::new(rolled), changes })
+        let [until, changes] = [until, changes].map(u64::from_be_bytes);
+        Ok(Self { until: Offset::new(until), changes })
     }
 
     /// The write after a segment with this end was put in place.
     fn advanced(self, shard: ShardId, end: Offset) -> Write {
-        let [until, rolled] = [self.until, self.rolled].map(|offset| offset.max(end).get());
-        let numbers = [until, self.changes + 1, rolled].map(u64::to_be_bytes);
+        let numbers = [self.until.max(end).get(), self.changes + 1].map(u64::to_be_bytes);
         Write::Put {
             table: Table::Segment,
             key: keys::sealed(shard),
@@ -154,13 +149,8 @@ impl<'a> Segment<'a> {
         self.record.removals.iter().all(|removal| removal.sources & sources.bits() == 0)
     }
 
-    /// A segment from before feature level 4 has no stored weight, and its list of runs must be read.
-    pub fn weight(&self) -> Result<record::Weight, Error> {
-        if let Some(weight) = self.record.weight {
-            return Ok(weight);
-        }
-        let item_bytes = self.runs()?.iter().map(|run| run.bytes).sum();
-        Ok(record::Weight { stored_bytes: self.record.file_bytes, item_bytes, import_bytes: 0 })
+    pub fn weight(&self) -> record::Weight {
+        self.record.weight.unwrap_or_default()
     }
 
     pub fn all_rows(&self) -> Range<usize> {
@@ -229,9 +219,7 @@ impl<'a> Segment<'a> {
 
     fn open(&self) -> Result<Reader, Error> {
         let length = self.record.file_bytes as usize;
-        let piece_bytes =
-            self.record.piece_bytes.filter(|bytes| *bytes > 0).unwrap_or(UNSTATED_PIECE_BYTES);
-        let mut pieces = Pieces::new(length, piece_bytes as usize);
+        let mut pieces = Pieces::new(length, self.record.piece_bytes.max(1) as usize);
         let columns = self.storage.read_ahead().footers.get(self.file_id(), || {
             self.load(&mut pieces, self.record.index_at as usize..length)?;
             reader::footer(&pieces).map_err(|error| self.damaged(&error))

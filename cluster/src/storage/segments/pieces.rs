@@ -10,8 +10,6 @@ use parquet::file::reader::{ChunkReader, Length};
 
 /// The size of each piece but the last. The history of a device needs a few pages of many files, so pieces are small.
 pub(super) const PIECE_BYTES: u32 = 8 * 1024;
-/// The same for a segment that does not say it.
-pub(super) const UNSTATED_PIECE_BYTES: u32 = 64 * 1024;
 
 /// Pieces of a file by their number.
 #[derive(Debug, Clone)]

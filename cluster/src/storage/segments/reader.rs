@@ -62,10 +62,6 @@ impl Reader {
         [start as usize..place(0), place(first)..place(begun_before(rows.end))]
     }
 
-    pub(super) fn has_samples(&self) -> bool {
-        readings::has_samples(self.columns.file_metadata())
-    }
-
     /// When the sample of each row was measured. A row without a sample has the time of its item.
     pub fn times(&self, rows: &Range<usize>) -> Result<Vec<LogTime>, ParquetError> {
         self.integers(Leaf::Time, rows, LogTime::new)
@@ -74,11 +70,8 @@ impl Reader {
     /// When the item of each row was appended.
     pub fn received(&self, rows: &Range<usize>) -> Result<Vec<LogTime>, ParquetError> {
         let mut times = self.times(rows)?;
-        if self.has_samples() {
-            for (time, lag) in times.iter_mut().zip(self.integers(Leaf::Received, rows, |lag| lag)?)
-            {
-                *time = LogTime::new(time.get().wrapping_add(lag));
-            }
+        for (time, lag) in times.iter_mut().zip(self.integers(Leaf::Received, rows, |lag| lag)?) {
+            *time = LogTime::new(time.get().wrapping_add(lag));
         }
         Ok(times)
     }
@@ -89,11 +82,7 @@ impl Reader {
 
     /// The number of each row within its item. An item begins at 0.
     pub fn sample_numbers(&self, rows: &Range<usize>) -> Result<Vec<u64>, ParquetError> {
-        if self.has_samples() {
-            self.integers(Leaf::Sample, rows, |number| number)
-        } else {
-            Ok(vec![0; rows.len()])
-        }
+        self.integers(Leaf::Sample, rows, |number| number)
     }
 
     /// The numbers in the column of a reading, one for each row. A boolean is 0 or 1. `None`: there is no such column.
@@ -129,9 +118,6 @@ impl Reader {
 
     /// A column of integers, with its differences summed up.
     fn decoded(&self, leaf: usize, rows: &Range<usize>) -> Result<Column<Int64Type>, ParquetError> {
-        if !self.has_samples() {
-            return self.read(leaf, rows);
-        }
         let start = deltas::start(rows.start);
         let mut column = self.read::<Int64Type>(leaf, &(start..rows.end))?;
         let Column { values, definitions, .. } = &mut column;

@@ -19,8 +19,7 @@ const WHOLE_READINGS: &str = "drover.whole_readings";
 const OTHER_READINGS: &str = "drover.other_readings";
 /// Metadata of the file: a letter for the [`Kind`] of each column of readings, or `-` if it has none.
 const READING_KINDS: &str = "drover.reading_kinds";
-/// Metadata of the file: for each column of readings, the digit that is its [`Series::decimals`], or `-`. Only segments
-/// with samples have it.
+/// Metadata of the file: for each column of readings, the digit that is its [`Series::decimals`], or `-`.
 const READING_DECIMALS: &str = "drover.reading_decimals";
 
 /// The type of all readings in a column.
@@ -183,7 +182,6 @@ pub struct ReadingColumns {
 impl ReadingColumns {
     /// `None`: the metadata of the file does not say it.
     pub fn of(file: &FileMetaData) -> Option<Self> {
-        fact(file, READING_DECIMALS)?;
         let whole = fact(file, WHOLE_READINGS)?.split(',').filter(|number| !number.is_empty());
         let whole = whole.map(|number| names(file).nth(number.parse().ok()?).map(str::to_owned));
         Some(Self {
@@ -191,11 +189,6 @@ impl ReadingColumns {
             has_others: fact(file, OTHER_READINGS)? != "false",
         })
     }
-}
-
-/// Whether the rows of a file are samples. Before feature level 4 they were items, and all times were those of arrival.
-pub(super) fn has_samples(file: &FileMetaData) -> bool {
-    fact(file, READING_DECIMALS).is_some()
 }
 
 /// The [`Series::decimals`] of each column of readings.
@@ -206,7 +199,7 @@ pub(super) fn decimals(file: &FileMetaData) -> impl Iterator<Item = Option<u8>> 
 
 /// The place of a reading among the columns of readings, and its kind if it has one.
 pub(super) fn column(file: &FileMetaData, name: &str) -> Option<(usize, Option<Kind>)> {
-    let number = names(file).position(|column| column == name).filter(|_| has_samples(file))?;
+    let number = names(file).position(|column| column == name)?;
     let letter = fact(file, READING_KINDS).and_then(|kinds| kinds.chars().nth(number));
     let kind = [Kind::Number, Kind::Flag].into_iter().find(|kind| Some(kind.letter()) == letter);
     Some((number, kind))

@@ -36,7 +36,7 @@ impl Sealing {
 /// Finds the next segment that has lost much or has been erased from, from an offset on.
 pub fn next(storage: &dyn Storage, shard: ShardId, from: Offset) -> Result<Next, Error> {
     between_cuts(storage, shard, |view| {
-        let chunks = rolled_from(storage, shard, view, from)?;
+        let chunks = sealed_from(storage, shard, view, from)?;
         for chunk in &chunks {
             if let Some(segment) = Segment::of(storage, shard, chunk)
                 && has_lost(&segment)?
@@ -54,7 +54,7 @@ fn has_lost(segment: &Segment<'_>) -> Result<bool, Error> {
     }
     let left: u64 = segment.runs()?.iter().map(|run| run.count).sum();
     // Retention counts the removed bytes as free, so they must not stay for long.
-    let is_lighter = segment.weight()?.stored_bytes * 4 <= segment.record.file_bytes * 3;
+    let is_lighter = segment.weight().stored_bytes * 4 <= segment.record.file_bytes * 3;
     Ok(segment.record.has_erased || is_lighter || left * 2 <= segment.record.rows)
 }
 
@@ -67,13 +67,13 @@ pub fn merge(
     from: Offset,
 ) -> Result<Next, Error> {
     between_cuts(storage, shard, |view| {
-        let chunks = rolled_from(storage, shard, view, from)?;
+        let chunks = sealed_from(storage, shard, view, from)?;
         let Some(first) = chunks.first() else { return Ok((None, None)) };
         let mut members = vec![first.clone()];
         let (mut rows, mut bytes) = size(first);
         let until = sealing.merged_until(LogTime::new(first.at_ms), now).unwrap_or_default();
         'period: while let Some(last) = members.last() {
-            let following = rolled_from(storage, shard, view, chunk_end(last))?;
+            let following = sealed_from(storage, shard, view, chunk_end(last))?;
             if following.is_empty() {
                 break;
             }
@@ -123,30 +123,19 @@ fn merged(
     Ok(seal.filter(|_| count > 1))
 }
 
-/// The oldest segment from before feature level 4. Writing it anew gives it samples, and adds them to the rollups.
-pub(super) fn without_rollups(
-    storage: &dyn Storage,
-    shard: ShardId,
-    view: &View,
-) -> Result<Option<Seal>, Error> {
-    let chunk =
-        stream::chunk_before(storage, shard, view.sealed.rolled.max(view.stream.first).next())?;
-    chunk.map(|chunk| renewed(storage, shard, view, &chunk)).transpose()
-}
-
-/// Some segments in order, as far as they are in the rollups. The first one has `from`. A range without messages is an empty chunk.
-fn rolled_from(
+/// Some segments in order. The first one has `from`. A range without messages is an empty chunk.
+fn sealed_from(
     storage: &dyn Storage,
     shard: ShardId,
     view: &View,
     from: Offset,
 ) -> Result<Vec<record::Chunk>, Error> {
     let from = from.max(view.stream.first);
-    if from >= view.sealed.rolled {
+    if from >= view.sealed.until {
         return Ok(Vec::new());
     }
     let mut chunks = stream::chunks_from(storage, shard, from)?;
-    chunks.retain(|chunk| from < chunk_end(chunk) && chunk_end(chunk) <= view.sealed.rolled);
+    chunks.retain(|chunk| from < chunk_end(chunk) && chunk_end(chunk) <= view.sealed.until);
     Ok(chunks)
 }
 

@@ -42,7 +42,7 @@ pub(super) enum Leaf {
     Authentication,
     /// The stored bytes of whatever the other columns do not describe completely: all events.
     Encoded,
-    /// In a segment: how long after `Time`. Files from before feature level 4 have neither this column nor the next.
+    /// In a segment: how long after `Time`.
     Received,
     /// The number of the row within its item.
     Sample,

@@ -23,7 +23,7 @@ use super::pieces::PIECE_BYTES;
 use super::schema::Form;
 pub use super::steps::Step;
 use super::steps::{self, Replacement, WRITES_AT_ONCE};
-use super::{SealState, Segment, corrupt, rewrite, sealed_until};
+use super::{SealState, Segment, corrupt, sealed_until};
 use crate::storage::rollups::Roller;
 use crate::storage::state::decoded;
 use crate::storage::stream::{View, between_cuts};
@@ -108,9 +108,6 @@ fn find(
     view: &View,
 ) -> Result<Option<Seal>, Error> {
     let View { stream, sealed } = view;
-    if sealed.rolled.max(stream.first) < sealed.until {
-        return rewrite::without_rollups(storage, shard, view);
-    }
     let start = sealed.until.max(stream.first);
     let Some(oldest) = stream::chunk_before(storage, shard, start.next())? else { return Ok(None) };
     let at = |chunk: &record::Chunk| {
@@ -204,7 +201,7 @@ impl Seal {
             at_ms: self.first_at.get(),
             ..Default::default()
         };
-        let mut roller = Roller::new(storage, shard, self.sealed.rolled..end);
+        let mut roller = Roller::new(storage, shard, self.sealed.until..end);
         let (mut records, mut history) = (Vec::new(), Vec::new());
         if self.messages.is_empty() {
             chunk.runs.push(record::Run { removed: end.get() - first.get(), ..Default::default() });
@@ -264,7 +261,7 @@ impl Seal {
             file_bytes: file.bytes.len() as u64,
             index_at: file.index_at as u64,
             rows: file.times.len() as u64,
-            piece_bytes: Some(PIECE_BYTES),
+            piece_bytes: PIECE_BYTES,
             prompt: section(0..prompt),
             late: section(prompt..self.messages.len()),
             ..record::Segment::default()

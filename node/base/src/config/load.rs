@@ -72,7 +72,7 @@ fn read(path: &Path) -> Result<String, Error> {
 }
 
 /// `DROVER_SECTION__KEY` and `DROVER_PEERS`. Other `DROVER_` variables belong to the client commands (address and
-/// credentials). Both read `DROVER_KEY_FILE`. Builds below feature level 7 ignore it, so it does not prevent a rollback.
+/// credentials). Both read `DROVER_KEY_FILE`.
 fn environment() -> Env {
     Env::prefixed("DROVER_")
         .map(|key| if key == "key_file" { "storage__key_file".into() } else { key.into() })

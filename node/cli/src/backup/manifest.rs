@@ -11,9 +11,9 @@ use super::target::Target;
 use crate::Failure;
 
 /// The format of a backup in plaintext.
-pub(super) const FORMAT: u32 = 2;
-/// The same with encrypted objects. An older program refuses this format; otherwise it would report the objects as damaged.
-pub(super) const ENCRYPTED: u32 = 3;
+pub(super) const FORMAT: u32 = 4;
+/// The same with encrypted objects.
+pub(super) const ENCRYPTED: u32 = 5;
 const MANIFEST: &str = "manifest.json";
 const SUM: &str = "manifest.sha256";
 /// Enough for one line for each object of a backup of some terabytes.

@@ -149,8 +149,7 @@ fn add_message(number: u64, row: &[(String, Field)], batches: &mut Batches) -> R
     // Events have no readings, and only the first row of a message has its body.
     let Some(body) = body else { return Ok(()) };
     let device = field("device").and_then(text).unwrap_or_default();
-    // Archives from before feature level 4 have only `time`.
-    let Some(Field::TimestampMillis(received)) = field("received").or_else(|| field("time")) else {
+    let Some(Field::TimestampMillis(received)) = field("received") else {
         return Err("it has no time".to_owned());
     };
     let properties = field("system_properties").map(value);

@@ -1,12 +1,10 @@
 // The fleet by area, for the Overview. A small one is read device by device; a large one is counted by the hub.
-import { Code } from '@connectrpc/connect';
 
 import { ask } from './ask';
 import { groupings, isOffline, OFFLINE, type Row } from './fleet';
 import { segment, statement } from './query';
 import { display } from './text';
 import { range } from './time.svelte';
-import { codeOf } from './transport.svelte';
 
 /** Above this, a square stands for several devices. */
 export const DRAWN_MAX = 5_000;
@@ -124,12 +122,8 @@ async function countAtHub(tag: string, signal: AbortSignal): Promise<Area[]> {
     offline: connectionState !== 'Connected' && wasActive ? n : 0,
     commands,
   });
-  try {
-    if (isLive) return (await groups('connectionState, wasActive')).map(partOf);
-  } catch (error) {
-    if (codeOf(error) !== Code.InvalidArgument) throw error;
-  }
-  // The past does not know `wasActive`, and neither does a node below feature level 7. They need a second scan.
+  if (isLive) return (await groups('connectionState, wasActive')).map(partOf);
+  // The past does not know `wasActive`, so it needs a second scan.
   const [all, away] = await Promise.all([groups('connectionState'), groups('connectionState', OFFLINE)]);
   return [
     ...all.map(partOf),

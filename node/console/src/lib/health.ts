@@ -16,7 +16,7 @@ export const number = (node: NodeStatus): number => node.member?.number ?? 0;
 export const shardsOf = (status: ClusterStatus): ShardStatus[] =>
   status.shards.filter(({ shard }) => shard !== undefined);
 
-/** The row that stands for a shard's Raft group: it has the load, and moves name it. Older nodes have a group for each shard. */
+/** The row that stands for a shard's Raft group: it has the load, and moves name it. */
 export const firstOf = ({ group, shard }: ShardStatus): number | undefined => group ?? shard;
 
 /** One row for each Raft group, the meta group included. */

@@ -61,8 +61,7 @@ pub(crate) fn joining(token: String, request: &admin::JoinRequest) -> Result<Joi
         admin_address: request.admin_address.clone(),
         zone: request.zone.clone(),
     };
-    // Builds from before feature levels send 0, which means level 1.
-    let supports = u16::try_from(request.feature_level.max(1))
+    let supports = u16::try_from(request.feature_level)
         .map_err(|_| Invalid::new("feature_level", "at most 65535 are possible"))?;
     let (number, supports) = (request.number, FeatureLevel::new(supports));
     // The node that proposes the join sets this.

@@ -83,6 +83,8 @@ pub(super) fn call(arguments: Arguments) -> Result<(), Failure> {
     let overrides = Sources { file: None, flags: flags.collect() };
     let usual = if arguments.emulator { Ports::Azure } else { Ports::Usual };
     let ports = arguments.ports.map_or(usual, Ports::From);
+    // Opening the layout renews certificates and settings, which the build that wrote the folder may not understand.
+    store::check_format(&folder.join("node-1/data"))?;
     let layout = Layout::open(&folder, arguments.nodes, ports, &overrides)?;
     observability::start_logging(&layout.nodes[0].config.log).map_err(Failure::Usage)?;
     layout.nodes.iter().try_for_each(|node| store::prepare(&node.config))?;

@@ -5,11 +5,6 @@
 
 use minicbor::{Decode, Encode};
 
-use crate::level::FeatureLevel;
-
-/// Builds of earlier levels cannot read [`Extremes`] in a log entry.
-pub const LEVEL: FeatureLevel = FeatureLevel::new(3);
-
 /// The Numenta Anomaly Benchmark prefers half the margin for values, but that raises many more false alarms on other series.
 /// See `docs/internals/unusual.md`.
 pub(super) const TUNING: Tuning =

@@ -1,13 +1,11 @@
 //! Tests of the planner together with the operations that it plans.
 
 use super::*;
-use crate::access;
 use crate::alarm::{Budget, Handling, Severity};
 use crate::event::Event;
 use crate::ids::GenerationId;
-use crate::level::FeatureLevel;
 use crate::message::Item;
-use crate::operations::{Create, DeviceChange, HandleAlarm, Operation as _, Raise};
+use crate::operations::{Create, DeviceChange, HandleAlarm, Raise};
 use crate::query::fleet::Row;
 use crate::rules::tests::{records, rule};
 use crate::shard::{Records, Stream, apply_device};
@@ -189,20 +187,6 @@ fn a_common_alarm_ends_for_the_reason_of_its_last_device() {
         site.decide("b", last);
         assert_eq!(site.at(3), "@site=north cleared 3 devices");
         assert_eq!(site.reason(), reason);
-    }
-}
-
-#[test]
-fn a_cluster_with_an_older_build_clears_alarms_without_a_reason() {
-    let mut site = Site { rules: Vec::new(), ..down() };
-    site.at(2);
-    let (_, of_group) = site.planned.pop().expect("the end of the alarm");
-    let of_device =
-        Decide { verdict: Verdict::Withdraw("rule deleted".into()), ..of_group.clone() };
-    for mut decide in [of_group, of_device] {
-        assert_eq!(decide.level(), access::LEVEL);
-        decide.downgrade(|level| level < access::LEVEL);
-        assert_eq!(decide.level(), FeatureLevel::FIRST);
     }
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use minicbor::{Decode, Encode};
 
 use super::{Activity, Facts, Mail, Operation, UpdateTwin};
-use crate::access;
 use crate::alarm::{
     Alarm, Budget, Common, Grouping, Handling, Late, Response, Severity, Spending, Step, forget_old,
 };
@@ -13,8 +12,6 @@ use crate::command::NewCommand;
 use crate::document::Object;
 use crate::event::Event;
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
-use crate::level::FeatureLevel;
-use crate::readings;
 use crate::refusal::Refusal;
 use crate::subject::Subject;
 
@@ -141,23 +138,6 @@ pub struct HandleAlarm {
 impl Operation for Decide {
     type Answer = ();
 
-    fn level(&self) -> FeatureLevel {
-        match &self.verdict {
-            Verdict::Withdraw(_) => access::LEVEL,
-            Verdict::Gather(gather) if gather.has_reason() => access::LEVEL,
-            Verdict::Raise(_)
-            | Verdict::Escalate(_)
-            | Verdict::Clear
-            | Verdict::Deescalate
-            | Verdict::Release
-            | Verdict::Gather(_) => FeatureLevel::FIRST,
-            Verdict::RaiseLate(..)
-            | Verdict::ClearLate(_)
-            | Verdict::Act(_)
-            | Verdict::Record(_) => readings::LEVEL,
-        }
-    }
-
     fn facts(&self) -> Facts<'_> {
         let alarms = Facts { alarms: true, ..Facts::NONE };
         let (Verdict::Raise(raise) | Verdict::Act(raise)) = &self.verdict else { return alarms };
@@ -186,25 +166,7 @@ impl Operation for Decide {
 /// An alarm after a change, and the step to announce, if any. `None`: nothing changes.
 type Changed = Option<(Option<Step>, Alarm)>;
 
-impl Gather {
-    fn has_reason(&self) -> bool {
-        self.common.count == 0 && !self.text.is_empty()
-    }
-}
-
 impl Decide {
-    /// Leaves out the reason for an alarm's end, unless all builds of the cluster store it.
-    pub fn downgrade(&mut self, is_active: impl Fn(FeatureLevel) -> bool) {
-        if self.level() != access::LEVEL || is_active(access::LEVEL) {
-            return;
-        }
-        if let Verdict::Gather(gather) = &mut self.verdict {
-            gather.text.clear();
-        } else {
-            self.verdict = Verdict::Clear;
-        }
-    }
-
     fn decide(&self, known: Option<Alarm>, subject: &mut Subject<'_>) -> Changed {
         if let Verdict::Record(recorded) = &self.verdict {
             return self.record(recorded, known, subject);

@@ -3,10 +3,8 @@
 use minicbor::{Decode, Encode};
 
 use super::{Activity, Facts, Mail, Operation, UpdateTwin, firmware, properties};
-use crate::broker;
 use crate::document::Object;
 use crate::ids::{CommandSequence, SessionEpoch, Version};
-use crate::level::FeatureLevel;
 use crate::mailbox::{Remark, Settlement};
 use crate::refusal::Refusal;
 use crate::subject::Subject;
@@ -49,8 +47,6 @@ pub struct PatchShadow {
 impl Operation for HoldCommand {
     type Answer = ();
 
-    const LEVEL: FeatureLevel = broker::LEVEL;
-
     fn facts(&self) -> Facts<'_> {
         Facts { epoch: Some(self.epoch), mail: Mail::All, ..Facts::NONE }
     }
@@ -63,8 +59,6 @@ impl Operation for HoldCommand {
 
 impl Operation for ConcludeCommand {
     type Answer = ();
-
-    const LEVEL: FeatureLevel = broker::LEVEL;
 
     fn facts(&self) -> Facts<'_> {
         let (epoch, activity) = (Some(self.epoch), Activity::Always);
@@ -83,8 +77,6 @@ impl Operation for ConcludeCommand {
 
 impl Operation for PatchShadow {
     type Answer = Box<Twin>;
-
-    const LEVEL: FeatureLevel = broker::LEVEL;
 
     fn facts(&self) -> Facts<'_> {
         Facts { twin: true, epoch: Some(self.epoch), activity: Activity::Always, ..Facts::NONE }

@@ -7,10 +7,8 @@ use minicbor::{Decode, Encode};
 use super::{Facts, Operation, UpdateTwin};
 use crate::document::Object;
 use crate::event::{ActionChange, Event};
-use crate::firmware::LEVEL;
 use crate::firmware::action::{self, Action, ActionState, CampaignKey, Membership, Offer};
 use crate::firmware::dialect::{self, Dialect};
-use crate::level::FeatureLevel;
 use crate::refusal::Refusal;
 use crate::subject::Subject;
 
@@ -104,8 +102,6 @@ impl MoveAction {
 
 impl Operation for MoveAction {
     type Answer = ();
-    const LEVEL: FeatureLevel = LEVEL;
-
     fn facts(&self) -> Facts<'_> {
         Facts { twin: true, ..Facts::NONE }
     }

@@ -7,9 +7,7 @@ use super::{Facts, Operation};
 use crate::device::Device;
 use crate::encoding::Input;
 use crate::ids::{GenerationId, Offset};
-use crate::level::FeatureLevel;
 use crate::message::Item;
-use crate::readings;
 use crate::refusal::Refusal;
 use crate::shard::payload::Message;
 use crate::subject::Subject;
@@ -44,8 +42,6 @@ impl ImportVersion {
 
 impl Operation for Import {
     type Answer = ();
-
-    const LEVEL: FeatureLevel = readings::LEVEL;
 
     fn facts(&self) -> Facts<'_> {
         Facts::NONE

@@ -3,11 +3,9 @@
 use minicbor::{Decode, Encode};
 
 use super::{Facts, Operation};
-use crate::access;
 use crate::alarm::notices::{Call, Details, Told};
 use crate::alarm::{Alarm, Step};
 use crate::ids::LogTime;
-use crate::level::FeatureLevel;
 use crate::refusal::Refusal;
 use crate::subject::Subject;
 
@@ -42,8 +40,6 @@ pub struct RecordTold {
 impl Operation for Box<Notify> {
     type Answer = ();
 
-    const LEVEL: FeatureLevel = access::LEVEL;
-
     fn facts(&self) -> Facts<'_> {
         Facts { alarms: true, ..Facts::NONE }
     }
@@ -63,8 +59,6 @@ impl Operation for Box<Notify> {
 
 impl Operation for Box<RecordTold> {
     type Answer = ();
-
-    const LEVEL: FeatureLevel = access::LEVEL;
 
     fn facts(&self) -> Facts<'_> {
         Facts { alarms: true, ..Facts::NONE }

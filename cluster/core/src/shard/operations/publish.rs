@@ -7,13 +7,12 @@ use minicbor::{Decode, Decoder, Encode};
 
 use super::{Facts, Operation, firmware, properties};
 use crate::broker::{
-    self, Account, BrokerWrite, Claim, Entry, Parcel, Post, RelayNumber, Retain, Retained, Wakeup,
+    Account, BrokerWrite, Claim, Entry, Parcel, Post, RelayNumber, Retain, Retained, Wakeup,
 };
 use crate::device::{Device, Sender};
 use crate::document::{self, Object};
 use crate::encoding::{self, Decoded, Input};
 use crate::ids::{DeviceId, Offset, ShardCount, ShardId};
-use crate::level::FeatureLevel;
 use crate::message::Item;
 use crate::refusal::Refusal;
 use crate::shard::effect::Effect;
@@ -87,8 +86,6 @@ impl Device {
 impl Operation for Publish {
     type Answer = Published;
 
-    const LEVEL: FeatureLevel = broker::LEVEL;
-
     fn facts(&self) -> Facts<'_> {
         Facts { twin: !self.reported.is_empty(), epoch: self.sender.epoch(), ..Facts::NONE }
     }
@@ -129,8 +126,6 @@ fn report_if_new(subject: &mut Subject<'_>, patch: &Object) {
 /// Appends publications at their home. It follows from other changes, and its key need not be a device.
 impl Operation for Parcel {
     type Answer = ();
-
-    const LEVEL: FeatureLevel = broker::LEVEL;
 
     fn facts(&self) -> Facts<'_> {
         Facts::NONE

@@ -8,7 +8,6 @@ use super::{Facts, Mail, Operation};
 use crate::device::{Authentication, Condition, Device, DeviceSpec, Revoked, Status, check_etag};
 use crate::event::Event;
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, SessionEpoch};
-use crate::level::FeatureLevel;
 use crate::mailbox;
 use crate::module;
 use crate::provisioning::{Assignment, EnrollmentName, Registration};
@@ -72,10 +71,6 @@ impl Delete {
 
 impl Operation for Create {
     type Answer = Box<Device>;
-
-    fn level(&self) -> FeatureLevel {
-        self.spec.authentication.level()
-    }
 
     fn facts(&self) -> Facts<'_> {
         Facts { twin: true, registers: true, ..Facts::NONE }
@@ -146,10 +141,6 @@ impl Device {
 
 impl Operation for Update {
     type Answer = Box<Device>;
-
-    fn level(&self) -> FeatureLevel {
-        self.authentication.as_ref().map_or(Self::LEVEL, Authentication::level)
-    }
 
     fn facts(&self) -> Facts<'_> {
         Facts { mail: Mail::IfAnyWait, ..Facts::NONE }

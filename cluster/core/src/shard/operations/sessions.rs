@@ -7,12 +7,11 @@ use minicbor::{Decode, Encode};
 use super::{
     Connect, Connected, Create, DeviceChange, Disconnect, EndConnection, Facts, Mail, Operation,
 };
-use crate::broker::{self, BrokerWrite, Login, SessionState, Terms};
+use crate::broker::{BrokerWrite, Login, SessionState, Terms};
 use crate::definitions::DeviceType;
 use crate::device::{Authentication, Device, DeviceSpec, Sender, Status};
 use crate::document::Object;
 use crate::ids::{DeviceId, GenerationId, LogTime, NodeId, SessionEpoch, ShardCount};
-use crate::level::FeatureLevel;
 use crate::mutants::{Mutation, is_planted};
 use crate::refusal::Refusal;
 use crate::subject::Subject;
@@ -31,8 +30,6 @@ pub struct Join {
 
 impl Operation for Box<Join> {
     type Answer = Connected;
-
-    const LEVEL: FeatureLevel = broker::LEVEL;
 
     fn facts(&self) -> Facts<'_> {
         Facts { twin: self.terms.device_type.is_some(), ..self.connect.facts() }
@@ -102,8 +99,6 @@ pub struct RevokeLogin {
 impl Operation for RevokeLogin {
     type Answer = ();
 
-    const LEVEL: FeatureLevel = broker::LEVEL;
-
     fn facts(&self) -> Facts<'_> {
         Facts { mail: Mail::IfAnyWait, frees_room: true, ..Facts::NONE }
     }
@@ -135,8 +130,6 @@ pub struct CreateChild {
 impl Operation for Box<CreateChild> {
     type Answer = Box<Device>;
 
-    const LEVEL: FeatureLevel = broker::LEVEL;
-
     fn facts(&self) -> Facts<'_> {
         self.create.facts()
     }
@@ -165,8 +158,6 @@ impl JoinChild {
 
 impl Operation for JoinChild {
     type Answer = Connected;
-
-    const LEVEL: FeatureLevel = broker::LEVEL;
 
     fn facts(&self) -> Facts<'_> {
         Connect::FACTS
@@ -204,8 +195,6 @@ pub struct Leave {
 impl Operation for Leave {
     type Answer = ();
 
-    const LEVEL: FeatureLevel = broker::LEVEL;
-
     fn facts(&self) -> Facts<'_> {
         Disconnect::facts_of(self.epoch, self.publish_will)
     }
@@ -225,8 +214,6 @@ pub struct RunSessionTimer;
 
 impl Operation for RunSessionTimer {
     type Answer = ();
-
-    const LEVEL: FeatureLevel = broker::LEVEL;
 
     fn facts(&self) -> Facts<'_> {
         Facts { will: true, frees_room: true, ..Facts::NONE }

@@ -3,9 +3,7 @@
 use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
-use crate::access;
 use crate::audit::{Category, Pending, Place, VersionKey};
-use crate::level::FeatureLevel;
 use crate::refusal::Refusal;
 use crate::stream::Stream;
 
@@ -18,8 +16,6 @@ pub struct AppendAudit {
 
 impl ShardOperation for AppendAudit {
     type Answer = ();
-
-    const LEVEL: FeatureLevel = access::LEVEL;
 
     /// A full disk must not keep administrators from reading the log, or from making a backup. Both append first.
     fn facts(&self) -> ShardFacts<'_> {
@@ -54,8 +50,6 @@ pub struct TrimAudit {
 
 impl ShardOperation for TrimAudit {
     type Answer = ();
-
-    const LEVEL: FeatureLevel = access::LEVEL;
 
     fn facts(&self) -> ShardFacts<'_> {
         ShardFacts::FREES_ROOM

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
-use crate::broker::{LEVEL, Parcel, RelayNumber, Timer};
+use crate::broker::{Parcel, RelayNumber, Timer};
 use crate::ids::{DeviceId, ShardId};
-use crate::level::FeatureLevel;
 use crate::mutants::{Mutation, is_planted};
 use crate::operations::RunSessionTimer;
 use crate::refusal::Refusal;
@@ -25,8 +24,6 @@ pub struct Relay {
 
 impl ShardOperation for Relay {
     type Answer = ();
-
-    const LEVEL: FeatureLevel = LEVEL;
 
     fn apply<'a>(
         &'a self,
@@ -53,8 +50,6 @@ pub struct TrimOutboxes {
 
 impl ShardOperation for TrimOutboxes {
     type Answer = ();
-
-    const LEVEL: FeatureLevel = LEVEL;
 
     fn facts(&self) -> ShardFacts<'_> {
         ShardFacts::FREES_ROOM
@@ -85,8 +80,6 @@ pub struct RunTimers {
 
 impl ShardOperation for RunTimers {
     type Answer = ();
-
-    const LEVEL: FeatureLevel = LEVEL;
 
     fn facts(&self) -> ShardFacts<'_> {
         ShardFacts::FREES_ROOM
@@ -123,8 +116,6 @@ pub struct PutHint {
 
 impl ShardOperation for PutHint {
     type Answer = ();
-
-    const LEVEL: FeatureLevel = LEVEL;
 
     fn apply<'a>(
         &'a self,

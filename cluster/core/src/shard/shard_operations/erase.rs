@@ -7,9 +7,7 @@ use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
 use crate::ids::{CutCount, DeviceId, Offset};
-use crate::level::FeatureLevel;
 use crate::message::{Sources, Thinning};
-use crate::readings;
 use crate::refusal::Refusal;
 use crate::shard::retention::{ChunkSummary, bytes_of};
 use crate::stream::Stream;
@@ -48,13 +46,6 @@ impl Erase {
 
 impl ShardOperation for Erase {
     type Answer = ();
-
-    const LEVEL: FeatureLevel = readings::LEVEL;
-
-    fn level(&self) -> FeatureLevel {
-        let has_child = self.thinning.devices.iter().any(DeviceId::is_child);
-        if has_child { crate::broker::LEVEL } else { Self::LEVEL }
-    }
 
     fn facts(&self) -> ShardFacts<'_> {
         ShardFacts { reads_chunks: true, ..ShardFacts::FREES_ROOM }

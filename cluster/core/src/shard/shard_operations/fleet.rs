@@ -5,7 +5,6 @@ use minicbor::{Decode, Encode};
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
 use crate::ids::{DeviceId, LogTime};
 use crate::job::Step;
-use crate::level::FeatureLevel;
 use crate::operations::{Configure, DeviceChange, MoveAction};
 use crate::refusal::Refusal;
 use crate::run::Run;
@@ -14,10 +13,6 @@ use crate::stream::Stream;
 
 impl ShardOperation for Box<Run> {
     type Answer = ();
-
-    fn level(&self) -> FeatureLevel {
-        self.level_needed()
-    }
 
     fn apply<'a>(
         &'a self,
@@ -108,8 +103,6 @@ pub struct MoveActions {
 
 impl ShardOperation for MoveActions {
     type Answer = ();
-    const LEVEL: FeatureLevel = crate::firmware::LEVEL;
-
     fn apply<'a>(
         &'a self,
         _: &mut Stream,

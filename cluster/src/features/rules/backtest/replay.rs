@@ -14,7 +14,6 @@ use drover_core::message::{Sources, StoredMessage};
 use drover_core::query::fleet::Row;
 use drover_core::query::rule_condition::Condition;
 use drover_core::query::signal::{Cached, Cells};
-use drover_core::readings;
 use drover_core::readings::clock::AHEAD_MS_MAX;
 use drover_core::rules::backtest::{Backtester, Sorted, TestedDevice};
 use drover_core::twin::Twin;
@@ -115,7 +114,7 @@ impl<'a> Replay<'a> {
 
     /// The parts of the stream that may have items from this time on.
     async fn offsets(&self, from: LogTime) -> Result<Vec<Range<Offset>>, Error> {
-        if self.rule.reads_samples() && self.cluster.shared.check_level(readings::LEVEL).is_ok() {
+        if self.rule.reads_samples() {
             return self.cluster.measured_offsets(self.shard, from..NEVER).await;
         }
         let start = self.cluster.offset_at(self.shard, from.minus_ms(AHEAD_MS_MAX)).await?;
