@@ -55,6 +55,7 @@ pub(crate) async fn open(config: &Config) -> Result<Arc<RocksStorage>, Error> {
     let opened = spawn_blocking(|| RocksStorage::open(settings)).await;
     match opened {
         Ok(Ok(storage)) => Ok(Arc::new(storage)),
+        Ok(Err(storage::Error::Unsupported { what })) => Err(Error::Unsupported(what)),
         Ok(Err(error)) => Err(Error::Storage(error.to_string())),
         Err(error) => Err(Error::Storage(format!("opening it was interrupted: {error}"))),
     }

@@ -1,4 +1,4 @@
-//! `drover` with support for one more feature level. It stands for the next release in tests of upgrades.
+//! `drover` with one more feature level and one more table. It stands for the next release in tests of upgrades.
 
 use clap::Parser;
 use drover_core::level;

@@ -27,7 +27,7 @@ use crate::storage::segments::cut::{self, Cause};
 use crate::storage::segments::seal;
 use crate::storage::{
     self, Error, Order, ScanLimit, Storage, Table, Write, consumers, dead_letters, fleet, jobs,
-    keys, rollups, rules, state,
+    keys, rollups, rules, shared_subscriptions, state,
 };
 use crate::wire::record;
 
@@ -216,6 +216,7 @@ impl ShardState {
             ShardWrite::ExpireRetained(topic, now) => broker::expire(&mut self.ledger, topic, now)?,
             ShardWrite::Audit(pending) => self.audit.append(pending, writes),
             ShardWrite::TrimAudit(trim) => storage::audit::trim(shard, trim, writes),
+            ShardWrite::Share(save) => writes.push(shared_subscriptions::write(shard, save)),
             ShardWrite::Hint(hash, device) => {
                 self.ledger.set(Name::Hint(hash), device.map(record::encode));
             }

@@ -1,8 +1,5 @@
 //! The stored audit log: the records and versions of a shard, and the outbox of group 0.
 //!
-//! They are in `Table::Job`, because an older build cannot open a store with a new table. Eight bytes `0xff` follow the prefix of
-//! the group, where the key of a job has its start.
-//!
 //! | key | value |
 //! |---|---|
 //! | `0x00` | `Head` |
@@ -26,16 +23,11 @@ use super::state::decoded;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, keys, scan};
 use crate::wire::record::{self, Record};
 
-const TABLE: Table = Table::Job;
-const AFTER_JOBS: [u8; 8] = [0xff; 8];
+const TABLE: Table = Table::Audit;
 /// Records of one lane that a search, or a step of retention, reads at once.
 const AT_ONCE: ScanLimit = ScanLimit { records: 2_048, bytes: 1024 * 1024 };
 /// Limits of one step of the relay. Its last record may be as large as a definition.
 const RELAYED: ScanLimit = ScanLimit { records: 512, bytes: 256 * 1024 };
-
-fn key(shard: ShardId, parts: &[&[u8]]) -> Vec<u8> {
-    keys::with(shard, &[&AFTER_JOBS, &parts.concat()])
-}
 
 fn lane_byte(lane: Lane) -> u8 {
     lane.category as u8 + if lane.is_of_users { 0x80 } else { 0 }
@@ -43,25 +35,25 @@ fn lane_byte(lane: Lane) -> u8 {
 
 fn entry_key(shard: ShardId, lane: Lane, place: Place) -> Vec<u8> {
     let [time, number] = [place.time.get(), place.number].map(u64::to_be_bytes);
-    key(shard, &[&[1, lane_byte(lane)], &time, &number, &place.shard.number().to_be_bytes()])
+    keys::with(shard, &[&[1, lane_byte(lane)], &time, &number, &place.shard.number().to_be_bytes()])
 }
 
 /// The keys of a lane from a time on.
 fn entries_since(shard: ShardId, lane: Lane, since: LogTime) -> Range<Vec<u8>> {
-    entry_key(shard, lane, Place::before(since))..key(shard, &[&[1, lane_byte(lane) + 1]])
+    entry_key(shard, lane, Place::before(since))..keys::with(shard, &[&[1, lane_byte(lane) + 1]])
 }
 
 fn number_key(shard: ShardId, number: u64) -> Vec<u8> {
-    key(shard, &[&[2], &number.to_be_bytes()])
+    keys::with(shard, &[&[2], &number.to_be_bytes()])
 }
 
 fn version_key(shard: ShardId, kind: Kind, name: &str, number: u64) -> Vec<u8> {
     let (kind, name) = (kind.name().as_bytes(), name.as_bytes());
-    key(shard, &[&[3], kind, &[0], name, &[0], &number.to_be_bytes()])
+    keys::with(shard, &[&[3], kind, &[0], name, &[0], &number.to_be_bytes()])
 }
 
 fn outbox_key(index: Etag) -> Vec<u8> {
-    [&keys::prefix(GroupId::Meta)[..], &AFTER_JOBS, &[4], &index.get().to_be_bytes()].concat()
+    [&keys::prefix(GroupId::Meta)[..], &[4], &index.get().to_be_bytes()].concat()
 }
 
 fn read<T: Record>(value: Bytes) -> Result<T, Error> {
@@ -84,11 +76,11 @@ fn scanned<T: Record>(
 }
 
 pub(crate) fn head(storage: &dyn Storage, shard: ShardId) -> Result<Head, Error> {
-    storage.get(TABLE, &key(shard, &[&[0]]))?.map_or_else(|| Ok(Head::default()), read)
+    storage.get(TABLE, &keys::with(shard, &[&[0]]))?.map_or_else(|| Ok(Head::default()), read)
 }
 
 pub(crate) fn write_head(shard: ShardId, head: &Head) -> Write {
-    Write::Put { table: TABLE, key: key(shard, &[&[0]]), value: record::encode(head) }
+    Write::Put { table: TABLE, key: keys::with(shard, &[&[0]]), value: record::encode(head) }
 }
 
 /// The writes of a record, and of the version that came with it.
@@ -149,12 +141,17 @@ pub(crate) fn plan_trim(
 /// The versions that exceed their limits. Reads all versions.
 pub(crate) fn surplus(storage: &dyn Storage, shard: ShardId) -> Result<Vec<VersionKey>, Error> {
     let mut stored = Vec::new();
-    scan::for_each(storage, TABLE, key(shard, &[&[3]])..key(shard, &[&[4]]), |(_, value)| {
-        let bytes = value.len();
-        let Version { ended, former: audit::Former { kind, name, .. } } = read(value)?;
-        stored.push((VersionKey { kind, name, number: ended.place.number }, bytes));
-        Ok(())
-    })?;
+    scan::for_each(
+        storage,
+        TABLE,
+        keys::with(shard, &[&[3]])..keys::with(shard, &[&[4]]),
+        |(_, value)| {
+            let bytes = value.len();
+            let Version { ended, former: audit::Former { kind, name, .. } } = read(value)?;
+            stored.push((VersionKey { kind, name, number: ended.place.number }, bytes));
+            Ok(())
+        },
+    )?;
     Ok(audit::surplus(stored))
 }
 

@@ -1,8 +1,5 @@
 //! The broker's records: their keys, and reads that also see the writes which apply has not stored yet.
 //!
-//! They are in `Table::Mailbox`, after the byte `0x04`. A table of their own would keep the previous build from opening the
-//! store, and so prevent a rollback.
-//!
 //! | key | value |
 //! |---|---|
 //! | `0x00`, topic | `Retained` |
@@ -28,8 +25,7 @@ use super::state::decoded;
 use super::{Error, Order, Record, ScanLimit, Storage, Table, Write, keys, scan};
 use crate::wire::record;
 
-const TABLE: Table = Table::Mailbox;
-const PREFIX: u8 = 4;
+const TABLE: Table = Table::Broker;
 /// No text contains this byte, so it ends a range of names.
 const END: &[u8] = &[0xff];
 
@@ -82,7 +78,7 @@ impl Ledger {
     }
 
     fn joined(&self, kind: u8, parts: &[&[u8]]) -> Vec<u8> {
-        keys::with(self.shard, &[&[PREFIX, kind], &parts.concat()])
+        keys::with(self.shard, &[&[kind], &parts.concat()])
     }
 
     /// The key of a name, followed by some bytes: a bound of a range.

@@ -1,7 +1,5 @@
 //! Positions of a shard's consumers. Each has a record of its own, so that many consumers do not slow each other down.
 
-use std::collections::BTreeMap;
-
 use drover_core::definitions::{Definition, Start};
 use drover_core::ids::{Etag, LogTime, Offset, ShardId};
 use drover_core::message::Source;
@@ -70,19 +68,6 @@ pub fn names(storage: &dyn Storage, shard: ShardId) -> Result<Vec<String>, Error
         storage.scan(Table::Group, keys::consumers(shard), Order::Ascending, ScanLimit::NONE)?;
     let names = records.iter().filter_map(|(key, _)| keys::consumer_name(key));
     Ok(names.map(str::to_owned).collect())
-}
-
-/// The positions of the consumers whose names begin with `prefix`.
-pub(crate) fn positions(
-    storage: &dyn Storage,
-    shard: ShardId,
-    prefix: &str,
-) -> Result<BTreeMap<String, Offset>, Error> {
-    let mut positions = BTreeMap::new();
-    for name in names(storage, shard)?.into_iter().filter(|name| name.starts_with(prefix)) {
-        positions.extend(position(storage, shard, &name)?.map(|next| (name, next)));
-    }
-    Ok(positions)
 }
 
 /// The write of a position; `None` removes it.

@@ -8,6 +8,7 @@
 //! [encrypted](super::encryption)) and `imports` (snapshots that are being received).
 //! The node also keeps its `artifacts` there, so that the same reserve of free space applies.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs;
 use std::ops::Range;
@@ -16,8 +17,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_core::ids::{GroupId, Span};
+use drover_core::level;
 use parking_lot::Mutex;
-use rocksdb::{ColumnFamily, DB, ErrorKind, ReadOptions, WriteBatch, WriteOptions};
+use rocksdb::{
+    ColumnFamily, ColumnFamilyDescriptor, DB, ErrorKind, Options, ReadOptions, WriteBatch,
+    WriteOptions,
+};
 
 use super::commit::{Commit, Flush};
 use super::encryption::Keyring;
@@ -85,12 +90,7 @@ impl RocksStorage {
             FenceFile::create(&fence_path)?;
         }
         let fence = FenceFile::open(&fence_path, failure.clone())?;
-        let db = DB::open_cf_descriptors(
-            &tuning::database(&settings),
-            &db_path,
-            tuning::tables(&settings),
-        )
-        .map_err(|error| of_rocksdb(&error))?;
+        let db = open_tables(&settings, &db_path)?;
         let database =
             Arc::new(Database { db, failure: failure.clone(), cipher: Cipher::default() });
         import::recover(&database, &import::folder(&settings.folder))?;
@@ -260,6 +260,33 @@ impl Database {
     }
 }
 
+/// RocksDB opens a store only with all of its column families, and a newer build may have added some. They are ignored while they
+/// are empty. A store with records in one is refused, because snapshots and backups would leave them out.
+fn open_tables(settings: &Settings, path: &Path) -> Result<DB, Error> {
+    let (options, failed) = (tuning::database(settings), |error| of_rocksdb(&error));
+    let mut others = BTreeSet::new();
+    if path.join("CURRENT").exists() {
+        others.extend(DB::list_cf(&options, path).map_err(failed)?);
+    }
+    others.retain(|name| !Table::is_known(name));
+    // Only the test program that stands for the next release adds this table.
+    others.extend(level::of_next_release().map(|level| format!("level_{level}")));
+    let mut tables = tuning::tables(settings);
+    tables.extend(others.iter().map(|name| ColumnFamilyDescriptor::new(name, Options::default())));
+    let db = DB::open_cf_descriptors(&options, path, tables).map_err(failed)?;
+    for name in &others {
+        let records = db.raw_iterator_cf(db.cf_handle(name).expect("it was just opened"));
+        if !scan(records, Order::Ascending, ScanLimit::records(1), stored)?.is_empty() {
+            return Err(unknown_table(name));
+        }
+    }
+    Ok(db)
+}
+
+pub(super) fn unknown_table(name: &str) -> Error {
+    Error::newer(format!("the store has records in the unknown table {name}"))
+}
+
 /// The room that a write needs in a batch of RocksDB, with a share of the batch's header.
 fn room(write: &Write) -> usize {
     const OVERHEAD_BYTES: usize = 24;
@@ -355,6 +382,38 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn the_table_of_a_newer_build_is_ignored_only_while_it_is_empty() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let settings = Settings::new(folder.path().to_owned());
+        let open = || RocksStorage::open(settings.clone()).map(drop);
+        let as_newer = |work: &dyn Fn(&DB, &ColumnFamily)| {
+            let names = Table::ALL.map(Table::name).into_iter().chain(["later"]);
+            let db = DB::open_cf(&tuning::database(&settings), folder.path().join("db"), names);
+            let db = db.expect("it opens");
+            work(&db, db.cf_handle("later").expect("it is created"));
+            db.flush_wal(true).expect("a sound disk");
+        };
+        open().expect("a new store");
+        as_newer(&|_, _| {});
+        assert_eq!(open(), Ok(()));
+
+        as_newer(&|db, table| db.put_cf(table, "key", "value").expect("written"));
+        assert_eq!(open(), Err(unknown_table("later")));
+        as_newer(&|db, table| {
+            assert_eq!(db.get_cf(table, "key"), Ok(Some(b"value".to_vec())));
+            db.delete_cf(table, "key").expect("deleted");
+        });
+        assert_eq!(open(), Ok(()));
+
+        // The newer build has stopped just before it took over a snapshot.
+        let received = import::folder(folder.path()).join("0001-0");
+        fs::create_dir_all(&received).expect("a folder");
+        fs::write(received.join("complete"), 1_u32.to_be_bytes()).expect("written");
+        fs::write(received.join("later-000000.sst"), "").expect("written");
+        assert_eq!((open(), received.exists()), (Err(unknown_table("later")), true));
+    }
 
     #[test]
     fn a_failure_that_no_caller_waits_for_is_reported() {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use drover_core::ids::{GroupId, Span};
 use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
-use super::db::{Database, bounded, of_rocksdb, scan, stored};
+use super::db::{Database, bounded, of_rocksdb, scan, stored, unknown_table};
 use super::encryption::cipher::is_secret;
 use super::fence::{of_file, replace, sync_folder};
 use super::{
@@ -76,9 +76,23 @@ pub(super) fn wait_for_begun(imports: &Path) -> Result<(), Error> {
 pub(super) fn recover(database: &Database, imports: &Path) -> Result<(), Error> {
     for folder in begun(imports)? {
         if folder.join(COMPLETE).exists() {
+            check_tables(&folder)?;
             take_over(database, replaced_by(&folder)?, &folder)?;
         }
         remove(&folder)?;
+    }
+    Ok(())
+}
+
+/// Refuses an import that a newer build has received, if taking it over would drop a table.
+fn check_tables(folder: &Path) -> Result<(), Error> {
+    for entry in fs::read_dir(folder).map_err(|error| of_file(folder, &error))? {
+        let name = entry.map_err(|error| of_file(folder, &error))?.file_name();
+        if let Some((table, _)) = name.to_string_lossy().rsplit_once('-')
+            && !Table::is_known(table)
+        {
+            return Err(unknown_table(table));
+        }
     }
     Ok(())
 }

@@ -25,13 +25,11 @@
 //! | `Mailbox` | `0x02`, device id, `0x00`, `0x01`, sequence | `record.v1.Message`: the body of a command that waits |
 //! | `Mailbox` | `0x02`, device id, `0x00`, `0x02`, command id | its sequence |
 //! | `Mailbox` | `0x03`, device id | `record.v1.Message`: the will of the live connection |
-//! | `Mailbox` | `0x04`, … | the records of the broker: see `broker.rs` |
 //! | `Alarm` | `0x00`, as in `Device` | `Alarms` |
 //! | `Alarm` | `0x01`, as in `Device` | `Vec<Remembered>`: what rules remember of the device |
 //! | `Alarm` | `0x02` | `Saved` |
 //! | `Job` | start, name, `0x00` | `job::Progress` |
 //! | `Job` | start, name, `0x00`, device id | `job::Task` |
-//! | `Job` | `0xffffffffffffffff`, … | the audit log: see `audit.rs` |
 //! | `Index` | hash of a tag and its value, device id | empty: the device has this tag |
 //! | `Segment` | first offset, version, number | a piece of the file |
 //! | `Segment` | first offset, version, `0xffffffff` | `record.v1.SegmentRuns` |
@@ -40,6 +38,7 @@
 //! | `Segment` | `0xffffffffffffffff`, `0x02`, offset | offsets of a chunk that may be late, and a bound for their times |
 //! | `Segment` | `0xffffffffffffffff`, `0x03`, device id | a reused id, and the first offset of its present device |
 //! | `Rollup` | device id, `0x00`, day since 1970, generation | `rollup::Day` |
+//! | `Broker`, `Audit`, `SharedSubscription` | see `broker.rs`, `audit.rs` and `shared_subscriptions.rs` | |
 //!
 //! Numbers are big-endian, so that keys sort as the numbers do. No device id contains a zero byte, so a device's keys never mix
 //! with those of a device whose id begins with its own. "Device id" includes modules: the key of a module is device id, `/`,

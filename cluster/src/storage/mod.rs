@@ -48,6 +48,7 @@ pub(crate) mod scan;
 mod scrub;
 pub mod segments;
 pub(crate) mod selection;
+pub(crate) mod shared_subscriptions;
 pub mod shares;
 pub mod simulated;
 pub mod state;

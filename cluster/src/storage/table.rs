@@ -1,5 +1,8 @@
 //! The tables of the store. A new table is one more row at the end of the list: snapshots, backups and the removal of a replica
 //! then include it.
+//!
+//! After a release, write to a new table only at a new feature level. Until then it is empty, so the previous build ignores it,
+//! and a held upgrade can roll back.
 
 /// How a table is used, which decides how RocksDB stores it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +72,12 @@ tables! {
     Registration = 11, "registration", Plain;
     /// The hourly statistics of readings, by device and day. Replicas add to them when they seal.
     Rollup = 12, "rollup", Plain;
+    /// Retained messages, MQTT sessions, and publications on their way to other shards.
+    Broker = 13, "broker", Filtered;
+    /// The audit log, and the earlier versions of definitions.
+    Audit = 14, "audit", Plain;
+    /// The cursors of shared subscriptions, and their persistent members.
+    SharedSubscription = 15, "shared_subscription", Plain;
 }
 
 impl Table {
@@ -77,6 +86,10 @@ impl Table {
         let [_log, applied @ ..] = Self::ALL;
         applied
     };
+
+    pub(super) fn is_known(name: &str) -> bool {
+        Self::ALL.iter().any(|table| table.name() == name)
+    }
 
     pub fn number(self) -> u8 {
         self as u8

@@ -84,7 +84,7 @@ async fn retained(cluster: &Cluster, key: &DeviceId, filter: &str) -> Vec<String
 async fn until_clean(cluster: &Cluster) {
     let is_clean = |shard| {
         let (all, storage) = (keys::shard(shard), &cluster.shared.storage);
-        let found = storage.scan(Table::Mailbox, all, Order::Ascending, ScanLimit::NONE);
+        let found = storage.scan(Table::Broker, all, Order::Ascending, ScanLimit::NONE);
         let relays = state::stream(&**storage, shard).expect("readable").broker.unwrap_or_default();
         found == Ok(Vec::new()) && relays.outboxes.values().all(|outbox| outbox.bytes == 0)
     };

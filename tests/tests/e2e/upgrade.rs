@@ -1,6 +1,6 @@
 //! Tests rolling upgrades: nodes of two feature levels run side by side under load.
 //!
-//! In `make test` the next release is this build with one more level. `make upgrade-test` starts from a real earlier build.
+//! In `make test` the next release is this build with one more level and table. `make upgrade-test` starts from a real earlier build.
 
 mod on_demand;
 
@@ -17,6 +17,8 @@ use drover_tests::{until, until_ok};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::Code;
+
+use crate::history::has;
 
 /// The feature levels of this build and of the next release.
 const OLD: u32 = FeatureLevel::LATEST.get() as u32;
@@ -260,6 +262,8 @@ async fn a_level_that_is_held_lets_every_node_go_back_to_the_build_before() -> R
     assert_eq!(levels(&status(&nodes, 1).await?), (OLD, vec![NEW; 3]));
 
     ensure!(nodes.stop(0)? == Some(0), "it did not stop in order");
+    let table = format!("level_{NEW}");
+    assert!(has(&nodes.data(0).join("store/db"), table.as_bytes()), "the newer build adds a table");
     nodes.set_build(0, Build::Current);
     nodes.restart(0)?;
     nodes.until_ready().await;

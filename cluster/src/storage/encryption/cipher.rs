@@ -25,7 +25,22 @@ const KEY_BYTES_MAX: u64 = 1 << 38;
 
 /// Whether records of shards in this table can contain secrets. Those of the meta group always can.
 fn is_secret_table(table: Table) -> bool {
-    matches!(table, Table::Log | Table::Device | Table::Registration)
+    match table {
+        Table::Log | Table::Device | Table::Registration => true,
+        Table::Group
+        | Table::Twin
+        | Table::Stream
+        | Table::History
+        | Table::Mailbox
+        | Table::Index
+        | Table::Segment
+        | Table::Alarm
+        | Table::Job
+        | Table::Rollup
+        | Table::Broker
+        | Table::Audit
+        | Table::SharedSubscription => false,
+    }
 }
 
 pub(in crate::storage) fn is_secret(table: Table, key: &[u8]) -> bool {

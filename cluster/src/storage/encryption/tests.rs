@@ -56,7 +56,7 @@ async fn an_encrypted_store_conforms() {
 async fn plaintext_leaves_all_files_even_if_it_was_deleted_or_is_being_received() {
     let folder = tempfile::tempdir().expect("a folder");
     let store = open(folder.path(), &[]).expect("a new store");
-    let live = [(Table::Log, 1), (Table::Device, 1), (Table::Group, 0), (Table::Job, 0)];
+    let live = [(Table::Log, 1), (Table::Device, 1), (Table::Group, 0), (Table::Audit, 0)];
     let mut secrets = live.map(|(table, group)| put_secret(&store, table, group, "a")).to_vec();
     secrets.push(put_secret(&store, Table::Log, 1, "purged"));
     drop(store);

@@ -9,7 +9,9 @@ use drover_core::ids::{Etag, LogTime, NodeId, Offset, SessionEpoch, ShardCount, 
 use drover_core::operations::{
     Connect, CreateChild, Join, JoinChild, Leave, Publish, RevokeLogin, RunSessionTimer,
 };
-use drover_core::shard_operations::{PutHint, Relay, RunTimers, TrimOutboxes};
+use drover_core::shard_operations::{
+    PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes,
+};
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
@@ -97,7 +99,12 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
 pub(super) fn stream_change() -> BoxedStrategy<StreamChange> {
     let timers = (device_id(), ".{0,4}");
     let timers = timers.prop_map(|(id, topic)| vec![Timer::Session(id), Timer::Retained(topic)]);
+    let share = prop_oneof![
+        any::<Option<u64>>().prop_map(|next| ShareRecord::Cursor(next.map(Offset::new))),
+        (".{0,4}", time()).prop_map(|(member, until)| ShareRecord::Member(member, until)),
+    ];
     prop_oneof![
+        (".{0,4}", share).prop_map(|(group, record)| SaveShare { group, record }.into()),
         (shard(), vec((number(), parcel()), 0..2)).prop_map(|(from, parcels)| Relay {
             from,
             parcels

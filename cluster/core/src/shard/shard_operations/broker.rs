@@ -1,4 +1,5 @@
-//! The broker's operations on a shard: both ends of the relay, timers, and the hints that find the device of a token.
+//! The broker's operations on a shard: both ends of the relay, timers, shared subscriptions, and the hints that find the device
+//! of a token.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
 use crate::broker::{Parcel, RelayNumber, Timer};
-use crate::ids::{DeviceId, ShardId};
+use crate::ids::{DeviceId, LogTime, Offset, ShardId};
 use crate::mutants::{Mutation, is_planted};
 use crate::operations::RunSessionTimer;
 use crate::refusal::Refusal;
@@ -123,6 +124,40 @@ impl ShardOperation for PutHint {
         transaction: &mut Transaction<'a>,
     ) -> Result<(), Refusal> {
         transaction.writes.push(ShardWrite::Hint(&self.hash, self.device.as_ref()));
+        Ok(())
+    }
+}
+
+/// Saves one record of a shared subscription.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct SaveShare {
+    /// The hash of the group's user, name and filter.
+    #[n(0)]
+    pub group: String,
+    #[n(1)]
+    pub record: ShareRecord,
+}
+
+/// `None` deletes a record.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
+pub enum ShareRecord {
+    #[n(0)]
+    Cursor(#[n(0)] Option<Offset>),
+    /// The hash of a persistent member's id, and until when its session needs the cursor.
+    #[n(1)]
+    Member(#[n(0)] String, #[n(1)] Option<LogTime>),
+}
+
+impl ShardOperation for SaveShare {
+    type Answer = ();
+
+    fn apply<'a>(
+        &'a self,
+        _: &mut Stream,
+        transaction: &mut Transaction<'a>,
+    ) -> Result<(), Refusal> {
+        transaction.writes.push(ShardWrite::Share(self));
         Ok(())
     }
 }

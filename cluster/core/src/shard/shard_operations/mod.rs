@@ -11,7 +11,7 @@ mod retention;
 mod transaction;
 
 pub use audit::{AppendAudit, TrimAudit};
-pub use broker::{PutHint, Relay, RunTimers, TrimOutboxes};
+pub use broker::{PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes};
 pub use cursors::{
     AddDeadLetter, CommitCursor, DeleteCursor, Log, RemoveDeadLetters, SavePosition, SeekCursor,
 };
@@ -139,6 +139,7 @@ shard_operations! {
     16 => TrimOutboxes(TrimOutboxes),
     17 => RunTimers(RunTimers),
     18 => PutHint(PutHint),
+    19 => SaveShare(SaveShare),
     30 => AppendAudit(AppendAudit),
     31 => TrimAudit(TrimAudit),
 }

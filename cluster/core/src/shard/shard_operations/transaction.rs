@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
-use super::TrimAudit;
+use super::{SaveShare, TrimAudit};
 use crate::audit::Pending;
 use crate::broker::RelayNumber;
 use crate::ids::{DeviceId, LogTime, Offset, ShardId};
@@ -55,6 +55,7 @@ pub enum ShardWrite<'a> {
     /// Removes the retained message of a topic if it has expired at this time.
     ExpireRetained(&'a str, LogTime),
     Hint(&'a [u8; 32], Option<&'a DeviceId>),
+    Share(&'a SaveShare),
     /// Adds a record to the audit log.
     Audit(&'a Pending),
     TrimAudit(&'a TrimAudit),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use drover_core::change::Change;
 use drover_core::ids::Offset;
 use drover_core::message::StreamPage;
-use drover_core::shard_operations::SavePosition;
+use drover_core::shard_operations::SaveShare;
 use minicbor::{Decode, Encode};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
@@ -20,7 +20,7 @@ use crate::error::unreadable;
 use crate::reads::{Read, ReadError, ShardView};
 use crate::shard::router::Replica;
 use crate::shard::serve::{change_own, not_leader, serving};
-use crate::storage::{at_length, consumers, selection};
+use crate::storage::{at_length, selection, shared_subscriptions};
 use crate::wire::request::{Failure, Response};
 use crate::wire::selection::{Dispatched, MemberPoll, Selection};
 
@@ -142,22 +142,24 @@ async fn load(
     term: u64,
 ) -> Response<Dispatching> {
     view.read_barrier().await?;
-    let all = consumers::positions(view.store, view.shard, share_records::PREFIX);
-    let (all, now) =
+    let all = shared_subscriptions::all(view.store, view.shard);
+    let (mut all, now) =
         (all.map_err(|error| unreadable(&replica.group, error))?, view.shared.clock.now());
     let shares = view.shared.state::<SharedSubscriptions>();
-    let is_unused = |it: &&str| !shares.has(view.shard, share_records::group_of(it));
-    let obsolete = share_records::obsolete(&all, now).filter(is_unused).take(REMOVALS_MAX);
-    let obsolete: Vec<String> = obsolete.map(str::to_owned).collect();
-    for consumer in obsolete {
-        commit(view, SavePosition { consumer, next: None }).await?;
+    let own = all.remove(&name).unwrap_or_default();
+    all.retain(|group, _| !shares.has(view.shard, group));
+    let removals =
+        all.into_iter().flat_map(|(group, it)| ShareRecords::new(group, it).removals(now));
+    let removals: Vec<_> = removals.take(REMOVALS_MAX).collect();
+    for removal in removals {
+        commit(view, removal).await?;
     }
-    let records = ShareRecords::new(name, all);
+    let records = ShareRecords::new(name, own);
     let dispatcher =
         Dispatcher::new(records.cursor(poll, now), *replica.group.stream_end().borrow());
     Ok(Dispatching { term, dispatcher, records })
 }
 
-async fn commit(view: &ShardView<'_>, change: SavePosition) -> Response<()> {
+async fn commit(view: &ShardView<'_>, change: SaveShare) -> Response<()> {
     change_own(view.shared, view.shard, &Change::Stream(change.into())).await.map(drop)
 }
