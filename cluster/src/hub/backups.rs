@@ -12,6 +12,7 @@ use drover_core::change::Condition;
 use drover_core::definitions::{Change, Definition};
 use drover_core::firmware::Artifact;
 use drover_core::ids::{GroupId, ShardId};
+use drover_core::level;
 use drover_core::meta::{Meta, MetaChange, MetaRefusal};
 use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -99,6 +100,8 @@ impl Cluster {
     /// Makes a cluster that waits for the records of its shards. Refused if there is a cluster already, unless it waits for the
     /// records of the same backup: then that restore goes on.
     pub async fn begin_restore(&self, restoration: Restoration) -> Result<Arc<Meta>, Error> {
+        let backed_up =
+            meta_of(&restoration.meta).map_err(|error| not_restored(GroupId::Meta, error))?;
         let members = self.with_zones(restoration.members);
         let restoration = Restoration { members, ..restoration };
         if let Some(meta) = self.meta() {
@@ -106,8 +109,6 @@ impl Cluster {
             self.restore_definitions(&restoration.meta).await?;
             return Ok(meta);
         }
-        let backed_up =
-            meta_of(&restoration.meta).map_err(|error| not_restored(GroupId::Meta, error))?;
         let records = restoration.meta.clone();
         let meta = {
             let mut random = self.shared.random.lock();
@@ -214,7 +215,15 @@ fn meta_of(chunks: &[Chunk]) -> Result<Meta, String> {
     let key = keys::meta();
     let mut records = chunks.iter().flat_map(|chunk| &chunk.records);
     let (_, value) = records.find(|(found, _)| *found == key).ok_or("no meta state found")?;
-    record::decode(value.clone()).map_err(|error| error.to_string())
+    let meta: Meta = record::decode(value.clone()).map_err(|error| error.to_string())?;
+    // The client checks only the backup's format, and it may be of another build.
+    let (active, supported) = (meta.levels.active, level::supported());
+    if active > supported {
+        return Err(format!(
+            "the backup has feature level {active}, and this node supports {supported}: restore it with the build that made it"
+        ));
+    }
+    Ok(meta)
 }
 
 fn not_restored(group: GroupId, problem: impl ToString) -> Error {

@@ -6,15 +6,17 @@ use std::path::Path;
 use drover_core::definitions::{ABSENT, Change, Guard, Kind};
 use drover_core::ids::{GroupId, LogTime, Span};
 use drover_core::level::FeatureLevel;
-use drover_core::meta::{MetaChange, MetaEntry, MetaRefusal};
+use drover_core::meta::{Meta, MetaChange, MetaEntry, MetaRefusal};
 use futures::future::join_all;
 use openraft::storage::RaftStateMachine;
 
 use super::*;
+use crate::hub::initial::Restoration;
 use crate::raft::log_record::{decode_entry, entry_index, entry_keys};
 use crate::raft::state_machine::StateMachine;
 use crate::storage::{
-    Batch, MasterKey, Order, RocksStorage, ScanLimit, Settings, Storage, Table, Write, keys, state,
+    Batch, Chunk, MasterKey, Order, RocksStorage, ScanLimit, Settings, Storage, Table, Write, keys,
+    state,
 };
 use crate::wire::record;
 
@@ -108,6 +110,23 @@ async fn changes_that_arrive_together_keep_the_limit_of_their_kind() {
         matches!(error, Error::RefusedByMeta(MetaRefusal::TooManyDefinitions { limit: 16 }))
     };
     assert!(refusals.len() == 30 - 16 && refusals.iter().all(is_full), "{refusals:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_backup_of_a_later_feature_level_is_refused() {
+    let node = start_in_memory(1).await.remove(0);
+    let mut meta = Meta::clone(&node.cluster.meta().expect("a cluster"));
+    meta.levels.active = FeatureLevel::new(FeatureLevel::LATEST.get() + 1);
+    let records = vec![(keys::meta().into(), record::encode(&meta))];
+    let restoration = Restoration {
+        backup: "later".to_owned(),
+        members: meta.members.into_iter().collect(),
+        groups: vec![0],
+        replication_factor: None,
+        meta: vec![Chunk { table: Table::Group, records }],
+    };
+    let refused = node.cluster.begin_restore(restoration).await.expect_err("it is newer");
+    assert!(refused.to_string().contains("restore it with the build that made it"), "{refused}");
 }
 
 /// A replica that catches up applies old entries with a new build, and must get the records that the old build got.
