@@ -359,10 +359,7 @@ impl Nodes {
             }
             (None, None) => Command::new(program),
         };
-        if node.build != Build::Earlier {
-            // An earlier build may have written the configuration without this key.
-            command.env("DROVER_LISTEN__AMQPS", loopback(node.amqps).to_string());
-        }
+        command.env("DROVER_LISTEN__AMQPS", loopback(node.amqps).to_string());
         let process = command
             .args([
                 "node",

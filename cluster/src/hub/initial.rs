@@ -111,9 +111,6 @@ pub(crate) fn restored(
 }
 
 fn copied_groups(firsts: &[u32], count: ShardCount) -> Result<Vec<ShardId>, Error> {
-    if firsts.is_empty() {
-        return Ok(count.shards().collect());
-    }
     let is_ordered = firsts.first() == Some(&0) && firsts.is_sorted_by(|one, next| one < next);
     let groups: Option<Vec<_>> = firsts.iter().map(|first| ShardId::new(*first, count)).collect();
     let groups = groups.filter(|_| is_ordered);
@@ -164,7 +161,7 @@ pub struct Restoration {
     /// The backup's id: an interrupted restore can be continued only with the same backup.
     pub backup: String,
     pub members: Vec<(NodeId, Member)>,
-    /// The first shard of each group that was copied, ascending. Empty: each shard is a group.
+    /// The first shard of each group that was copied, ascending.
     pub groups: Vec<u32>,
     /// `None`: as in the backup. With too few nodes, the missing replicas are added when more nodes join.
     pub replication_factor: Option<u8>,
