@@ -3,6 +3,7 @@
 //! `make fixture` writes those of the latest feature level. Nodes run with a clock that is set to the day of the fixtures, so no
 //! message, command or job ever becomes too old.
 
+mod broker;
 mod firmware;
 
 use std::collections::BTreeMap;
@@ -177,6 +178,7 @@ async fn write(fixture: &Path) -> Result<()> {
     admin.create_module("pump/filter").await?;
     write_segment(&mut nodes).await?;
     firmware::write(&nodes).await?;
+    broker::write(&nodes).await?;
     write_definitions(&nodes.admin(0)?).await?;
     // The node is killed while the device is connected, so the newest records are only in the write-ahead log.
     let _pump = write_activity(&nodes).await?;
@@ -291,6 +293,7 @@ async fn check(nodes: &Nodes, fixture: &Path) -> Result<()> {
     until("the level to rise", level, |level| *level == Some(FeatureLevel::LATEST.get().into()))
         .await;
     firmware::check(nodes).await?;
+    broker::check(nodes).await?;
 
     let bodies: Vec<_> =
         admin.messages_of("pump").await?.into_iter().map(|message| message.body).collect();
@@ -304,6 +307,10 @@ async fn check(nodes: &Nodes, fixture: &Path) -> Result<()> {
 
     for (command, expected) in [
         (&["alarms", "list", "--all", "--json"][..], ["pump", "too warm"]),
+        (
+            &["audit", "--from", "2025-12-31T00:00:00Z", "--action", "device.create"],
+            ["fan", "pump"],
+        ),
         (&["jobs", "devices", "tag-all", "--status", "completed"], ["fan", "pump"]),
         (&["query", "SELECT deviceId FROM devices WHERE tags.site = 'north'"], ["fan", "pump"]),
         (
