@@ -11,6 +11,7 @@ mod damage;
 mod emptied;
 mod held;
 mod history;
+mod jobs;
 mod leaders;
 mod live;
 mod log;

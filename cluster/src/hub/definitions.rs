@@ -1,10 +1,11 @@
 //! Definitions: methods of the [`Cluster`] handle to put, read, list and delete them, and to see how far their consumers are.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::change::Condition;
-use drover_core::definitions::{ABSENT, Change, Definition, Guard, Kind, Rule, Trust};
+use drover_core::definitions::{ABSENT, Change, Definition, Guard, Kind, Trust};
 use drover_core::document::Object;
 use drover_core::ids::{Etag, GroupId, ShardId};
 use drover_core::meta::{MetaChange, MetaRefusal};
@@ -18,15 +19,16 @@ use crate::reads::consumers::GetConsumer;
 use crate::storage::consumers::cursor;
 use crate::wire::consumer::ConsumerSummary;
 use crate::wire::request::MetaAnswer;
-use crate::wire::{Invalid, zones};
 
 /// How often a change is repeated when the definition was changed at the same time.
-const ATTEMPTS_MAX: usize = 4;
+const ATTEMPTS_MAX: usize = 16;
 /// How long this node waits for a version that a caller names. A wrong etag costs the caller this time.
 const LAG_MAX: Duration = Duration::from_secs(1);
 
 impl Cluster {
     /// Creates or replaces a definition. Success: durable on a majority of the meta group, and seen at this node.
+    ///
+    /// It makes only the checks of the core. A client's document goes through the edge's `Writer`, which calls this.
     pub async fn define(
         &self,
         kind: Kind,
@@ -47,6 +49,24 @@ impl Cluster {
         name: &str,
         change: impl Fn(Option<&Definition>) -> Result<Object, Error>,
     ) -> Result<Arc<Definition>, Error> {
+        let change = move |current: Option<Arc<Definition>>| ready(change(current.as_deref()));
+        self.redefine_if(kind, name, Condition::Any, change).await
+    }
+
+    /// The same, with a condition of the caller. `change` sees the version that the condition names, if that is the newest.
+    pub async fn redefine_if<E: From<Error>, F: Future<Output = Result<Object, E>>>(
+        &self,
+        kind: Kind,
+        name: &str,
+        if_match: Condition,
+        change: impl Fn(Option<Arc<Definition>>) -> F,
+    ) -> Result<Arc<Definition>, E> {
+        if let Condition::Match(etag) = if_match {
+            let current =
+                if if_match == ABSENT { None } else { Some(self.at_etag(kind, name, etag).await?) };
+            let document = change(current).await?;
+            return Ok(self.define(kind, name, if_match, document).await?);
+        }
         let mut attempt = 1;
         loop {
             let definitions = self.applied()?;
@@ -54,33 +74,20 @@ impl Cluster {
             newest.mark_unchanged();
             let current = definitions.get(kind, name);
             let if_match = current.as_ref().map_or(ABSENT, |known| Condition::Match(known.etag));
-            match self.define(kind, name, if_match, change(current.as_deref())?).await {
-                Err(Error::RefusedByMeta(refusal))
-                    if is_overtaken(&refusal, kind) && attempt < ATTEMPTS_MAX =>
-                {
-                    attempt += 1;
-                    // There is a newer version, which is on its way to this node.
-                    timeout_at(self.deadline(), newest.changed()).await.ok();
-                }
-                outcome => return outcome,
+            let document = change(current).await?;
+            let outcome = self.define(kind, name, if_match, document).await;
+            let may_retry = attempt < ATTEMPTS_MAX
+                && matches!(&outcome, Err(Error::RefusedByMeta(it)) if is_overtaken(it, kind));
+            // A retry needs the newer version, which is on its way to this node.
+            if !may_retry || timeout_at(self.deadline(), newest.changed()).await.is_err() {
+                return outcome.map_err(E::from);
             }
+            attempt += 1;
         }
     }
 
-    /// The same, with a condition of the caller. `change` sees the version that the condition names, if that is the newest.
-    pub async fn redefine_if(
-        &self,
-        kind: Kind,
-        name: &str,
-        if_match: Condition,
-        change: impl Fn(Option<&Definition>) -> Result<Object, Error>,
-    ) -> Result<Arc<Definition>, Error> {
-        let Condition::Match(etag) = if_match else {
-            return self.redefine(kind, name, change).await;
-        };
-        if if_match == ABSENT {
-            return self.define(kind, name, ABSENT, change(None)?).await;
-        }
+    /// The definition, if it has this etag.
+    async fn at_etag(&self, kind: Kind, name: &str, etag: Etag) -> Result<Arc<Definition>, Error> {
         // The caller may have read that version at a node that is ahead of this one.
         let mut newest = self.applied()?.newest();
         timeout(LAG_MAX, newest.wait_for(|seen: &Etag| *seen >= etag)).await.ok();
@@ -88,7 +95,7 @@ impl Cluster {
         if current.etag != etag {
             return Err(MetaRefusal::DefinitionChanged { current: current.etag }.into());
         }
-        self.define(kind, name, if_match, change(Some(&current))?).await
+        Ok(current)
     }
 
     /// The policies and authorities that this node knows. A change at another node is seen within moments.
@@ -165,15 +172,6 @@ impl Cluster {
     async fn change_definition(&self, change: Change) -> Result<(), Error> {
         // The leader validates it again. But this node knows the level only of a document that it can parse itself.
         change.validate()?;
-        if let (Kind::DeviceType, Some(document)) = (change.kind, &change.document) {
-            super::device_types::check_zone(document)?;
-        }
-        if let (Kind::Route, Some(document)) = (change.kind, &change.document) {
-            self.check_contact(document)?;
-        }
-        if let (Kind::Rule, Some(document)) = (change.kind, &change.document) {
-            parse_rule(document)?;
-        }
         self.propose_definition(MetaChange::Define(change, Guard::default())).await
     }
 
@@ -189,14 +187,6 @@ impl Cluster {
         timeout_at(deadline, newest.wait_for(|seen: &Etag| *seen >= etag)).await.ok();
         Ok(())
     }
-}
-
-/// Reads a rule, and checks what the core cannot.
-pub(crate) fn parse_rule(document: &Object) -> Result<Rule, Error> {
-    let rule = Rule::parse(document)
-        .map_err(|wrong| Error::Invalid { field: wrong.path, problem: wrong.problem })?;
-    zones::check(&rule).map_err(|Invalid { field, problem }| Error::Invalid { field, problem })?;
-    Ok(rule)
 }
 
 /// Whether another change of the same definition came first. A definition that it only refers to is of another kind.

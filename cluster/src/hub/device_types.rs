@@ -2,7 +2,6 @@
 
 use drover_core::change::Message;
 use drover_core::definitions::Kind;
-use drover_core::document::{Object, Value};
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::readings::clock::{BEHIND_MS_MAX, Zone};
 use drover_core::readings::layout::Layout;
@@ -16,7 +15,6 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::reads::history::GetDeviceType;
 use crate::wire::message::Content;
-use crate::wire::zones;
 
 impl Cluster {
     /// The name in the device's tag `deviceType`, as the shard's leader has applied it.
@@ -58,13 +56,6 @@ impl Cluster {
         let zone = found.zone.as_deref().and_then(|name| zone(name, self.now()));
         Some(Layout { zone: zone.unwrap_or_default(), ..found.layout.clone() }.encode())
     }
-}
-
-/// Refuses a type with an unknown time zone. The core cannot, because it has no database of zones.
-pub(super) fn check_zone(document: &Object) -> Result<(), Error> {
-    let zone = document.get("timeZone").and_then(Value::as_text);
-    let Some(problem) = zone.and_then(zones::problem) else { return Ok(()) };
-    Err(Error::Invalid { field: "timeZone".to_owned(), problem })
 }
 
 /// The offsets of a zone for all times that are plausible now. The first holds from 1970 on, so that the text rarely changes and

@@ -17,7 +17,7 @@ pub mod record;
 pub mod request;
 pub mod selection;
 pub mod subscription;
-pub(crate) mod zones;
+pub mod zones;
 
 #[cfg(test)]
 pub(crate) mod testing;

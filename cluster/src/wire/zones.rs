@@ -18,13 +18,13 @@ pub(crate) fn local_time(zone: &str, at: LogTime) -> Option<LocalTime> {
 }
 
 /// The reason to refuse the name of a zone. `None`: the zone exists.
-pub(crate) fn problem(zone: &str) -> Option<String> {
+pub fn problem(zone: &str) -> Option<String> {
     let is_unknown = TimeZone::get(zone).is_err();
     is_unknown.then(|| format!("there is no time zone {zone}: use one such as Europe/Berlin"))
 }
 
 /// Refuses a schedule with an unknown zone.
-pub(crate) fn check(rule: &Rule) -> Result<(), Invalid> {
+pub fn check(rule: &Rule) -> Result<(), Invalid> {
     let versions = [Some(rule), rule.stable.as_deref()].into_iter().flatten();
     let mut zones = versions.filter_map(|rule| Some(&rule.schedule.as_ref()?.window.zone));
     let Some(problem) = zones.find_map(|zone| problem(zone)) else { return Ok(()) };

@@ -78,8 +78,7 @@ pub(super) async fn call(
     match command {
         Command::Put(put) => {
             let document = put.document()?.to_string();
-            let etag = etag_of(client, &put.name).await?;
-            let contact = definitions::put(client, KIND, put.name, document, etag).await?;
+            let contact = definitions::put(client, KIND, put.name, document, String::new()).await?;
             list(&[(contact, Vec::new())], out)
         }
         Command::List => {
@@ -105,7 +104,7 @@ fn is_contact(route: &Definition) -> bool {
     document(route)["contact"].is_object()
 }
 
-/// Contacts share their names with the other routes, which these commands must not replace or delete.
+/// Contacts share their names with the other routes, which these commands must not delete.
 async fn etag_of(client: &Client, name: &str) -> Result<String, Failure> {
     match definitions::all(client, KIND).await?.into_iter().find(|route| route.name == name) {
         Some(route) if is_contact(&route) => Ok(route.etag),

@@ -5,6 +5,7 @@
 //! | [`auth`] | authenticates devices, and opens their sessions |
 //! | [`device`] | the twins, commands and methods of a connected device, as MQTT and AMQP both handle them |
 //! | [`service`] | authorizes back ends, and has the operations that their protocols share |
+//! | [`definitions`] | authorizes, prepares and proposes the definitions of clients, for every API |
 //! | [`users`] | signs people in, and keeps their sessions |
 //! | [`provisioning`] | assigns devices that register to a hub |
 //! | [`sql_engine`] | supervises the SQL engine, and serves its reads |
@@ -16,6 +17,7 @@
 pub mod api_version;
 pub mod auth;
 pub mod azure_error;
+pub mod definitions;
 pub mod device;
 pub mod metrics;
 pub mod origin;

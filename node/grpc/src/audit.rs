@@ -4,7 +4,7 @@ use drover_base::device_json::Keys;
 use drover_base::document_diff::unified;
 use drover_cluster::features::audit::ReadAudit;
 use drover_core::access::Permission;
-use drover_core::audit::{Category, Entry, Filter, Place, Version, has_versions};
+use drover_core::audit::{Category, Entry, Filter, Place, Version};
 use drover_core::definitions::{Kind, secrets};
 use drover_core::document::{Object, Value};
 use drover_core::ids::{LogTime, ShardCount, ShardId};
@@ -21,7 +21,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::auth::caller;
 use super::convert::{optional_time, page_size, timestamp};
-use super::definitions::{check_right, kind};
+use super::definitions::{kind, readable};
 use super::service::{Reply, Service, shard_count};
 use super::status::{self, Invalid};
 
@@ -76,6 +76,7 @@ impl Audit for Service {
     }
 
     async fn restore_version(&self, request: Request<RestoreVersionRequest>) -> Reply<Definition> {
+        caller(&request).require(kind(&request.get_ref().kind)?.properties().write)?;
         let kind = versioned(caller(&request), &request.get_ref().kind)?;
         let (metadata, extensions, asked) = request.into_parts();
         let RestoreVersionRequest { name, version, if_match, secrets: mut given, .. } = asked;
@@ -149,10 +150,9 @@ impl Service {
 
 /// The kind, if the caller may read it and if it keeps versions.
 fn versioned(caller: &Caller, name: &str) -> Result<Kind, Status> {
-    check_right(caller, name)?;
     let problem = "the hub writes its own state into this kind, so it keeps no earlier versions";
-    Some(kind(name)?)
-        .filter(|kind| has_versions(*kind))
+    Some(readable(caller, name)?)
+        .filter(|kind| kind.properties().has_versions())
         .ok_or_else(|| status::of(Invalid::new("kind", problem)))
 }
 

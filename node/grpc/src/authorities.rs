@@ -6,6 +6,7 @@ use drover_core::change::Condition;
 use drover_core::definitions::{ABSENT, Authority, Definition, Kind, Possession};
 use drover_core::device::Status as AuthorityStatus;
 use drover_core::meta::MetaRefusal;
+use drover_edge::definitions::verification_code;
 use drover_proto::admin::authorities_server::Authorities;
 use drover_proto::admin::{
     self, CreateAuthorityRequest, DeleteAuthorityRequest, DeleteAuthorityResponse,
@@ -14,6 +15,7 @@ use drover_proto::admin::{
 };
 use tonic::{Request, Response};
 
+use super::auth::caller;
 use super::convert::authorities;
 use super::service::{Reply, Service};
 use super::status::{self, Invalid};
@@ -24,15 +26,10 @@ impl Authorities for Service {
         &self,
         request: Request<CreateAuthorityRequest>,
     ) -> Reply<admin::Authority> {
-        let CreateAuthorityRequest { name, certificate_pem } = request.into_inner();
-        let certificate = authorities::certificate(&certificate_pem).map_err(status::of)?;
-        certificate::check_authority(&certificate, self.cluster.now_s())
-            .map_err(|unfit| status::of(authorities::unfit(&unfit)))?;
-        let possession = Possession::Unproven { code: authorities::new_code() };
-        let authority = Authority { certificate, possession, status: AuthorityStatus::Enabled };
-        let document = authority.document();
-        let created = self.cluster.define(Kind::Authority, &name, ABSENT, document).await;
-        Ok(answer(&*created.map_err(status::of)?))
+        let CreateAuthorityRequest { name, certificate_pem } = request.get_ref();
+        let document = authorities::document(certificate_pem);
+        let put = self.writer.put(caller(&request), Kind::Authority, name, ABSENT, document);
+        Ok(answer(&*put.await?))
     }
 
     async fn get_authority(
@@ -58,9 +55,9 @@ impl Authorities for Service {
         request: Request<GenerateVerificationCodeRequest>,
     ) -> Reply<admin::Authority> {
         let name = request.into_inner().name;
-        self.change_authority(&name, |authority| {
+        self.change_proof(&name, |authority| {
             unproven_code(&name, &authority)?;
-            let possession = Possession::Unproven { code: authorities::new_code() };
+            let possession = Possession::Unproven { code: verification_code() };
             Ok(Authority { possession, ..authority })
         })
         .await
@@ -73,7 +70,7 @@ impl Authorities for Service {
         let VerifyAuthorityRequest { name, certificate_pem } = request.into_inner();
         let proof = authorities::certificate(&certificate_pem).map_err(status::of)?;
         let now_s = self.cluster.now_s();
-        self.change_authority(&name, |authority| {
+        self.change_proof(&name, |authority| {
             let code = unproven_code(&name, &authority)?;
             certificate::check_possession(&authority.certificate, code, &proof, now_s)
                 .map_err(|unfit| invalid(authorities::unfit(&unfit)))?;
@@ -86,36 +83,43 @@ impl Authorities for Service {
         &self,
         request: Request<SetAuthorityStatusRequest>,
     ) -> Reply<admin::Authority> {
+        let caller = caller(&request).clone();
         let SetAuthorityStatusRequest { name, enabled } = request.into_inner();
         let status = if enabled { AuthorityStatus::Enabled } else { AuthorityStatus::Disabled };
-        self.change_authority(&name, |authority| Ok(Authority { status, ..authority })).await
+        let put = self.writer.amend(&caller, Kind::Authority, &name, |known| {
+            Ok(Authority { status, ..existing(&name, known)? }.document())
+        });
+        Ok(answer(&*put.await?))
     }
 
     async fn delete_authority(
         &self,
         request: Request<DeleteAuthorityRequest>,
     ) -> Reply<DeleteAuthorityResponse> {
-        let name = request.into_inner().name;
-        let deleted = self.cluster.delete_definition(Kind::Authority, &name, Condition::Any).await;
-        deleted.map_err(status::of)?;
+        let name = &request.get_ref().name;
+        self.writer.delete(caller(&request), Kind::Authority, name, Condition::Any).await?;
         Ok(Response::new(DeleteAuthorityResponse {}))
     }
 }
 
 impl Service {
-    async fn change_authority(
+    /// Changes the state of a proof, which only the hub writes.
+    async fn change_proof(
         &self,
         name: &str,
         change: impl Fn(Authority) -> Result<Authority, Error>,
     ) -> Reply<admin::Authority> {
         let changed = self.cluster.redefine(Kind::Authority, name, |current| {
-            let current = current.and_then(Definition::authority).cloned();
-            let (kind, name) = (Kind::Authority.name().to_owned(), name.to_owned());
-            let not_found = MetaRefusal::DefinitionNotFound { kind, name };
-            Ok(change(current.ok_or(not_found)?)?.document())
+            Ok(change(existing(name, current)?)?.document())
         });
         Ok(answer(&*changed.await.map_err(status::of)?))
     }
+}
+
+fn existing(name: &str, known: Option<&Definition>) -> Result<Authority, Error> {
+    let (kind, name) = (Kind::Authority.name().to_owned(), name.to_owned());
+    let not_found = MetaRefusal::DefinitionNotFound { kind, name };
+    Ok(known.and_then(Definition::authority).cloned().ok_or(not_found)?)
 }
 
 fn answer(definition: &Definition) -> Response<admin::Authority> {

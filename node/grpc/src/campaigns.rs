@@ -1,12 +1,8 @@
 //! The gRPC service `drover.admin.v1.Campaigns`.
 
-use std::sync::Arc;
-
 use drover_core::change::Condition;
-use drover_core::definitions::{Definition, Kind};
-use drover_core::document::{Object, Value};
+use drover_core::definitions::{ABSENT, Definition, Kind};
 use drover_core::firmware::decision::Control;
-use drover_edge::origin::https_url;
 use drover_edge::service::authorization::Caller;
 use drover_proto::admin::campaigns_server::Campaigns;
 use drover_proto::admin::{
@@ -14,7 +10,7 @@ use drover_proto::admin::{
     DeleteCampaignResponse, GetCampaignRequest, ListCampaignsRequest, ListCampaignsResponse,
     StartCampaignRequest,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 use super::auth::caller;
 use super::convert::{documents, page_size};
@@ -30,9 +26,11 @@ const PAGE_MAX: u32 = 50;
 #[tonic::async_trait]
 impl Campaigns for Service {
     async fn start_campaign(&self, request: Request<StartCampaignRequest>) -> Reply<Campaign> {
+        let caller = caller(&request).clone();
         let StartCampaignRequest { name, document } = request.into_inner();
         let plan = documents::object("document", &document).map_err(status::of)?;
-        Ok(Response::new(campaign(&*self.start(&name, plan.unwrap_or_default()).await?)))
+        let put = self.writer.put(&caller, Kind::Campaign, &name, ABSENT, plan.unwrap_or_default());
+        Ok(Response::new(campaign(&*put.await?)))
     }
 
     async fn get_campaign(&self, request: Request<GetCampaignRequest>) -> Reply<Campaign> {
@@ -67,32 +65,9 @@ impl Campaigns for Service {
         request: Request<DeleteCampaignRequest>,
     ) -> Reply<DeleteCampaignResponse> {
         let name = &request.get_ref().name;
-        let deleted = self.cluster.delete_definition(Kind::Campaign, name, Condition::Any).await;
-        deleted.map_err(status::of)?;
+        self.writer.delete(caller(&request), Kind::Campaign, name, Condition::Any).await?;
         Ok(Response::new(DeleteCampaignResponse {}))
     }
-}
-
-impl Service {
-    /// Starts a campaign. Its devices download from this node's public address, unless the plan has a `url`.
-    pub(super) async fn start(
-        &self,
-        name: &str,
-        mut plan: Object,
-    ) -> Result<Arc<Definition>, Status> {
-        if plan.get("url").is_none_or(|url| *url == Value::Null) {
-            let url = public_url(&self.host_names, self.ports.https).map_err(status::of)?;
-            plan.insert("url".to_owned(), Value::Text(url));
-        }
-        self.cluster.start_campaign(name, plan).await.map_err(status::of)
-    }
-}
-
-fn public_url(host_names: &[String], https_port: Option<u16>) -> Result<String, Invalid> {
-    let (host, port) = host_names.first().zip(https_port).ok_or_else(|| {
-        Invalid::new("url", "this node has no HTTPS listener: give the address for downloads")
-    })?;
-    Ok(https_url(host, port))
 }
 
 fn control(request: &ControlCampaignRequest) -> Result<Control, Invalid> {
@@ -124,18 +99,5 @@ fn campaign(stored: &Definition) -> Campaign {
         definition: Some(definition(stored)),
         status: state.map(|state| state.status.name().to_owned()).unwrap_or_default(),
         summary: state.map(|state| state.summary.clone()).unwrap_or_default(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_public_url_has_a_port_only_if_it_needs_one() {
-        let url = |host: &str, port| public_url(&[host.to_owned()], port).ok();
-        assert_eq!(url("hub.example", Some(443)).as_deref(), Some("https://hub.example"));
-        assert_eq!(url("::1", Some(8443)).as_deref(), Some("https://[::1]:8443"));
-        assert_eq!(url("hub.example", None), None);
     }
 }

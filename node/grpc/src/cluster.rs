@@ -13,7 +13,7 @@ use drover_proto::admin::{
 };
 use tonic::{Request, Response};
 
-use super::auth::wanted_secrets;
+use super::auth::{caller, wanted_secrets};
 use super::convert::cluster;
 use super::service::{Ports, Reply, Service, shard_count};
 use super::status::{self, Invalid};
@@ -72,19 +72,14 @@ impl ClusterMethods for Service {
     }
 
     async fn put_policy(&self, request: Request<PutPolicyRequest>) -> Reply<admin::Policy> {
+        let caller = caller(&request).clone();
         let given = request.into_inner().policy;
         let given = given.ok_or_else(|| status::of(Invalid::new("policy", "it is missing")))?;
         let name = given.name.clone();
-        // Empty keys keep their value. The latest state decides which: this node's copy may be outdated and contain a
-        // replaced key.
-        let put = |current: Option<&Definition>| {
-            let current = current.and_then(Definition::policy);
-            let policy = cluster::policy(&given, current);
-            Ok(policy
-                .map_err(|Invalid { field, problem }| Error::Invalid { field, problem })?
-                .document())
-        };
-        let defined = self.cluster.redefine(Kind::Policy, &name, put).await.map_err(status::of)?;
+        let put = self.writer.amend(&caller, Kind::Policy, &name, |known| {
+            Ok(cluster::policy(&given, known.and_then(Definition::policy))?)
+        });
+        let defined = put.await?;
         let policy = defined.policy().expect("it was just defined as one");
         self.cluster.record_secret_read("policy", &name);
         Ok(Response::new(cluster::policy_answer(&name, policy)))
@@ -94,9 +89,8 @@ impl ClusterMethods for Service {
         &self,
         request: Request<DeletePolicyRequest>,
     ) -> Reply<DeletePolicyResponse> {
-        let name = request.into_inner().name;
-        let deleted = self.cluster.delete_definition(Kind::Policy, &name, Condition::Any).await;
-        deleted.map_err(status::of)?;
+        let name = &request.get_ref().name;
+        self.writer.delete(caller(&request), Kind::Policy, name, Condition::Any).await?;
         Ok(Response::new(DeletePolicyResponse {}))
     }
 }

@@ -10,6 +10,7 @@ use drover_proto::admin::{
 };
 use tonic::{Request, Response};
 
+use super::auth::caller;
 use super::convert::{condition, documents};
 use super::definitions::definition;
 use super::service::{Reply, Service};
@@ -21,12 +22,18 @@ impl Configurations for Service {
         &self,
         request: Request<PutConfigurationRequest>,
     ) -> Reply<Configuration> {
+        let caller = caller(&request).clone();
         let PutConfigurationRequest { name, document, if_match } = request.into_inner();
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let document = documents::object("document", &document).map_err(status::of)?;
-        let put =
-            self.cluster.define(Kind::Configuration, &name, if_match, document.unwrap_or_default());
-        Ok(Response::new(configuration(put.await.map_err(status::of)?.into())))
+        let put = self.writer.put(
+            &caller,
+            Kind::Configuration,
+            &name,
+            if_match,
+            document.unwrap_or_default(),
+        );
+        Ok(Response::new(configuration(put.await?.into())))
     }
 
     async fn get_configuration(
@@ -50,10 +57,10 @@ impl Configurations for Service {
         &self,
         request: Request<DeleteConfigurationRequest>,
     ) -> Reply<DeleteConfigurationResponse> {
+        let caller = caller(&request).clone();
         let DeleteConfigurationRequest { name, if_match } = request.into_inner();
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
-        let deleted = self.cluster.delete_definition(Kind::Configuration, &name, if_match).await;
-        deleted.map_err(status::of)?;
+        self.writer.delete(&caller, Kind::Configuration, &name, if_match).await?;
         Ok(Response::new(DeleteConfigurationResponse {}))
     }
 }

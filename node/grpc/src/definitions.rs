@@ -1,23 +1,17 @@
 //! The gRPC service `drover.admin.v1.Definitions`: routes and other definitions, and the progress of their consumers.
 
 use drover_base::device_json::Keys;
-use drover_core::access::Permission;
-use drover_core::change::Condition;
-use drover_core::definitions::{self, Change, Health, Kind, secrets};
-use drover_core::document::Object;
+use drover_core::definitions::{self, Health, Kind, secrets};
 use drover_core::ids::Offset;
 use drover_core::json;
-use drover_edge::provisioning::definitions::define;
+use drover_edge::definitions::References;
 use drover_edge::service::authorization::Caller;
-use drover_edge::service::mqtt_users;
-use drover_edge::users::local;
 use drover_proto::admin::definitions_server::Definitions;
 use drover_proto::admin::{
     self, Definition, DeleteDefinitionRequest, DeleteDefinitionResponse, GetDefinitionRequest,
     GetProgressRequest, GetProgressResponse, ListDefinitionsRequest, ListDefinitionsResponse,
     PutDefinitionRequest, ShardProgress,
 };
-use drover_types::changes;
 use tonic::{Request, Response, Status};
 
 use super::auth::{caller, wanted_secrets};
@@ -25,7 +19,6 @@ use super::convert::{condition, documents, page_size, timestamp};
 use super::scoped_definitions;
 use super::service::{Reply, Service};
 use super::status::{self, Invalid};
-use super::types::check_push_target;
 
 /// A page ends at this size, so that a page of codecs stays below the 4 MiB that gRPC clients accept by default.
 const PAGE_BYTES_MAX: usize = 3 * 1024 * 1024;
@@ -34,53 +27,36 @@ const PAGE_BYTES_MAX: usize = 3 * 1024 * 1024;
 impl Definitions for Service {
     async fn put_definition(&self, request: Request<PutDefinitionRequest>) -> Reply<Definition> {
         let (caller, wanted) = (caller(&request).clone(), wanted_secrets(&request));
-        check_right(&caller, &request.get_ref().kind)?;
         let PutDefinitionRequest { kind, name, document, if_match } = request.into_inner();
         let kind = self::kind(&kind)?;
-        if kind == Kind::Firmware {
-            let advice = "the hub must verify an image: use drover firmware upload";
-            return Err(status::of(Invalid::new("kind", advice)));
-        }
-        if kind == Kind::Session {
-            return Err(status::of(Invalid::new("kind", "only a sign-in opens a session")));
-        }
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
-        let document = documents::object("document", &document).map_err(status::of)?;
-        let mut document = document.unwrap_or_default();
+        let document =
+            documents::object("document", &document).map_err(status::of)?.unwrap_or_default();
         let given = secrets::values(kind, &document);
-        let if_match = self.unmask(kind, &name, if_match, &mut document)?;
-        if kind == Kind::Campaign {
-            // Only the hub writes a campaign's state, so a put can only start one.
-            return Ok(Response::new(definition(&*self.start(&name, document).await?)));
-        }
-        if kind == Kind::User {
-            let user = local::define(&self.cluster, &name, if_match, document).await?;
-            return Ok(Response::new(definition(&user)));
-        }
-        if kind == Kind::MqttUser {
-            let password = mqtt_users::take_password(&mut document).map_err(status::of)?;
-            let user = mqtt_users::define(&self.cluster, &name, if_match, document, &password);
-            return Ok(Response::new(definition(&*user.await.map_err(status::of)?)));
-        }
-        if changes::concerns(kind) {
-            check_push_target(&caller, &document)?;
-            let document = Some(document.clone());
-            let change = Change { kind, name: name.clone(), if_match, document };
-            self.check_type_or_codec(&change, false).await?;
-        }
-        let defined =
-            define(&self.cluster, &self.host_names, kind, &name, if_match, document).await;
-        let defined = defined.map_err(status::of)?;
+        let defined = self.writer.put(&caller, kind, &name, if_match, document).await?;
         if secrets::values(kind, defined.content.document()) != given {
             return Ok(Response::new(self.definition_for((&caller, wanted), &defined)));
         }
         Ok(Response::new(definition(&defined)))
     }
 
+    async fn check_definition(
+        &self,
+        request: Request<admin::CheckDefinitionRequest>,
+    ) -> Reply<admin::CheckDefinitionResponse> {
+        let admin::CheckDefinitionRequest { kind, name, document, skip_references } =
+            request.get_ref();
+        let document = documents::object("document", document).map_err(status::of)?;
+        let references = if *skip_references { References::Skipped } else { References::Checked };
+        let writer = self.writer.with(references);
+        writer.check(caller(&request), self::kind(kind)?, name, document).await?;
+        Ok(Response::new(admin::CheckDefinitionResponse {}))
+    }
+
     async fn get_definition(&self, request: Request<GetDefinitionRequest>) -> Reply<Definition> {
-        check_right(caller(&request), &request.get_ref().kind)?;
         let GetDefinitionRequest { kind, name } = request.get_ref();
-        let found = scoped_definitions::get(&self.cluster, self::kind(kind)?, name).await;
+        let kind = readable(caller(&request), kind)?;
+        let found = scoped_definitions::get(&self.cluster, kind, name).await;
         let found = found.map_err(status::of)?;
         let reader = (caller(&request), wanted_secrets(&request));
         Ok(Response::new(self.definition_for(reader, &found)))
@@ -91,11 +67,11 @@ impl Definitions for Service {
         request: Request<ListDefinitionsRequest>,
     ) -> Reply<ListDefinitionsResponse> {
         let (caller, wanted) = (caller(&request).clone(), wanted_secrets(&request));
-        check_right(&caller, &request.get_ref().kind)?;
         let ListDefinitionsRequest { kind, page_size: limit, page_token } = request.into_inner();
         let limit = page_size(limit).map_err(status::of)?;
         let after = Some(page_token.as_str()).filter(|token| !token.is_empty());
-        let found = scoped_definitions::list(&self.cluster, self::kind(&kind)?, after, limit).await;
+        let kind = readable(&caller, &kind)?;
+        let found = scoped_definitions::list(&self.cluster, kind, after, limit).await;
         let found = found.map_err(status::of)?;
         let (mut shown, mut bytes) = (Vec::new(), 0);
         for found in &found {
@@ -118,15 +94,9 @@ impl Definitions for Service {
         &self,
         request: Request<DeleteDefinitionRequest>,
     ) -> Reply<DeleteDefinitionResponse> {
-        check_right(caller(&request), &request.get_ref().kind)?;
-        let DeleteDefinitionRequest { kind, name, if_match } = request.into_inner();
-        let if_match = condition("if_match", &if_match).map_err(status::of)?;
-        let change = Change { kind: self::kind(&kind)?, name, if_match, document: None };
-        if changes::concerns(change.kind) {
-            self.check_type_or_codec(&change, false).await?;
-        }
-        let deleted = self.cluster.delete_definition(change.kind, &change.name, if_match).await;
-        deleted.map_err(status::of)?;
+        let DeleteDefinitionRequest { kind, name, if_match } = request.get_ref();
+        let if_match = condition("if_match", if_match).map_err(status::of)?;
+        self.writer.delete(caller(&request), self::kind(kind)?, name, if_match).await?;
         Ok(Response::new(DeleteDefinitionResponse {}))
     }
 
@@ -137,10 +107,7 @@ impl Definitions for Service {
         let caller = caller(&request).clone();
         let GetProgressRequest { kind, name } = request.into_inner();
         let kind = self::kind(&kind)?;
-        if matches!(kind, Kind::User | Kind::IdentityProvider | Kind::Session) {
-            // The answer would reveal which names exist.
-            caller.require(&[Permission::ClusterAdmin])?;
-        }
+        caller.require_progress(kind)?;
         let found = self.cluster.definition(kind, &name).map_err(status::of)?;
         let shards = self.cluster.progress(&found).await.map_err(status::of)?.into_iter();
         let now = self.cluster.now();
@@ -199,35 +166,13 @@ impl Service {
             self.shown_document(reader, found.kind, &found.name, found.content.document());
         with_document(found, document)
     }
-
-    /// Puts stored secrets in place of `<secret>`. Returns a condition that holds only for the version that had them.
-    fn unmask(
-        &self,
-        kind: Kind,
-        name: &str,
-        if_match: Condition,
-        document: &mut Object,
-    ) -> Result<Condition, Status> {
-        if !secrets::values(kind, document).values().any(secrets::is_masked) {
-            return Ok(if_match);
-        }
-        let stored = self.cluster.definition(kind, name).ok();
-        let pinned = stored.as_ref().map_or(if_match, |stored| Condition::Match(stored.etag));
-        if if_match != Condition::Any && if_match != pinned {
-            let advice = "the etag does not match: read the current state, then repeat the change";
-            return Err(Status::aborted(advice));
-        }
-        secrets::restore(kind, document, stored.as_ref().map(|it| it.content.document()))
-            .map_err(|wrong| status::of(Invalid::new(&wrong.path, wrong.problem)))?;
-        Ok(pinned)
-    }
 }
 
-/// Only boards, drawings, device types, rules and their halt are open to callers who do not manage the cluster.
-pub(super) fn check_right(caller: &Caller, kind: &str) -> Result<(), Status> {
-    let open = [Kind::Board, Kind::Drawing, Kind::DeviceType, Kind::Rule, Kind::Halt];
-    let is_open = Kind::from_name(kind).is_some_and(|kind| open.contains(&kind));
-    if is_open { Ok(()) } else { Ok(caller.require(&[Permission::ClusterAdmin])?) }
+/// The kind, if the caller may read it.
+pub(super) fn readable(caller: &Caller, name: &str) -> Result<Kind, Status> {
+    let kind = kind(name)?;
+    caller.require(kind.properties().read)?;
+    Ok(kind)
 }
 
 /// The shard and the offset at which a page of dead letters begins.

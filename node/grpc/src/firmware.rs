@@ -133,10 +133,7 @@ impl FirmwareImages for Service {
         request: Request<DeleteFirmwareRequest>,
     ) -> Reply<DeleteFirmwareResponse> {
         let id = &request.get_ref().id;
-        self.cluster
-            .delete_definition(Kind::Firmware, id, Condition::Any)
-            .await
-            .map_err(status::of)?;
+        self.writer.delete(caller(&request), Kind::Firmware, id, Condition::Any).await?;
         Ok(Response::new(DeleteFirmwareResponse {}))
     }
 

@@ -1,6 +1,7 @@
 //! The gRPC service `drover.admin.v1.Jobs`.
 
 use drover_cluster::features::jobs::JobReport;
+use drover_core::definitions::{ABSENT, Kind};
 use drover_core::job::Counts;
 use drover_proto::admin::jobs_server::Jobs;
 use drover_proto::admin::{
@@ -8,6 +9,7 @@ use drover_proto::admin::{
 };
 use tonic::{Request, Response};
 
+use super::auth::caller;
 use super::convert::{documents, page_size};
 use super::definitions::definition;
 use super::service::{Reply, Service};
@@ -16,9 +18,11 @@ use super::status;
 #[tonic::async_trait]
 impl Jobs for Service {
     async fn schedule_job(&self, request: Request<ScheduleJobRequest>) -> Reply<Job> {
+        let caller = caller(&request).clone();
         let ScheduleJobRequest { name, document } = request.into_inner();
         let document = documents::object("document", &document).map_err(status::of)?;
-        let report = self.cluster.schedule_job(&name, document.unwrap_or_default()).await;
+        let put = self.writer.put(&caller, Kind::Job, &name, ABSENT, document.unwrap_or_default());
+        let report = self.cluster.uncounted_job(put.await?);
         Ok(Response::new(job(&report.map_err(status::of)?)))
     }
 

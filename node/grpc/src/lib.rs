@@ -67,6 +67,7 @@ use std::time::Duration;
 
 use drover_cluster::Cluster;
 use drover_cluster::admission::{self, ConnectionLimiter};
+use drover_edge::definitions::Writer;
 use drover_edge::service::grpc_status as status;
 use drover_proto::admin;
 use drover_proto::admin::alarms_server::AlarmsServer;
@@ -98,7 +99,6 @@ use drover_proto::admin::sql_server::SqlServer;
 use drover_proto::admin::twins_server::TwinsServer;
 use drover_proto::admin::types_server::TypesServer;
 use drover_proto::admin::views_server::ViewsServer;
-use drover_types::{Catalogs, Decoders};
 use ipnet::IpNet;
 use rustls::pki_types::CertificateDer;
 use tokio::net::TcpListener;
@@ -262,8 +262,7 @@ fn routes(api: Api, limits: Limits, (readers, fleet_readings): (Readers, FleetRe
         fleet_readings,
         volume: Volume::new(cluster.clone()),
         latest: Latest::new(cluster.clone()),
-        catalogs: Catalogs::default(),
-        decoders: Decoders::default(),
+        writer: Writer::new(cluster.clone(), &host_names, ports.https),
         cluster,
         bus,
         sql_engine,

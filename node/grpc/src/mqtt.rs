@@ -2,10 +2,11 @@
 
 use drover_core::broker::topic::check_filter;
 use drover_core::definitions::Kind;
+use drover_core::document::Value;
 use drover_core::ids::ShardId;
 use drover_edge::auth::broker::{Explanation, explain};
 use drover_edge::service::pages::{page_start, page_token};
-use drover_edge::service::{mqtt_users, secrets};
+use drover_edge::service::secrets;
 use drover_proto::admin::mqtt_server::Mqtt;
 use drover_proto::admin::{
     DeleteMqttUserRequest, DeleteMqttUserResponse, ExplainTopicRequest, ExplainTopicResponse,
@@ -15,6 +16,7 @@ use drover_proto::admin::{
 };
 use tonic::{Request, Response};
 
+use super::auth::caller;
 use super::convert::{condition, device_id, mqtt, page_size};
 use super::service::{Reply, Service, shard_count};
 use super::status::{self, Invalid};
@@ -27,14 +29,18 @@ const PAGE_BYTES: usize = 1024 * 1024;
 #[tonic::async_trait]
 impl Mqtt for Service {
     async fn put_mqtt_user(&self, request: Request<PutMqttUserRequest>) -> Reply<MqttUser> {
+        let caller = caller(&request).clone();
         let PutMqttUserRequest { user, if_match } = request.into_inner();
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let mut user = user.ok_or_else(|| status::of(Invalid::new("user", "it is missing")))?;
         let mut password = user.password.take().unwrap_or_default();
         let generated = secrets::generate(&mut password);
-        let document = mqtt::document(&user);
-        let defined = mqtt_users::define(&self.cluster, &user.name, if_match, document, &password);
-        let mut shown = mqtt::user(&*defined.await.map_err(status::of)?);
+        let mut document = mqtt::document(&user);
+        document.insert("password".to_owned(), Value::Text(password.secret));
+        document
+            .insert("keepFormer".to_owned(), password.keep_former.map_or(Value::Null, Value::Bool));
+        let put = self.writer.put(&caller, Kind::MqttUser, &user.name, if_match, document);
+        let mut shown = mqtt::user(&*put.await?);
         if let Some(password) = &mut shown.password {
             password.secret = generated.unwrap_or_default();
         }
@@ -53,10 +59,10 @@ impl Mqtt for Service {
         &self,
         request: Request<DeleteMqttUserRequest>,
     ) -> Reply<DeleteMqttUserResponse> {
+        let caller = caller(&request).clone();
         let DeleteMqttUserRequest { name, if_match } = request.into_inner();
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
-        let deleted = self.cluster.delete_definition(Kind::MqttUser, &name, if_match).await;
-        deleted.map_err(status::of)?;
+        self.writer.delete(&caller, Kind::MqttUser, &name, if_match).await?;
         Ok(Response::new(DeleteMqttUserResponse {}))
     }
 
@@ -116,7 +122,7 @@ impl Mqtt for Service {
         let ExplainTopicRequest { user, topic } = request.into_inner();
         let name = device_id("user", &user).map_err(status::of)?;
         check_filter(&topic).map_err(|wrong| status::of(Invalid::new("topic", wrong)))?;
-        let catalog = self.catalogs.current(&self.cluster);
+        let catalog = self.writer.catalogs.current(&self.cluster);
         let Explanation { identity, publish, subscribe } =
             explain(&self.cluster, &catalog, &name, &topic).await.map_err(status::of)?;
         let [publish, subscribe] =

@@ -48,6 +48,8 @@ fn parse(needs: &str) -> Option<Rule> {
     match needs {
         "nothing" => Some(Rule::SignIn),
         "bootstrap-token" => Some(Rule::Bootstrap),
+        // The method checks the permissions that the kind of definition declares.
+        "by-kind" => Some(Rule::Policy(Permission::ALL.into())),
         "join-token" => Some(Rule::JoinToken),
         _ => needs.split(" or ").map(permission).collect::<Option<_>>().map(Rule::Policy),
     }

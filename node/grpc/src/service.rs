@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::ShardCount;
+use drover_edge::definitions::Writer;
 use drover_edge::service::fleet_cache::FleetCache;
 use drover_edge::service::grpc_status as status;
 use drover_edge::service::stream_guard::Readers;
 use drover_edge::service::uploads::Uploads;
 use drover_edge::service::volume::Volume;
 use drover_edge::sql_engine::SqlEngine;
-use drover_types::{Catalogs, Decoders};
 use futures::stream::BoxStream;
 use rustls::pki_types::CertificateDer;
 use tonic::{Response, Status};
@@ -34,9 +34,7 @@ pub(crate) struct Service {
     pub(crate) fleet_readings: FleetReadings,
     pub(crate) volume: Volume,
     pub(crate) latest: Latest,
-    pub(crate) catalogs: Catalogs,
-    /// Not those of the devices, so that a draft cannot delay their messages.
-    pub(crate) decoders: Decoders,
+    pub(crate) writer: Writer,
     /// The names from the configuration come first, then those from the certificate.
     pub(crate) host_names: Vec<String>,
     /// The CAs that this node's configuration accepts for peers.

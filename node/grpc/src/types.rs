@@ -4,14 +4,15 @@ use drover_base::device_json::Keys;
 use drover_core::access::Permission;
 use drover_core::change::Condition;
 use drover_core::definitions::{Change, Kind};
-use drover_core::document::{Object, Value};
+use drover_core::document::Value;
+use drover_edge::definitions::References;
 use drover_edge::service::authorization::{Caller, denied};
 use drover_proto::admin::types_server::Types;
 use drover_proto::admin::{
     DeleteTypeRequest, DeleteTypeResponse, DeviceType, GetTypeRequest, ListTypesRequest,
     ListTypesResponse, PutTypeRequest, TryTypeRequest, TryTypeResponse,
 };
-use drover_types::{Catalog, PushTarget, changes};
+use drover_types::{Catalog, changes};
 use tonic::{Request, Response, Status};
 
 use super::auth::{caller, wanted_secrets};
@@ -23,7 +24,7 @@ use super::type_trial::{Trial, not_found};
 #[tonic::async_trait]
 impl Types for Service {
     async fn list_types(&self, _: Request<ListTypesRequest>) -> Reply<ListTypesResponse> {
-        let catalog = self.catalogs.current(&self.cluster);
+        let catalog = self.writer.catalogs.current(&self.cluster);
         let names = catalog.types().map(|it| &it.name).chain(catalog.problems().keys());
         let mut types: Vec<_> = names.map(|name| self.summary(&catalog, name)).collect();
         types.sort_by(|one, other| one.name.cmp(&other.name));
@@ -41,21 +42,18 @@ impl Types for Service {
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let document = documents::object("document", &document).map_err(status::of)?;
         let (kind, document) = (Kind::DeviceType, document.unwrap_or_default());
-        check_push_target(&caller, &document)?;
-        let change =
-            Change { kind, name: name.clone(), if_match, document: Some(document.clone()) };
-        self.check_type_or_codec(&change, force).await?;
-        self.cluster.define(kind, &name, if_match, document).await.map_err(status::of)?;
+        self.writer.with(references(force)).put(&caller, kind, &name, if_match, document).await?;
         self.device_type((&caller, wanted), &name).map(Response::new)
     }
 
     async fn delete_type(&self, request: Request<DeleteTypeRequest>) -> Reply<DeleteTypeResponse> {
+        let caller = caller(&request).clone();
         let DeleteTypeRequest { name, if_match, force } = request.into_inner();
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
-        let change = Change { kind: Kind::DeviceType, name, if_match, document: None };
-        self.check_type_or_codec(&change, force).await?;
-        let deleted = self.cluster.delete_definition(change.kind, &change.name, if_match).await;
-        deleted.map_err(status::of)?;
+        self.writer
+            .with(references(force))
+            .delete(&caller, Kind::DeviceType, &name, if_match)
+            .await?;
         Ok(Response::new(DeleteTypeResponse {}))
     }
 
@@ -67,21 +65,21 @@ impl Types for Service {
         let codecs = request.codecs.iter().map(|it| (Kind::Codec, &it.name, &it.document));
         let own = Some((Kind::DeviceType, &request.name, &request.document));
         let drafts: Vec<_> = codecs.chain(own.filter(|_| !request.document.is_empty())).collect();
-        let (mut catalog, mut failed) = (self.catalogs.current(&self.cluster), Vec::new());
+        let (mut catalog, mut failed) = (self.writer.catalogs.current(&self.cluster), Vec::new());
         for (kind, name, document) in drafts {
             let document = documents::object("document", document).map_err(status::of)?;
             let change = Change { kind, name: name.clone(), if_match: Condition::Any, document };
-            let draft = changes::draft(&catalog, &self.decoders, &change).await;
+            let draft = changes::draft(&catalog, &self.writer.decoders, &change).await;
             let draft = draft.map_err(status::of)?;
             failed.extend(draft.failed_examples.into_iter().map(|wrong| (name.clone(), wrong)));
             catalog = draft.catalog.into();
         }
         if request.document.is_empty() {
-            let own = self.decoders.failed_examples_of_type(&catalog, &request.name).await;
+            let own = self.writer.decoders.failed_examples_of_type(&catalog, &request.name).await;
             failed.extend(own.into_iter().map(|wrong| (request.name.clone(), wrong)));
         }
         let kind = catalog.get(&request.name).ok_or_else(|| not_found(&request.name))?;
-        let trial = Trial { cluster: &self.cluster, decoders: &self.decoders, kind: &kind };
+        let trial = Trial { cluster: &self.cluster, decoders: &self.writer.decoders, kind: &kind };
         let mut response = trial.run(request).await?;
         let worded = failed.iter().map(|(name, it)| format!("{name}: {}: {}", it.path, it.problem));
         response.failed_examples = worded.collect();
@@ -89,30 +87,13 @@ impl Types for Service {
     }
 }
 
-/// Only administrators may make the hub call another host.
-pub(super) fn check_push_target(caller: &Caller, document: &Object) -> Result<(), Status> {
-    if PushTarget::is_in(document) && !caller.may(Permission::ClusterAdmin) {
-        return Err(denied("a type with settings.downlinks needs ClusterAdmin".to_owned()).into());
-    }
-    Ok(())
+fn references(is_forced: bool) -> References {
+    if is_forced { References::Forced } else { References::Checked }
 }
 
 impl Service {
-    pub(super) async fn check_type_or_codec(
-        &self,
-        change: &Change,
-        is_forced: bool,
-    ) -> Result<(), Status> {
-        let before = self.catalogs.current(&self.cluster);
-        let after = changes::check(&before, &self.decoders, change).await.map_err(status::of)?;
-        if is_forced {
-            return Ok(());
-        }
-        changes::check_homes(&self.cluster, &before, &after, change).await.map_err(status::of)
-    }
-
     fn device_type(&self, reader: (&Caller, Keys), name: &str) -> Result<DeviceType, Status> {
-        let catalog = self.catalogs.current(&self.cluster);
+        let catalog = self.writer.catalogs.current(&self.cluster);
         let document = catalog.document(name).ok_or_else(|| not_found(name))?;
         let document = self.shown_document(reader, Kind::DeviceType, name, document);
         Ok(DeviceType { document, ..self.summary(&catalog, name) })

@@ -17,11 +17,6 @@ pub struct Draft {
     pub failed_examples: Vec<Violation>,
 }
 
-/// Whether changes of this kind need [`check`].
-pub fn concerns(kind: Kind) -> bool {
-    matches!(kind, Kind::DeviceType | Kind::Codec)
-}
-
 /// Applies a change to a copy of the catalog, and runs the examples of the changed definition.
 pub async fn draft(
     catalog: &Catalog,

@@ -72,6 +72,8 @@ pub struct Admin {
     pub readings: ReadingsClient<Service>,
     pub members: MembersClient<Service>,
     pub sign_in: SignInClient<Service>,
+    /// For the clients of other services.
+    pub service: Service,
     token: Option<String>,
 }
 
@@ -131,7 +133,8 @@ impl Admin {
             methods: MethodsClient::new(service.clone()),
             cluster: ClusterClient::new(service.clone()),
             sign_in: SignInClient::new(service.clone()),
-            members: MembersClient::new(service),
+            members: MembersClient::new(service.clone()),
+            service,
             token,
         })
     }

@@ -26,6 +26,18 @@ async fn start(count: usize, name: &str, lifetime_s: u32) -> Result<(Balancer, P
     Ok((balancer, pebble, nodes))
 }
 
+/// With these settings a node stores the key of an ACME account, and never gets a certificate.
+pub(crate) const WITHOUT_SERVER: [(&str, &str); 2] =
+    [("acme.host_name", "hub.example"), ("acme.directory", "https://127.0.0.1:1/")];
+
+/// As PEM. Fails until the hub has stored one.
+pub(crate) async fn account_key(nodes: &Nodes) -> Result<String> {
+    let listed = nodes.drover(0, &["definitions", "list", "acme", "--json"]).await?;
+    let state: Value = serde_json::from_str(&listed)?;
+    let key = state["document"]["accountKey"].as_str().filter(|key| !key.is_empty());
+    key.map(str::to_owned).context(listed)
+}
+
 /// The certificate at these addresses. Fails unless it is valid and the same at all of them.
 /// Pass a new `tls` each time: a resumed session shows the previous certificate.
 async fn served(tls: &Tls, addresses: &[SocketAddr]) -> Result<String> {
@@ -46,14 +58,9 @@ async fn three_nodes_share_one_acme_certificate_and_renew_it_while_they_run() ->
     balancer.set_target(Some(nodes.https(2)));
     nodes.drover(0, &["cluster", "drain", "3", "--keep-replicas"]).await?;
     let public = || Tls::new(&fs::read(&pebble.root)?, "hub.example.test");
-    let account = async || {
-        let listed = nodes.drover(0, &["definitions", "list", "acme", "--json"]).await?;
-        let state: Value = serde_json::from_str(&listed)?;
-        state["document"]["accountKey"].as_str().map(str::to_owned).context(listed)
-    };
     let all = [nodes.mqtts(0), nodes.grpc(1), nodes.https(2)];
     let first = until_ok("a certificate", async || served(&public()?, &all).await).await;
-    let first_account = account().await?;
+    let first_account = account_key(&nodes).await?;
     let key = nodes.admin(0)?.create_device("pump").await?;
     let connect = async || {
         let user = "hub.example.test/pump/?api-version=2021-04-12".to_owned();
@@ -66,7 +73,7 @@ async fn three_nodes_share_one_acme_certificate_and_renew_it_while_they_run() ->
     let is_new = |now: &Result<String>| now.as_ref().is_ok_and(|now| *now != first);
     until("the renewal", async || served(&public()?, &all).await, is_new).await?;
     device.send("still connected").await?;
-    assert_eq!(account().await?, first_account);
+    assert_eq!(account_key(&nodes).await?, first_account);
     served(&nodes.tls()?, &all).await.context("other names get the node's own certificate")?;
     Ok(())
 }

@@ -14,10 +14,11 @@ use drover_proto::admin::PutDefinitionRequest;
 use drover_tests::clients::Device;
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs;
-use drover_tests::until;
+use drover_tests::{until, until_ok};
 use serde_json::json;
 use tokio::process::Command;
 
+use crate::acme;
 use crate::backup::restore;
 use crate::fixtures::KEY;
 use crate::history::files_in;
@@ -116,12 +117,14 @@ async fn plant(nodes: &Nodes) -> Result<(Secrets, String)> {
         ("enrollment-group", enrollment),
         ("route", route(secrets.generate("replaced header of a route"))),
         ("route", route(secrets.generate("header of a route"))),
-        ("acme", json!({ "account": secrets.generate("ACME account") })),
     ] {
         let (kind, name, document) = (kind.to_owned(), "planted".to_owned(), document.to_string());
         let request = PutDefinitionRequest { kind, name, document, if_match: String::new() };
         admin.definitions.clone().put_definition(request).await?;
     }
+    let account = until_ok("an ACME account", async || acme::account_key(nodes).await).await;
+    let account = rcgen::KeyPair::from_pem(&account)?.serialize_der();
+    secrets.0.insert("ACME account", account[SCALAR].to_vec());
     Ok((secrets, pump))
 }
 
@@ -152,7 +155,8 @@ async fn refusal(arguments: &[&str], others: &[String]) -> Result<(Option<i32>, 
 
 /// The search finds every secret of a node without a key. Then that node gets one.
 async fn encrypt_later(folder: &Path) -> Result<(Nodes, Secrets, String)> {
-    let mut nodes = Nodes::start_with(1, &[("key_file", "")]).await?;
+    let [host_name, directory] = acme::WITHOUT_SERVER;
+    let mut nodes = Nodes::start_with(1, &[("key_file", ""), host_name, directory]).await?;
     let (mut secrets, pump) = plant(&nodes).await?;
     // The first token makes the cluster create its CA.
     nodes.drover(0, &["cluster", "join-token"]).await?;

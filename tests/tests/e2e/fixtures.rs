@@ -21,6 +21,7 @@ use drover_proto::admin::{
 };
 use drover_tests::certificates::Authority;
 use drover_tests::clients::{Admin, Device};
+use drover_tests::https::Https;
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs::{self, checkout};
 use drover_tests::{needs, until, until_ok};
@@ -28,6 +29,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::process::Command;
 
+use crate::acme;
 use crate::backup::restore;
 use crate::history::{files_in, has};
 
@@ -39,7 +41,7 @@ const READ_S: i64 = WRITTEN_S + 20 * 60;
 pub(crate) const KEY: &str = "AAAAAAAAAAAAAAAAAAAAAAAA";
 const SEALED_MESSAGES: u32 = 100;
 /// Kind, name and document, one definition on each line.
-const DEFINITIONS: &str = include_str!("../../data/fixtures/definitions.txt");
+pub(crate) const DEFINITIONS: &str = include_str!("../../data/fixtures/definitions.txt");
 /// The fence files of empty stores of the formats 1 to 3, which development builds wrote.
 const OLDER_FENCES: [&[u8]; 3] =
     [b"drvfnce1\x59\x41\xb6\x8a", b"drvfnce2\xc0\x48\xe7\x30", b"drvfnce3\xb7\x4f\xd7\xa6"];
@@ -161,7 +163,7 @@ async fn restore_backup(fixture: &Path) -> Result<()> {
     check(&nodes, fixture).await
 }
 
-fn definitions(lines: &str) -> impl Iterator<Item = (String, String, String)> {
+pub(crate) fn definitions(lines: &str) -> impl Iterator<Item = (String, String, String)> {
     lines.lines().filter_map(|line| {
         let mut parts = line.splitn(3, ' ').map(str::to_owned);
         Some((parts.next()?, parts.next()?, parts.next()?))
@@ -171,7 +173,12 @@ fn definitions(lines: &str) -> impl Iterator<Item = (String, String, String)> {
 // ------------------------------------------------------------ writing
 
 async fn write(fixture: &Path) -> Result<()> {
-    let mut nodes = Nodes::prepare_at(WRITTEN_S)?.started(1).await?;
+    let mut nodes = Nodes::prepare_at(WRITTEN_S)?;
+    for (key, value) in acme::WITHOUT_SERVER {
+        nodes.set(0, key, value);
+    }
+    nodes.set(0, "transfers.blob_host", "127.0.0.1");
+    let mut nodes = nodes.started(1).await?;
     let admin = nodes.admin(0)?;
     let keys = SymmetricKeys { primary_key: KEY.to_owned(), secondary_key: KEY.to_owned() };
     admin.create_device_with("pump", authentication::Kind::Sas(keys)).await?;
@@ -179,6 +186,7 @@ async fn write(fixture: &Path) -> Result<()> {
     write_segment(&mut nodes).await?;
     firmware::write(&nodes).await?;
     broker::write(&nodes).await?;
+    write_definitions_of_the_hub(&nodes).await?;
     write_definitions(&nodes.admin(0)?).await?;
     // The node is killed while the device is connected, so the newest records are only in the write-ahead log.
     let _pump = write_activity(&nodes).await?;
@@ -226,6 +234,27 @@ async fn restart(nodes: &mut Nodes, seal_after: &str) -> Result<()> {
     nodes.restart(0)?;
     nodes.until_ready().await;
     Ok(())
+}
+
+/// Makes the hub write an ACME account, a transfer and a revocation, which no client can put.
+async fn write_definitions_of_the_hub(nodes: &Nodes) -> Result<()> {
+    until_ok("an ACME account", async || acme::account_key(nodes).await).await;
+    let mut https = Https::connect(nodes.https(0), &nodes.tls()?).await?;
+    let owner = nodes.admin_key()?;
+    let (policy, key) = owner.trim().split_once(' ').context("a policy and its key")?;
+    let entry = json!({ "policy": policy, "key": key }).to_string();
+    let entered = https
+        .ask("POST /console/session", &["Content-Type: application/json"], entry.as_bytes())
+        .await?;
+    let cookie = entered.header("set-cookie").and_then(|it| it.split(';').next());
+    let cookie = format!("Cookie: {}", cookie.context("no session")?);
+    https.ask("DELETE /console/session", &[&cookie], b"").await?;
+
+    https.token = nodes.admin(0)?.token().map(str::to_owned);
+    let export = br#"{"type":"export","outputBlobContainerUri":"http://127.0.0.1:1/a/b?sig=c"}"#;
+    let job = https.ask("POST /jobs/create?api-version=2021-04-12", &[], export).await?.json()?;
+    let id = job["jobId"].as_str().with_context(|| job.to_string())?;
+    https.ask(&format!("DELETE /jobs/{id}?api-version=2021-04-12"), &[], b"").await.map(drop)
 }
 
 async fn write_definitions(admin: &Admin) -> Result<()> {
@@ -326,8 +355,11 @@ async fn check(nodes: &Nodes, fixture: &Path) -> Result<()> {
 }
 
 async fn check_definitions(admin: &Admin, written: &str) -> Result<()> {
-    let authority =
-        ("authority".to_owned(), "factory".to_owned(), r#"{"enabled":true}"#.to_owned());
+    let authority = (
+        "authority".to_owned(),
+        "factory".to_owned(),
+        r#"{"enabled":true,"verified":true}"#.to_owned(),
+    );
     for (kind, name, document) in definitions(written).chain([authority]) {
         let mut written: Value = serde_json::from_str(&document)?;
         // The hub keeps only the hash of a user's password.
@@ -341,6 +373,13 @@ async fn check_definitions(admin: &Admin, written: &str) -> Result<()> {
         let request = GetDefinitionRequest { kind, name };
         let stored = admin.definitions.clone().get_definition(request).await?.into_inner().document;
         assert!(includes(&serde_json::from_str(&stored)?, &written), "{stored} lacks {document}");
+    }
+    for (kind, part) in
+        [("acme", "PRIVATE KEY"), ("revocations", "ids"), ("transfer", "devices.txt")]
+    {
+        let request = ListDefinitionsRequest { kind: kind.to_owned(), ..Default::default() };
+        let listed = admin.definitions.clone().list_definitions(request).await?.into_inner();
+        assert!(listed.definitions.iter().any(|it| it.document.contains(part)), "{kind}");
     }
     Ok(())
 }

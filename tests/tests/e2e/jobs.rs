@@ -165,7 +165,7 @@ async fn a_job_that_is_cancelled_or_out_of_time_leaves_the_other_devices_alone()
 }
 
 #[tokio::test]
-async fn a_job_waits_for_its_start_and_is_deleted_after_thirty_days() -> Result<()> {
+async fn a_job_waits_for_its_start_across_a_restart() -> Result<()> {
     let mut nodes = Nodes::start(1).await?;
     create(&nodes, 0, 0..1).await?;
     let time = |text: &Value| text.as_str().and_then(parse_time).context("a time");
@@ -177,17 +177,6 @@ async fn a_job_waits_for_its_start_and_is_deleted_after_thirty_days() -> Result<
     nodes.restart(0)?;
     let row = first(&nodes, 0, "jobs devices soon", |row| row["status"] == "completed").await;
     assert!(time(&row["startTimeUtc"])? >= start, "{row}");
-
-    for days in [29, 31] {
-        let start = iso_time(now.minus_ms(days * 24 * 3_600_000));
-        let job = json!({ "devices": "*", "method": "reboot", "start": start });
-        run(&nodes, 0, &format!("definitions put job old-{days} {job}")).await?;
-    }
-    first(&nodes, 0, "jobs list", |oldest| {
-        oldest["name"] == "old-29" && oldest["status"] == "failed"
-    })
-    .await;
-    assert_eq!(run(&nodes, 0, "jobs devices soon").await?, [row]);
     Ok(())
 }
 

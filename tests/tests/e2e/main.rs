@@ -28,6 +28,7 @@ mod console_firmware;
 mod console_maps;
 mod credentials;
 mod dead_letters;
+mod definitions;
 mod dev;
 mod device_types;
 mod disk;

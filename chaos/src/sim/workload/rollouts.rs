@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use drover_cluster::Error;
 use drover_cluster::core::change::{Condition, Sender};
-use drover_cluster::core::definitions::Kind;
+use drover_cluster::core::definitions::{ABSENT, Kind};
 use drover_cluster::core::document::Object;
 use drover_cluster::core::firmware::decision::Control;
 use drover_cluster::core::firmware::state::State;
@@ -91,9 +91,11 @@ impl Workload {
             .define(Kind::Firmware, &round.firmware(), Condition::Any, object(&firmware))
             .await?;
         if self.cluster.definition(Kind::Job, &name).is_err() {
-            self.cluster.schedule_job(&name, object(&round.job())).await?;
+            let job = self.cluster.prepare_job(object(&round.job()))?;
+            self.cluster.define(Kind::Job, &name, ABSENT, job).await?;
         }
-        self.cluster.start_campaign(&name, object(&round.campaign())).await.map(drop)
+        let campaign = self.cluster.prepare_campaign(object(&round.campaign()))?;
+        self.cluster.define(Kind::Campaign, &name, ABSENT, campaign).await.map(drop)
     }
 
     /// Reads a pump's twin and reports, unless the pump has reported at another node meanwhile.

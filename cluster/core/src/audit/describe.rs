@@ -199,7 +199,7 @@ impl Audited {
             (_, None) => ("delete", Object::new()),
         };
         let public = |it: &Object| secrets::concealed(*kind, &secrets::without_hashes(*kind, it));
-        let former = current.filter(|_| has_versions(*kind)).map(|current| Former {
+        let former = current.filter(|_| kind.properties().has_versions()).map(|current| Former {
             kind: *kind,
             name: name.clone(),
             written: current.changed,
@@ -254,13 +254,6 @@ fn category(kind: Kind) -> Category {
     } else {
         Category::Definition
     }
-}
-
-/// Whether definitions of this kind keep their earlier versions. Those that contain state of the hub do not: an old state, such
-/// as a proof of possession or a campaign's phase, must not come back.
-pub fn has_versions(kind: Kind) -> bool {
-    use Kind::{Acme, Authority, Campaign, Firmware, Job, Revocations, Session, Transfer};
-    !matches!(kind, Acme | Authority | Campaign | Firmware | Job | Revocations | Session | Transfer)
 }
 
 /// The members that differ, each with its new value: `null` if it was removed, and `…` if it is long. A changed secret is masked.

@@ -11,7 +11,7 @@ mod record;
 mod tally;
 
 pub use allowance::Allowance;
-pub use describe::{Audited, has_versions};
+pub use describe::Audited;
 pub use log::{
     Entry, Former, Head, Lane, Limits, Pending, Place, VERSIONS_MAX, Version, VersionKey, surplus,
 };

@@ -6,7 +6,12 @@
 //! {"connectionString": "HostName=…;SharedAccessKeyName=…;SharedAccessKey=…", "allocationWeight": 2}
 //! ```
 
-use super::{Define, Definition, Existing, Kind, Members, Password, Spec, enrollment, violation};
+use super::secrets::Secret;
+use super::{
+    Define, Definition, Existing, Kind, Members, Password, Properties, Spec, WrittenBy, enrollment,
+    violation,
+};
+use crate::access::Permission;
 use crate::document::{Object, Value, Violation};
 use crate::meta::MetaRefusal;
 
@@ -98,6 +103,16 @@ fn webhook(custom: &Object) -> Result<AllocationWebhook, Violation> {
 }
 
 impl Define for LinkedHub {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[("connectionString", Secret::Given)],
+        secrets_sent_to: &[],
+        file_rank: Some(0),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::given(document);
         let hub = Self {

@@ -6,11 +6,13 @@
 //!
 //! ```json
 //! {"certificate": "…", "verificationCode": "…", "enabled": true}
+//! {"certificate": "…", "verified": true}
 //! ```
 
 use bytes::Bytes;
 
-use super::{Define, Existing, Kind, Members, text, violation};
+use super::{Define, Existing, Kind, Members, Properties, WrittenBy, text, violation};
+use crate::access::Permission;
 use crate::device::Status;
 use crate::document::{Object, Value, Violation};
 use crate::meta::MetaRefusal;
@@ -39,6 +41,11 @@ pub enum Possession {
 }
 
 impl Authority {
+    /// The member with the code that a proof must have.
+    pub const CODE: &str = "verificationCode";
+    /// The member that is true after a proof, or if an administrator has skipped it.
+    pub const VERIFIED: &str = "verified";
+
     /// Whether devices with certificates of this authority may connect.
     pub fn vouches(&self) -> bool {
         self.possession == Possession::Proven && self.status == Status::Enabled
@@ -49,27 +56,45 @@ impl Authority {
             ("certificate".to_owned(), Value::Text(text::from_bytes(&self.certificate))),
             ("enabled".to_owned(), Value::Bool(self.status == Status::Enabled)),
         ]);
-        if let Possession::Unproven { code } = &self.possession {
-            document.insert("verificationCode".to_owned(), Value::Text(code.clone()));
-        }
+        let (key, value) = match &self.possession {
+            Possession::Unproven { code } => (Self::CODE, Value::Text(code.clone())),
+            Possession::Proven => (Self::VERIFIED, Value::Bool(true)),
+        };
+        document.insert(key.to_owned(), value);
         document
     }
 }
 
 impl Define for Authority {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::RegistryRead, Permission::ClusterAdmin],
+        write: &[Permission::RegistryWrite, Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[Self::CODE],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: Some(0),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let certificate = members.text("certificate")?.and_then(text::to_bytes);
         let is_legal = |bytes: &Vec<u8>| (1..=CERTIFICATE_BYTES_MAX).contains(&bytes.len());
-        let code = members.text("verificationCode")?.map(str::to_owned);
+        // A client's document has no code. The node adds one before it proposes the document.
+        let code = members.text(Self::CODE)?.unwrap_or_default().to_owned();
+        let is_verified = members.flag(Self::VERIFIED, false)?;
         let is_enabled = members.flag("enabled", true)?;
         members.end()?;
         Ok(Self {
             certificate: certificate
                 .filter(is_legal)
-                .ok_or_else(|| violation("certificate", "use X.509 in DER form, as base64"))?
+                .ok_or_else(|| violation("certificate", "give one certificate, as PEM or base64"))?
                 .into(),
-            possession: code.map_or(Possession::Proven, |code| Possession::Unproven { code }),
+            possession: if is_verified {
+                Possession::Proven
+            } else {
+                Possession::Unproven { code }
+            },
             status: if is_enabled { Status::Enabled } else { Status::Disabled },
         })
     }

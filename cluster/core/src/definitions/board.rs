@@ -11,7 +11,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Define, Existing, Kind, Members, check_room, violation};
+use super::{Define, Existing, Kind, Members, Properties, WrittenBy, check_room, violation};
+use crate::access::Permission;
 use crate::alarm::Severity;
 use crate::document::{Object, Value, Violation};
 use crate::ids::{DeviceId, ModuleId};
@@ -38,6 +39,16 @@ const TILE_ROWS_MAX: u32 = 8;
 pub struct Board;
 
 impl Define for Board {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ServiceRead, Permission::ClusterAdmin],
+        write: &[Permission::ServiceConnect, Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: Some(3),
+    };
+
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
         check_room(all, Kind::Board, name, BOARDS_MAX)
     }

@@ -7,7 +7,11 @@
 //!
 //! The hub adds `state`. Nothing else changes after the start. The work is in [`crate::firmware`].
 
-use super::{Define, Definition, Existing, Kind, Members, Spec, gate, not_found, violation};
+use super::{
+    Define, Definition, Existing, Kind, Members, Properties, Spec, WrittenBy, gate, not_found,
+    violation,
+};
+use crate::access::Permission;
 use crate::document::{self, Object, Value, Violation};
 use crate::firmware::action::CampaignKey;
 use crate::firmware::gate::Gate;
@@ -251,6 +255,16 @@ fn window(document: &Object) -> Result<Window, Violation> {
 }
 
 impl Define for Campaign {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ServiceRead],
+        write: &[Permission::ServiceConnect],
+        written_by: WrittenBy::ClientsOnce,
+        hub_fields: &["state"],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: None,
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::given(document);
         let plan = Box::new(Plan::read(&mut members)?);

@@ -7,7 +7,10 @@
 //! The core checks only shape and size. The node that takes a put compiles the source and runs the examples.
 
 use super::guard::Existing;
-use super::{Define, Definition, Kind, Members, Spec, check_room, violation};
+use super::{
+    Define, Definition, Kind, Members, Properties, Spec, WrittenBy, check_room, violation,
+};
+use crate::access::Permission;
 use crate::document::{self, Object, Violation};
 use crate::meta::MetaRefusal;
 
@@ -32,6 +35,16 @@ impl Definition {
 }
 
 impl Define for Codec {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: Some(0),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         document::check_nesting(document)?;
         document::check_json_size(document, CODEC_BYTES_MAX)?;

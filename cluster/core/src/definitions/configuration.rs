@@ -9,7 +9,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Define, Definition, Existing, Kind, Members, Spec, violation};
+use super::{Define, Definition, Existing, Kind, Members, Properties, Spec, WrittenBy, violation};
+use crate::access::Permission;
 use crate::document::{Object, Value, Violation};
 use crate::ids::stable_hash;
 use crate::message::{Source, Sources};
@@ -83,6 +84,16 @@ fn texts(members: &mut Members<'_>, key: &str) -> Result<BTreeMap<String, String
 }
 
 impl Define for Configuration {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::RegistryRead, Permission::ServiceRead, Permission::ClusterAdmin],
+        write: &[Permission::ServiceConnect, Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: Some(2),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::given(document);
         let target = Self::target(members.text("devices")?.unwrap_or_default());

@@ -10,7 +10,11 @@
 use std::collections::BTreeMap;
 
 use super::guard::Existing;
-use super::{Define, Definition, Kind, Members, Spec, check_room, violation};
+use super::secrets::Secret;
+use super::{
+    Define, Definition, Kind, Members, Properties, Spec, WrittenBy, check_room, violation,
+};
+use crate::access::Permission;
 use crate::document::{self, Object, Value, Violation};
 use crate::meta::MetaRefusal;
 use crate::query::{Path, Segment};
@@ -92,6 +96,16 @@ impl Definition {
 }
 
 impl Define for DeviceType {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ServiceRead, Permission::ClusterAdmin],
+        write: &[Permission::ServiceConnect, Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[("settings.downlinks.key", Secret::Given)],
+        secrets_sent_to: &["settings.downlinks.url"],
+        file_rank: Some(1),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         document::check_nesting(document)?;
         let mut members = Members::given(document);

@@ -12,7 +12,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::guard::Existing;
-use super::{Define, Definition, Kind, Members, Spec, check_room, violation};
+use super::{
+    Define, Definition, Kind, Members, Properties, Spec, WrittenBy, check_room, violation,
+};
+use crate::access::Permission;
 use crate::document::{self, Object, Violation};
 use crate::meta::MetaRefusal;
 
@@ -39,6 +42,16 @@ impl Definition {
 }
 
 impl Define for Drawing {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ServiceRead, Permission::ClusterAdmin],
+        write: &[Permission::ServiceConnect, Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: Some(1),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let (key, bytes) = match (members.text("svg")?, members.text("base64")?) {

@@ -9,10 +9,12 @@
 //!  "initialTwin": {"tags": {"site": "north"}, "properties": {"desired": {"interval": 10}}}}
 //! ```
 
+use super::secrets::Secret;
 use super::{
     Allocation, Attestation, Define, Definition, Existing, GroupAttestation, Kind, Members,
-    not_found, violation,
+    Properties, WrittenBy, not_found, violation,
 };
+use crate::access::Permission;
 use crate::device::{Authentication, DeviceSpec, Status};
 use crate::document::{Object, Violation};
 use crate::ids::{DeviceId, Etag, LogTime};
@@ -160,6 +162,20 @@ fn record(document: &Object) -> Members<'_> {
 }
 
 impl Define for Enrollment {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[
+            ("attestation.symmetricKey.*", Secret::Key),
+            ("attestation.tpm.challengeKey", Secret::Key),
+            ("customAllocationDefinition.webhookUrl", Secret::Url),
+        ],
+        secrets_sent_to: &[],
+        file_rank: Some(1),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = record(document);
         let device =
@@ -195,6 +211,8 @@ impl Define for Enrollment {
 }
 
 impl Define for EnrollmentGroup {
+    const PROPERTIES: Properties = Enrollment::PROPERTIES;
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = record(document);
         let group = Self {
@@ -359,7 +377,8 @@ mod tests {
     #[test]
     fn a_certificate_leads_to_one_group_whether_it_is_named_or_included() {
         let mut all = All::new();
-        put(&mut all, Kind::Authority, "factory", object("{certificate:AAAA}")).expect("legal");
+        put(&mut all, Kind::Authority, "factory", object("{certificate:AAAA,verified:true}"))
+            .expect("legal");
         let named = object("{attestation:{type:x509,x509:{caReferences:{primary:factory}}}}");
         put(&mut all, Kind::EnrollmentGroup, "one", named).expect("the first");
         let included =

@@ -7,7 +7,8 @@
 
 use std::fmt::Write as _;
 
-use super::{Define, Definition, Existing, Kind, Members, Spec, violation};
+use super::{Define, Definition, Existing, Kind, Members, Properties, Spec, WrittenBy, violation};
+use crate::access::Permission;
 use crate::document::{Object, Value, Violation};
 use crate::documents::{members, text};
 use crate::firmware::Artifact;
@@ -240,6 +241,16 @@ fn manifest(object: &Object) -> Result<Manifest, Violation> {
 }
 
 impl Define for Firmware {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ServiceRead],
+        write: &[Permission::ServiceConnect],
+        written_by: WrittenBy::Hub("the hub must verify an image: use drover firmware upload"),
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: None,
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let firmware = whole(document, |it| {
             Ok(Self {

@@ -4,7 +4,8 @@
 //! {"reason": "maintenance"}
 //! ```
 
-use super::{Define, Existing, Kind, Members, check_room};
+use super::{Define, Existing, Kind, Members, Properties, WrittenBy, check_room};
+use crate::access::Permission;
 use crate::document::{Object, Violation};
 use crate::meta::MetaRefusal;
 
@@ -17,6 +18,16 @@ pub struct Halt {
 }
 
 impl Define for Halt {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ServiceRead, Permission::ClusterAdmin],
+        write: &[Permission::ServiceConnect, Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: None,
+    };
+
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
         check_room(all, Kind::Halt, name, HALTS_MAX)
     }

@@ -6,7 +6,12 @@
 //!             {"group": "north-shift", "role": "operator", "scope": "tags.site = 'north'"}]}
 //! ```
 
-use super::{Define, Definition, Existing, Kind, Members, Rights, Spec, check_room, violation};
+use super::secrets::Secret;
+use super::{
+    Define, Definition, Existing, Kind, Members, Properties, Rights, Spec, WrittenBy, check_room,
+    violation,
+};
+use crate::access::Permission;
 use crate::document::{Object, Value, Violation};
 use crate::meta::MetaRefusal;
 
@@ -50,6 +55,16 @@ impl IdentityProvider {
 }
 
 impl Define for IdentityProvider {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[("clientSecret", Secret::Given)],
+        secrets_sent_to: &["issuer"],
+        file_rank: Some(4),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::given(document);
         let issuer = members.text("issuer")?.filter(|url| Self::is_safe_url(url));

@@ -4,7 +4,12 @@
 //! {"certificate": "-----BEGIN CERTIFICATE-----…", "key": "…", "validityDays": 365}
 //! ```
 
-use super::{Define, Definition, Existing, Members, Password, Spec, enrollment, violation};
+use super::secrets::Secret;
+use super::{
+    Define, Definition, Existing, Members, Password, Properties, Spec, WrittenBy, enrollment,
+    violation,
+};
+use crate::access::Permission;
 use crate::document::{Object, Violation};
 use crate::meta::MetaRefusal;
 
@@ -23,6 +28,16 @@ impl Issuer {
 }
 
 impl Define for Issuer {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[("key", Secret::Given)],
+        secrets_sent_to: &[],
+        file_rank: Some(0),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::given(document);
         let mut pem = |name| {

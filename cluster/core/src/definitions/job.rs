@@ -7,7 +7,11 @@
 //!
 //! The hub adds `cancelled` and `end`. Nothing else changes after the job is made. The work in a shard is in [`crate::job`].
 
-use super::{DEFINITION_BYTES_MAX, Define, Definition, Existing, Kind, Members, Spec, violation};
+use super::{
+    DEFINITION_BYTES_MAX, Define, Definition, Existing, Kind, Members, Properties, Spec, WrittenBy,
+    violation,
+};
+use crate::access::Permission;
 use crate::document::{self, Object, Value, Violation};
 use crate::documents::{iso_time, members, parse_time, text};
 use crate::ids::LogTime;
@@ -163,6 +167,16 @@ fn time(members: &mut Members<'_>, key: &str) -> Result<LogTime, Violation> {
 }
 
 impl Define for Job {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ServiceRead],
+        write: &[Permission::ServiceConnect],
+        written_by: WrittenBy::ClientsOnce,
+        hub_fields: &["end", "cancelled"],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: None,
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::given(document);
         let devices = members.text("devices")?.filter(|text| !text.trim().is_empty());

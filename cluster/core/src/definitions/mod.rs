@@ -30,6 +30,7 @@ mod job;
 mod mqtt_user;
 mod notification;
 mod policy;
+mod properties;
 mod receiver;
 mod revocations;
 mod route;
@@ -73,6 +74,7 @@ pub use job::{Action, Job, JobCall, JobEnd, JobStatus};
 pub use mqtt_user::{Access, Fleet, MQTT_USERS_MAX, MqttUser, Role, TopicGrants};
 pub use notification::Notification;
 pub use policy::{OWNER, POLICIES_MAX, Policy};
+pub use properties::{Properties, WrittenBy};
 pub use receiver::{BUILT_IN_URL, Receiver};
 pub use revocations::Revocations;
 pub use route::{Format, Password, Route, Start};
@@ -107,6 +109,8 @@ pub type All = BTreeMap<(Kind, String), Arc<Definition>>;
 
 /// What each kind of definition implements.
 trait Define: Sized {
+    const PROPERTIES: Properties;
+
     /// Parses a document, or says what is wrong with it. Every replica parses stored documents, so a later build must accept all
     /// that this one does. A new key or value needs a row in [`additions`].
     fn read(document: &Object) -> Result<Self, Violation>;
@@ -150,6 +154,12 @@ macro_rules! kinds {
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$kind => $name,)+
+                }
+            }
+
+            pub const fn properties(self) -> Properties {
+                match self {
+                    $(Self::$kind => $kind::PROPERTIES,)+
                 }
             }
 

@@ -6,7 +6,11 @@
 //! ```
 
 use super::guard::Existing;
-use super::{Define, Definition, Kind, Members, Spec, check_room, violation};
+use super::secrets::Secret;
+use super::{
+    Define, Definition, Kind, Members, Properties, Spec, WrittenBy, check_room, violation,
+};
+use crate::access::Permission;
 use crate::broker::Login;
 use crate::broker::topic::{check_filter, covers, matches, overlaps};
 use crate::document::{Object, Violation};
@@ -145,6 +149,16 @@ impl Definition {
 }
 
 impl Define for MqttUser {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[(Self::HASHES, Secret::Hash)],
+        secrets_sent_to: &[],
+        file_rank: Some(2),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::given(document);
         let passwords = passwords(&members.texts(Self::HASHES)?)?;

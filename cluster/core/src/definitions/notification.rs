@@ -5,7 +5,11 @@
 //!  "steps": [{"contacts": ["shift"]}, {"after": "15m", "contacts": ["manager"]}]}
 //! ```
 
-use super::{Define, Definition, Existing, Kind, Members, Spec, check_room, rule, violation};
+use super::{
+    Define, Definition, Existing, Kind, Members, Properties, Spec, WrittenBy, check_room, rule,
+    violation,
+};
+use crate::access::Permission;
 use crate::alarm::notices::Call;
 use crate::alarm::{Alarm, Severity};
 use crate::document::{Object, Value, Violation};
@@ -41,6 +45,16 @@ struct Stage {
 }
 
 impl Define for Notification {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: Some(3),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let devices = members.text("devices")?.map(Target::parse).transpose();
@@ -301,7 +315,7 @@ mod tests {
         for (kind, name, json, problem) in [
             (Kind::Notification, "a", NIGHT.replace("boss", "bos"), "no contact bos"),
             (Kind::Notification, "a", NIGHT.replace(r#""after":"10s","#, ""), "a wait"),
-            (Kind::Route, "boss", r#"{"url":"https://erp"}"#.to_owned(), "night names it"),
+            (Kind::Route, "boss", r#"{"url":"https://erp"}"#.to_owned(), "is a contact"),
             (Kind::Route, "a", r#"{"url":"smtp://m"}"#.to_owned(), "type mail"),
             (Kind::Route, "a", MAIL.replace("//m", "//u:secret@m"), "member password"),
             (Kind::Route, "a", web("https://chat/T0/token", r#""slack""#), "is a secret"),

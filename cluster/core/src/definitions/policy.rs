@@ -6,7 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Define, Existing, Kind, Members, Scope, text, violation};
+use super::secrets::Secret;
+use super::{Define, Existing, Kind, Members, Properties, Scope, WrittenBy, text, violation};
 use crate::access::Permission;
 use crate::device::Key;
 use crate::document::{Object, Value, Violation};
@@ -45,6 +46,16 @@ impl Policy {
 }
 
 impl Define for Policy {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[("primaryKey", Secret::Key), ("secondaryKey", Secret::Key)],
+        secrets_sent_to: &[],
+        file_rank: Some(4),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let names = || Permission::ALL.map(Permission::name).join(", ");

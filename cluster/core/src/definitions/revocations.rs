@@ -8,7 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Define, Definition, Members, Spec, violation};
+use super::{Define, Definition, Members, Properties, Spec, WrittenBy, violation};
+use crate::access::Permission;
 use crate::document::{Object, Value, Violation};
 use crate::documents::members;
 
@@ -46,6 +47,18 @@ impl Revocations {
 }
 
 impl Define for Revocations {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Hub(
+            "the hub revokes a token of the console when its holder signs out",
+        ),
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: None,
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let time = |key: &str, value: Option<&Value>| match value {
             Some(Value::Integer(seconds @ 0..)) => Ok(seconds.cast_unsigned()),

@@ -8,9 +8,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::secrets::Secret;
 use super::{
-    BUILT_IN_URL, Contact, Define, Enrichment, Existing, Members, Notification, Receiver, violation,
+    BUILT_IN_URL, Contact, Define, Definition, Enrichment, Existing, Kind, Members, Notification,
+    Properties, Receiver, WrittenBy, violation,
 };
+use crate::access::Permission;
 use crate::document::{Object, Value, Violation};
 use crate::message::Source;
 use crate::meta::MetaRefusal;
@@ -114,6 +117,16 @@ fn source(name: &str) -> Result<Source, Violation> {
 }
 
 impl Define for Route {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[("url", Secret::Url), ("password", Secret::Given), ("headers.*", Secret::Given)],
+        secrets_sent_to: &["url"],
+        file_rank: Some(2),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let source = source(members.text("source")?.unwrap_or("telemetry"))?;
@@ -171,7 +184,15 @@ impl Define for Route {
     }
 
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
-        if self.contact.is_some() { Ok(()) } else { Notification::release_contact(name, all) }
+        // Contacts share their names with the other routes, and neither may replace the other.
+        let stored = all.get(Kind::Route, name).and_then(Definition::route);
+        let what = match (stored.map(|stored| stored.contact.is_some()), self.contact.is_some()) {
+            (Some(true), false) => "a contact, not a route",
+            (Some(false), true) => "a route, not a contact",
+            _ => return Ok(()),
+        };
+        let problem = format!("{name} is {what}: use another name, or delete it first");
+        Err(MetaRefusal::InvalidDefinition { path: "name".to_owned(), problem })
     }
 
     fn dismiss(name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {

@@ -7,7 +7,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Define, Existing, GroupBy, Kind, Members, Schedule, violation};
+use super::{Define, Existing, GroupBy, Kind, Members, Properties, Schedule, WrittenBy, violation};
+use crate::access::Permission;
 use crate::alarm::{Budget, Severity};
 use crate::document::{self, Object, Value, Violation};
 use crate::ids::DeviceId;
@@ -90,6 +91,16 @@ impl Share {
 }
 
 impl Define for Rule {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ServiceRead, Permission::ClusterAdmin],
+        write: &[Permission::ServiceConnect, Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: Some(3),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let when = members.text("when")?.ok_or_else(|| violation("when", "give a condition"))?;

@@ -4,7 +4,8 @@
 //! {"query": "SELECT deviceId FROM devices WHERE NOT IS_DEFINED(properties.reported.firmware)"}
 //! ```
 
-use super::{Define, Members, violation};
+use super::{Define, Members, Properties, WrittenBy, violation};
+use crate::access::Permission;
 use crate::document::{Object, Violation};
 use crate::query::{JobQuery, Query};
 
@@ -14,6 +15,16 @@ pub struct SavedQuery {
 }
 
 impl Define for SavedQuery {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: Some(2),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let text = members.text("query")?.ok_or_else(|| violation("query", "give a statement"))?;

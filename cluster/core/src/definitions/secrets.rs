@@ -1,10 +1,10 @@
-//! The secrets in definitions: one declaration for each kind, and functions that conceal them and put stored ones back.
+//! The secrets in definitions: functions that conceal them and put stored ones back. Each kind declares its own.
 //!
 //! A concealed document has [`MASK`] in place of each secret. Exports, the audit log and earlier versions show that form.
 
 use std::collections::BTreeMap;
 
-use super::{Kind, MqttUser, violation};
+use super::{Kind, violation};
 use crate::document::{Object, Value, Violation};
 
 /// Stands for a secret: for the whole value of a member, or for a part of a URL.
@@ -28,69 +28,19 @@ pub enum Secret {
     SecretUrl,
 }
 
-/// Paths have dots between keys. `*` stands for each member of an object and each item of an array.
-struct Declared {
-    secrets: &'static [(&'static str, Secret)],
-    /// The members that say where the hub sends the secrets.
-    address: &'static [&'static str],
-}
-
-fn row(secrets: &'static [(&'static str, Secret)], address: &'static [&'static str]) -> Declared {
-    Declared { secrets, address }
-}
-
-fn declared(kind: Kind) -> Declared {
-    use Secret::{Given, Hash, Key, SecretUrl, Url};
-    match kind {
-        Kind::Policy => row(&[("primaryKey", Key), ("secondaryKey", Key)], &[]),
-        Kind::Route => row(&[("url", Url), ("password", Given), ("headers.*", Given)], &["url"]),
-        Kind::Transfer => row(&[("input", SecretUrl), ("output", SecretUrl)], &[]),
-        Kind::LinkedHub => row(&[("connectionString", Given)], &[]),
-        Kind::Issuer => row(&[("key", Given)], &[]),
-        Kind::Enrollment | Kind::EnrollmentGroup => row(
-            &[
-                ("attestation.symmetricKey.*", Key),
-                ("attestation.tpm.challengeKey", Key),
-                ("customAllocationDefinition.webhookUrl", Url),
-            ],
-            &[],
-        ),
-        Kind::Acme => row(&[("*", Given)], &[]),
-        Kind::DeviceType => row(&[("settings.downlinks.key", Given)], &["settings.downlinks.url"]),
-        Kind::MqttUser => row(&[(MqttUser::HASHES, Hash)], &[]),
-        Kind::User => row(&[(super::User::HASH, Hash)], &[]),
-        Kind::IdentityProvider => row(&[("clientSecret", Given)], &["issuer"]),
-        Kind::Authority
-        | Kind::SavedQuery
-        | Kind::Board
-        | Kind::Drawing
-        | Kind::Rule
-        | Kind::Job
-        | Kind::Configuration
-        | Kind::Halt
-        | Kind::Notification
-        | Kind::Revocations
-        | Kind::Session
-        | Kind::Firmware
-        | Kind::Campaign
-        | Kind::SigningKey
-        | Kind::Codec => row(&[], &[]),
-    }
-}
-
 /// Whether documents of this kind can contain secrets.
 pub fn exist_in(kind: Kind) -> bool {
-    !declared(kind).secrets.is_empty()
+    !kind.properties().secrets.is_empty()
 }
 
 /// Whether definitions of this kind store the hash of a password.
 pub fn has_password(kind: Kind) -> bool {
-    declared(kind).secrets.iter().any(|(_, secret)| *secret == Secret::Hash)
+    kind.properties().secrets.iter().any(|(_, secret)| *secret == Secret::Hash)
 }
 
 /// Calls `visit` with the path, the class and the value of each member that can be secret. Skips members that are `null`.
 pub fn each(kind: Kind, document: &mut Object, mut visit: impl FnMut(&str, Secret, &mut Value)) {
-    for (pattern, secret) in declared(kind).secrets {
+    for (pattern, secret) in kind.properties().secrets {
         walk(document, pattern, &mut |path, value| visit(path, *secret, value));
     }
 }
@@ -105,7 +55,7 @@ pub fn concealed(kind: Kind, document: &Object) -> Object {
 /// The document without hashes of passwords, which not even an administrator sees. Hashes are members of the top level.
 pub fn without_hashes(kind: Kind, document: &Object) -> Object {
     let mut shown = document.clone();
-    for (key, _) in declared(kind).secrets.iter().filter(|(_, secret)| *secret == Secret::Hash) {
+    for (key, _) in kind.properties().secrets.iter().filter(|(_, secret)| *secret == Secret::Hash) {
         shown.remove(*key);
     }
     shown
@@ -131,7 +81,7 @@ pub fn is_masked(value: &Value) -> bool {
 pub fn is_redirected(kind: Kind, document: &Object, stored: &Object) -> bool {
     let address = |document: &Object| {
         let (mut shown, mut found) = (concealed(kind, document), Vec::new());
-        for pattern in declared(kind).address {
+        for pattern in kind.properties().secrets_sent_to {
             walk(&mut shown, pattern, &mut |path, value| {
                 found.push((path.to_owned(), value.clone()));
             });

@@ -6,7 +6,8 @@
 //! {"user": "ada", "stamp": "c81f…/52", "client": "Firefox on Linux", "address": "10.0.0.7", "expires": 1792152061, "ends": 1792713661}
 //! ```
 
-use super::{Define, Definition, Members, Spec, violation};
+use super::{Define, Definition, Members, Properties, Spec, WrittenBy, violation};
+use crate::access::Permission;
 use crate::document::{Object, Value, Violation};
 use crate::documents::{members, text};
 
@@ -38,6 +39,16 @@ impl Session {
 }
 
 impl Define for Session {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Hub("only a sign-in opens a session"),
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: None,
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let time = |members: &mut Members<'_>, key: &str| match members.take(key) {
             Some(Value::Integer(seconds @ 0..)) => Ok(seconds.cast_unsigned()),

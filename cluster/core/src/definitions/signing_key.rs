@@ -7,7 +7,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{Define, Definition, Existing, Kind, Members, Spec, check_room, violation};
+use super::{
+    Define, Definition, Existing, Kind, Members, Properties, Spec, WrittenBy, check_room, violation,
+};
+use crate::access::Permission;
 use crate::document::{Object, Violation};
 use crate::meta::MetaRefusal;
 
@@ -33,6 +36,16 @@ impl SigningKey {
 }
 
 impl Define for SigningKey {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: Some(0),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let key = members.text("publicKey")?.and_then(Self::from_pem);

@@ -6,7 +6,9 @@
 //! {"output": "s3://backups/registry", "blob": "devices.txt", "status": "running", "progress": 40, "attempt": 1}
 //! ```
 
-use super::{Define, Definition, Existing, Kind, Members, Spec, violation};
+use super::secrets::Secret;
+use super::{Define, Definition, Existing, Kind, Members, Properties, Spec, WrittenBy, violation};
+use crate::access::Permission;
 use crate::document::{Object, Value, Violation};
 use crate::documents::{members, text};
 use crate::meta::MetaRefusal;
@@ -79,6 +81,18 @@ impl Transfer {
 }
 
 impl Define for Transfer {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::RegistryWrite],
+        write: &[Permission::RegistryWrite],
+        written_by: WrittenBy::Hub(
+            "the hub records an import or export: start one with POST /jobs/create",
+        ),
+        hub_fields: &[],
+        secrets: &[("input", Secret::SecretUrl), ("output", Secret::SecretUrl)],
+        secrets_sent_to: &[],
+        file_rank: None,
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let status = members.text("status")?.unwrap_or("enqueued");

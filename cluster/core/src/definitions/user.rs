@@ -7,7 +7,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{Define, Definition, Existing, Kind, Members, Scope, Spec, check_room, violation};
+use super::secrets::Secret;
+use super::{
+    Define, Definition, Existing, Kind, Members, Properties, Scope, Spec, WrittenBy, check_room,
+    violation,
+};
 use crate::access::Permission;
 use crate::document::{Object, Value, Violation};
 use crate::documents::{members, text};
@@ -124,6 +128,16 @@ fn is_name_character(letter: char) -> bool {
 }
 
 impl Define for User {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ClusterAdmin],
+        write: &[Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[(Self::HASH, Secret::Hash)],
+        secrets_sent_to: &[],
+        file_rank: Some(4),
+    };
+
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::given(document);
         let user = Self {

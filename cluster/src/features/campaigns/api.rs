@@ -1,8 +1,8 @@
-//! Campaigns: methods of the [`Cluster`] handle that start, read and control them. `leader_tasks` runs them.
+//! Campaigns: methods of the [`Cluster`] handle that prepare, read and control them. `leader_tasks` runs them.
 
 use std::sync::{Arc, OnceLock};
 
-use drover_core::definitions::{ABSENT, Definition, Kind};
+use drover_core::definitions::{Definition, Kind};
 use drover_core::document::{Object, Value};
 use drover_core::firmware::decision::{self, Control};
 use drover_core::firmware::state::State;
@@ -17,22 +17,16 @@ use crate::hub::cluster::Cluster;
 const BY_MAX: usize = 64;
 
 impl Cluster {
-    /// Starts a campaign with this plan ([`Plan`](drover_core::definitions::Plan)). Success: durable on a majority of the meta
-    /// group. Refused if there is a campaign of this name, or no such firmware.
-    pub async fn start_campaign(&self, name: &str, plan: Object) -> Result<Arc<Definition>, Error> {
-        let invalid =
-            |field: &str, problem: String| Err(Error::Invalid { field: field.to_owned(), problem });
-        if plan.contains_key("state") {
-            return invalid("state", "the hub sets it: remove it".to_owned());
-        }
+    /// Checks a [`Plan`](drover_core::definitions::Plan), and returns the document of a campaign that starts now.
+    pub fn prepare_campaign(&self, plan: Object) -> Result<Object, Error> {
         if let Some(Value::Object(window)) = plan.get("window")
             && let Some(Value::Text(zone)) = window.get("zone")
             && TimeZone::get(zone).is_err()
         {
             let problem = format!("there is no time zone {zone}: use one such as Europe/Berlin");
-            return invalid("window.zone", problem);
+            return Err(Error::Invalid { field: "window.zone".to_owned(), problem });
         }
-        self.define(Kind::Campaign, name, ABSENT, with_state(plan, &State::new(self.now()))).await
+        Ok(with_state(plan, &State::new(self.now())))
     }
 
     /// The campaigns that start or change from now on, as this node knows them. A slow reader gets only the newest version of each.

@@ -1,8 +1,8 @@
-//! Jobs: methods of the [`Cluster`] handle that schedule and cancel them, and tell how far they are. `leader_tasks` runs them.
+//! Jobs: methods of the [`Cluster`] handle that prepare and cancel them, and tell how far they are. `leader_tasks` runs them.
 
 use std::sync::Arc;
 
-use drover_core::definitions::{ABSENT, Definition, Job, JobStatus, Kind};
+use drover_core::definitions::{Definition, Job, JobStatus, Kind};
 use drover_core::document::{Object, Value};
 use drover_core::documents::{iso_time, members, parse_time, text};
 use drover_core::job::{Counts, JobKey, Progress, Read, State, Task};
@@ -29,15 +29,11 @@ pub struct JobReport {
 }
 
 impl Cluster {
-    /// Makes a job from its document ([`Job`]). A start that is absent or past means now. Success: durable on a majority of the
-    /// meta group. Refused if there is a job of this name.
-    pub async fn schedule_job(&self, name: &str, mut document: Object) -> Result<JobReport, Error> {
+    /// Checks the document of a new [`Job`], and sets a start that is absent or past to now.
+    pub fn prepare_job(&self, mut document: Object) -> Result<Object, Error> {
         let invalid = |field: &str, problem: &str| {
             Err(Error::Invalid { field: field.to_owned(), problem: problem.to_owned() })
         };
-        if let Some(key) = ["end", "cancelled"].iter().find(|key| document.contains_key(**key)) {
-            return invalid(key, "the hub sets it: remove it");
-        }
         if matches!(document.get("payload"), Some(Value::Text(it)) if !json::is_json(it.as_bytes()))
         {
             return invalid("payload", "it is not JSON");
@@ -56,14 +52,14 @@ impl Cluster {
         if is_now {
             document.insert("start".to_owned(), text(iso_time(now)));
         }
-        self.uncounted(self.define(Kind::Job, name, ABSENT, document).await?)
+        Ok(document)
     }
 
     /// Stops a job: within moments it takes on no more devices. Nothing is undone, and a job that has ended stays as it is.
     pub async fn cancel_job(&self, name: &str) -> Result<JobReport, Error> {
         let cancelled = self.amend_job(name, "cancelled", Value::Bool(true)).await?;
         // The job is cancelled even if a shard cannot tell its counts now.
-        self.report_job(Arc::clone(&cancelled)).await.or_else(|_| self.uncounted(cancelled))
+        self.report_job(Arc::clone(&cancelled)).await.or_else(|_| self.uncounted_job(cancelled))
     }
 
     /// Asks all shards, unless the job has not started or has ended.
@@ -90,7 +86,7 @@ impl Cluster {
     }
 
     async fn report_job(&self, definition: Arc<Definition>) -> Result<JobReport, Error> {
-        let mut report = self.uncounted(definition)?;
+        let mut report = self.uncounted_job(definition)?;
         if report.job.is_due(self.now()) {
             let shards = self.job_progress(&report.job.key(&report.definition.name)).await?;
             report.counts = total(&shards);
@@ -98,7 +94,8 @@ impl Cluster {
         Ok(report)
     }
 
-    fn uncounted(&self, definition: Arc<Definition>) -> Result<JobReport, Error> {
+    /// The report of a job without asking the shards.
+    pub fn uncounted_job(&self, definition: Arc<Definition>) -> Result<JobReport, Error> {
         let job = definition.job().ok_or_else(|| not_found(&definition.name))?.clone();
         let counts = job.end.map(|end| end.counts).unwrap_or_default();
         Ok(JobReport { status: job.status(self.now()), definition, job, counts })

@@ -31,7 +31,7 @@ impl Cluster {
     }
 
     /// Refuses a contact whose addresses, certificates or template cannot work. Other routes pass.
-    pub(crate) fn check_contact(&self, route: &Object) -> Result<(), Error> {
+    pub fn check_contact(&self, route: &Object) -> Result<(), Error> {
         if let Ok(content) = Content::read(Kind::Route, route.clone())
             && let Spec::Route(route) = content.spec()
             && route.contact.is_some()

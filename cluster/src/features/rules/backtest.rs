@@ -14,7 +14,6 @@ pub use self::names::NameCheck;
 use self::replay::Replay;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::hub::definitions::parse_rule;
 use crate::wire::zones;
 
 /// What two versions of a rule decide about the same messages.
@@ -90,4 +89,13 @@ impl Cluster {
         }
         Ok(tester.finish())
     }
+}
+
+/// Reads a rule, and checks what the core cannot.
+fn parse_rule(document: &Object) -> Result<Rule, Error> {
+    let rule = Rule::parse(document)
+        .map_err(|wrong| Error::Invalid { field: wrong.path, problem: wrong.problem })?;
+    zones::check(&rule)
+        .map_err(|wrong| Error::Invalid { field: wrong.field, problem: wrong.problem })?;
+    Ok(rule)
 }

@@ -1,5 +1,6 @@
 //! Finds the changes of a plan that the hub would refuse, or that would lock the caller out, before the first one is made.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drover_core::access::Permission;
@@ -9,8 +10,7 @@ use drover_core::document::{Object, Value};
 use drover_core::documents::text;
 use drover_core::ids::{Etag, LogTime};
 use drover_core::json::render_object;
-use drover_proto::admin::{CodecDraft, TryTypeRequest};
-use jiff::tz::TimeZone;
+use drover_proto::admin::{CheckDefinitionRequest, CodecDraft, TryTypeRequest};
 use tonic::Code;
 
 use super::plan::{Plan, Step};
@@ -83,7 +83,6 @@ fn make(all: &mut All, step: &Step) -> Result<(), String> {
     let change = Change { kind, name, if_match: Condition::Any, document: step.after.clone() };
     definitions::admit(all, &change).map_err(|refusal| refusal.to_string())?;
     if let Some(document) = &step.after {
-        check_zone(kind, document)?;
         insert(all, &step.id, document);
     } else {
         all.remove(&step.id);
@@ -101,18 +100,28 @@ fn insert(all: &mut All, id: &Id, document: &Object) {
     all.insert(id.clone(), Arc::new(definition));
 }
 
-/// The core has no database of time zones.
-fn check_zone(kind: Kind, document: &Object) -> Result<(), String> {
-    let (path, zone) = match (kind, document.get("schedule")) {
-        (Kind::Rule, Some(Value::Object(schedule))) => ("schedule.zone", schedule.get("zone")),
-        _ => ("timeZone", document.get("timeZone")),
-    };
-    match zone.and_then(Value::as_text) {
-        Some(name) if TimeZone::get(name).is_err() => {
-            Err(format!("{path}: there is no such time zone: use a name such as Europe/Berlin"))
+/// Lets the hub check each step as it will when the step is sent. Returns the problems, and fails if a permission is missing.
+pub(super) async fn ask_hub(client: &Client, steps: &[Step]) -> Result<Vec<String>, Failure> {
+    let (mut problems, mut changed) = (Vec::new(), BTreeSet::new());
+    for step in steps {
+        let (kind, name) = step.id.clone();
+        // The hub does not know the earlier steps yet.
+        let skip_references = if matches!(kind, Kind::Codec | Kind::DeviceType) {
+            changed.contains(&Kind::Codec) || changed.contains(&Kind::DeviceType)
+        } else {
+            changed.contains(&Kind::LinkedHub)
+        };
+        changed.insert(kind);
+        let (kind, document) = (kind.name().to_owned(), step.document().unwrap_or_default());
+        match client.call(CheckDefinitionRequest { kind, name, document, skip_references }).await {
+            Ok(_) => {}
+            Err(status) if status.code() == Code::InvalidArgument => {
+                problems.push(step.blame(status.message()));
+            }
+            Err(status) => return Err(super::stopped(status.into(), step, 0, steps.len())),
         }
-        Some(_) | None => Ok(()),
     }
+    Ok(problems)
 }
 
 /// Lets the hub compile the changed codecs and types, and run their examples. Returns the problems.

@@ -2,41 +2,21 @@
 
 use drover_base::clock;
 use drover_base::tls::issuer;
-use drover_core::definitions::Kind;
 use drover_core::definitions::secrets::MASK;
+use drover_core::definitions::{Authority, Kind};
 use drover_core::document::{Object, Value};
 use drover_core::documents::{members, text};
 
 /// The member that gives a new user its password. The hub stores a hash instead.
 pub(super) const PASSWORD: &str = "password";
 
-/// A definition refers only to kinds of a lower rank. `None`: the kind has no files.
-fn rank(kind: Kind) -> Option<u8> {
-    match kind {
-        Kind::Authority | Kind::Issuer | Kind::LinkedHub | Kind::SigningKey | Kind::Codec => {
-            Some(0)
-        }
-        Kind::DeviceType | Kind::Drawing | Kind::Enrollment | Kind::EnrollmentGroup => Some(1),
-        Kind::Route | Kind::SavedQuery | Kind::Configuration | Kind::MqttUser => Some(2),
-        Kind::Rule | Kind::Board | Kind::Notification => Some(3),
-        Kind::Policy | Kind::User | Kind::IdentityProvider => Some(4),
-        // Putting one of these starts or stops work, and the hub writes its own state into most of them.
-        Kind::Job
-        | Kind::Campaign
-        | Kind::Transfer
-        | Kind::Halt
-        | Kind::Firmware
-        | Kind::Revocations
-        | Kind::Session
-        | Kind::Acme => None,
-    }
-}
-
 /// The kinds that have files, in the order in which they are put. An empty `only` chooses all.
 pub(super) fn chosen(only: &[Kind]) -> Vec<Kind> {
-    let is_chosen = |kind: &Kind| rank(*kind).is_some() && (only.is_empty() || only.contains(kind));
+    let is_chosen = |kind: &Kind| {
+        kind.properties().file_rank.is_some() && (only.is_empty() || only.contains(kind))
+    };
     let mut kinds: Vec<_> = Kind::ALL.iter().copied().filter(is_chosen).collect();
-    kinds.sort_by_key(|kind| rank(*kind));
+    kinds.sort_by_key(|kind| kind.properties().file_rank);
     kinds
 }
 
@@ -46,7 +26,7 @@ pub(super) fn has_file(kind: Kind, document: &Object) -> bool {
 }
 
 pub(super) fn parse(name: &str) -> Result<Kind, String> {
-    Kind::from_name(name).filter(|kind| rank(*kind).is_some()).ok_or_else(|| {
+    Kind::from_name(name).filter(|kind| kind.properties().file_rank.is_some()).ok_or_else(|| {
         let names: Vec<_> = chosen(&[]).into_iter().map(Kind::name).collect();
         format!("use one of these kinds: {}", names.join(", "))
     })
@@ -93,11 +73,12 @@ pub(super) fn complete(
         };
         document.extend(members([("certificate", certificate), ("key", key)]));
     }
-    // The hub keeps the state of a proof. A file from before the proof must not disconnect the authority's devices.
-    if *kind == Kind::Authority && known("certificate").as_ref() == document.get("certificate") {
-        const CODE: &str = "verificationCode";
-        document.remove(CODE);
-        document.extend(known(CODE).map(|code| (CODE.to_owned(), code)));
+    // The hub keeps the proof of a certificate, so a file from before the proof makes no difference.
+    if *kind == Kind::Authority
+        && known("certificate").as_ref() == document.get("certificate")
+        && let Some(verified) = known(Authority::VERIFIED)
+    {
+        document.entry(Authority::VERIFIED.to_owned()).or_insert(verified);
     }
     Ok(())
 }

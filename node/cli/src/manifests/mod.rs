@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use clap::Args;
 use drover_core::definitions::Kind;
 use drover_core::document::Object;
-use drover_core::json::{parse_object, render_object};
+use drover_core::json::parse_object;
 use drover_proto::admin::GetCallerRequest;
 use serde_json::json;
 use tonic::{Code, Status};
@@ -79,7 +79,7 @@ pub(crate) async fn export(arguments: Export) -> Result<(), Failure> {
 
 /// The exit code 1 means that there are differences, so no error has it.
 pub(crate) async fn diff(arguments: Compare) -> Result<(), Failure> {
-    let planned = plan(&arguments, &arguments.connection.client()?).await;
+    let planned = plan(&arguments, &arguments.connection.client()?, Purpose::Diff).await;
     let Plan { steps, missing, .. } = planned.map_err(|failure| match failure.code() {
         1 => Failure::Usage(failure.to_string()),
         _ => failure,
@@ -97,7 +97,7 @@ pub(crate) async fn diff(arguments: Compare) -> Result<(), Failure> {
 
 pub(crate) async fn apply(arguments: Compare) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
-    let Plan { steps, missing, unchanged, .. } = plan(&arguments, &client).await?;
+    let Plan { steps, missing, unchanged, .. } = plan(&arguments, &client, Purpose::Apply).await?;
     refuse(&missing)?;
     let mut stdout = io::stdout();
     let mut out = Output::new(&mut stdout, arguments.connection.form());
@@ -114,14 +114,29 @@ pub(crate) async fn apply(arguments: Compare) -> Result<(), Failure> {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// Needs no right to write.
+    Diff,
+    Apply,
+}
+
 /// The checked changes, in the order in which the hub accepts them.
-async fn plan(arguments: &Compare, client: &Client) -> Result<Plan, Failure> {
+async fn plan(arguments: &Compare, client: &Client, purpose: Purpose) -> Result<Plan, Failure> {
     let (kinds, files) = folder::read(&arguments.folder, &kinds::chosen(&arguments.kinds))?;
     let stored = fetch(client, &kinds::chosen(&[]), &kinds).await?;
     let pruned = if arguments.prune { kinds } else { Vec::new() };
     let environment = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let mut plan = Plan::new(files, &stored, &pruned, &environment);
     warn(&checks::spare(&mut plan, &caller(client).await?));
+    // The hub comes first, so that a mistake gets the same refusal as in any other put. It needs whole documents.
+    if plan.problems.is_empty() && plan.missing.is_empty() {
+        match checks::ask_hub(client, &plan.steps).await {
+            Err(Failure::Call(status))
+                if purpose == Purpose::Diff && status.code() == Code::PermissionDenied => {}
+            problems => refuse(&problems?)?,
+        }
+    }
     checks::rehearse(&mut plan, &stored);
     refuse(&plan.problems)?;
     refuse(&checks::try_types(client, &plan.steps).await?)?;
@@ -140,7 +155,7 @@ async fn caller(client: &Client) -> Result<Id, Failure> {
     })
 }
 
-/// Skips a kind that the caller may not read, unless it is `needed`.
+/// The documents lack the members that the hub sets. Skips a kind that the caller may not read, unless it is `needed`.
 async fn fetch(client: &Client, kinds: &[Kind], needed: &[Kind]) -> Result<Stored, Failure> {
     let mut stored = Stored::new();
     for kind in kinds {
@@ -153,8 +168,9 @@ async fn fetch(client: &Client, kinds: &[Kind], needed: &[Kind]) -> Result<Store
             listed => listed?,
         };
         for definition in listed {
-            let document = parse_object(definition.document.as_bytes())
+            let mut document = parse_object(definition.document.as_bytes())
                 .map_err(|wrong| Failure::Failed(format!("{}: {wrong}", definition.name)))?;
+            document.retain(|key, _| !kind.properties().hub_fields.contains(&key.as_str()));
             stored.insert((*kind, definition.name), (definition.etag, document));
         }
     }
@@ -172,11 +188,10 @@ fn show(step: &Step, out: &mut Output<'_>) -> Result<(), Failure> {
 
 async fn send(step: &Step, client: &Client) -> Result<(), Failure> {
     let (kind, name, etag) = (step.id.0.name(), step.id.1.clone(), step.etag.clone());
-    let Some(mut document) = step.after.clone() else {
+    let Some(document) = step.document() else {
         return definitions::delete(client, kind, name, etag).await;
     };
-    document.extend(step.password.clone().map(|it| (kinds::PASSWORD.to_owned(), it)));
-    definitions::put(client, kind, name, render_object(&document), etag).await.map(drop)
+    definitions::put(client, kind, name, document, etag).await.map(drop)
 }
 
 /// Adds the place and the progress to an error of the hub. Keeps its exit code.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use drover_base::document_diff;
 use drover_core::definitions::{Kind, secrets};
 use drover_core::document::{Object, Value};
+use drover_core::json::render_object;
 use serde_json::json;
 
 use super::folder::File;
@@ -30,7 +31,7 @@ pub(super) struct Step {
     pub(super) before: Option<Object>,
     /// `None` deletes.
     pub(super) after: Option<Object>,
-    pub(super) password: Option<Value>,
+    password: Option<Value>,
     pub(super) notes: Vec<String>,
     file: Option<File>,
 }
@@ -86,6 +87,13 @@ impl Step {
         let (etag, before) = stored.get(&id).cloned().unzip();
         let etag = etag.unwrap_or_else(|| ABSENT.to_owned());
         Self { id, etag, before, after: None, password: None, notes: Vec::new(), file: None }
+    }
+
+    /// The JSON to put. `None`: the step deletes.
+    pub(super) fn document(&self) -> Option<String> {
+        let mut document = self.after.clone()?;
+        document.extend(self.password.clone().map(|it| (kinds::PASSWORD.to_owned(), it)));
+        Some(render_object(&document))
     }
 
     pub(super) fn action(&self) -> &'static str {

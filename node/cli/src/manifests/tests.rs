@@ -33,7 +33,7 @@ fn actions(plan: &Plan) -> Vec<String> {
 
 #[test]
 fn steps_wait_for_those_that_they_need_and_name_the_version_that_they_replace() {
-    let authority = r#"{"certificate":"AAAA"}"#;
+    let authority = r#"{"certificate":"AAAA","verified":true}"#;
     let group = r#"{"attestation":{"type":"x509","x509":{"caReferences":{"primary":"new"}}}}"#;
     let files = [("enrollment-group/line", group), ("authority/new", authority)];
     let plan = planned(&[("authority/old", authority)], &files, &[]);
@@ -67,7 +67,7 @@ fn what_a_file_leaves_out_is_generated_once() {
     for file in [("issuer/ca", "{}"), ("enrollment-group/line", group), ("policy/reader", policy)] {
         let first = planned(&[], &[file], &[]);
         assert!(first.problems.is_empty() && first.missing.is_empty(), "{first:?}");
-        let stored = render_object(first.steps[0].after.as_ref().expect("it is a put"));
+        let stored = first.steps[0].document().expect("it is a put");
         assert_eq!(planned(&[(file.0, stored.as_str())], &[file], &[]).unchanged, 1, "{}", file.0);
     }
 }

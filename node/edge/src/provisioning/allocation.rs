@@ -20,14 +20,14 @@ use super::outbound::{Outbound, Unanswered};
 use super::problem::{ALLOCATION_FAILED, BUSY, Problem};
 
 /// This hub and the linked ones.
-pub(super) struct Hubs<'a> {
+pub(crate) struct Hubs<'a> {
     host_names: &'a [String],
     linked: Vec<Arc<Definition>>,
 }
 
 /// A hub that a device can be assigned to.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Hub<'a> {
+pub(crate) struct Hub<'a> {
     pub(super) name: &'a str,
     weight: u32,
     /// `None`: it is this hub.
@@ -50,13 +50,13 @@ impl<'a> From<Hub<'a>> for Choice<'a> {
 }
 
 impl<'a> Hubs<'a> {
-    pub(super) fn of(cluster: &Cluster, host_names: &'a [String]) -> Result<Self, Error> {
+    pub(crate) fn of(cluster: &Cluster, host_names: &'a [String]) -> Result<Self, Error> {
         let linked = cluster.definitions(Kind::LinkedHub, None, LINKED_HUBS_MAX as u32)?;
         Ok(Self { host_names, linked })
     }
 
     /// A name with a port is another hub on the same machine.
-    pub(super) fn is_own(&self, name: &str) -> bool {
+    pub(crate) fn is_own(&self, name: &str) -> bool {
         self.host_names.iter().any(|own| own.eq_ignore_ascii_case(name))
     }
 
@@ -85,7 +85,7 @@ impl<'a> Hubs<'a> {
     }
 
     /// The hubs among which an enrollment chooses: at least one. Fails if it names an unknown one.
-    pub(super) fn candidates(&self, allocation: &Allocation) -> Result<Vec<Hub<'_>>, Problem> {
+    pub(crate) fn candidates(&self, allocation: &Allocation) -> Result<Vec<Hub<'_>>, Problem> {
         if allocation.hubs.is_empty() {
             let is_wanted = |link: &LinkedHub| link.is_default || allocation.webhook.is_some();
             let others = self.others().filter(|hub| hub.link.is_some_and(is_wanted));

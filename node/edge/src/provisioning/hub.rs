@@ -103,7 +103,7 @@ impl Sections {
 }
 
 /// The address of a linked hub's API, and a token for it.
-pub(super) fn access(hub: &LinkedHub, now_s: u64) -> Result<(String, String), String> {
+pub(crate) fn access(hub: &LinkedHub, now_s: u64) -> Result<(String, String), String> {
     const WANTED: &str =
         "give the connection string of a policy that may write the registry and twins";
     let text = hub.connection_string.as_ref().ok_or(WANTED)?.expose();

@@ -8,7 +8,6 @@
 //! | [`allocation`] | chooses the hub, by a hash or by a webhook |
 //! | [`assignment`] | creates the device at that hub, or moves it there |
 //! | [`hub`], [`outbound`] | read and write devices at other hubs; call them and webhooks |
-//! | [`definitions`] | completes and checks enrollments, linked hubs and issuers before they are stored |
 //! | [`records`] | shows enrollments and registrations in Azure's form |
 //! | [`operation_id`] | operation ids that carry their result |
 //! | [`problem`] | the errors that devices get |
@@ -16,7 +15,6 @@
 pub mod allocation;
 pub mod assignment;
 pub mod credential;
-pub mod definitions;
 pub mod hub;
 pub mod operation_id;
 pub mod outbound;

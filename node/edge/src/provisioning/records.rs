@@ -50,7 +50,7 @@ pub fn enrollment_with_keys(definition: &Definition) -> Value {
     record
 }
 
-pub(super) fn document(definition: &Definition) -> Value {
+pub(crate) fn document(definition: &Definition) -> Value {
     serde_json::from_str(&render_object(definition.content.document())).unwrap_or_default()
 }
 

@@ -94,6 +94,13 @@ impl Caller {
         }
     }
 
+    /// Fails unless the caller may see the progress of definitions of this kind, which reveals their names. Monitoring needs it
+    /// for the kinds that work through streams and devices, even without the right to read their documents.
+    pub fn require_progress(&self, kind: Kind) -> Result<(), Problem> {
+        let is_open = matches!(kind, Kind::Route | Kind::Rule | Kind::Job | Kind::Configuration);
+        if is_open { Ok(()) } else { self.require(kind.properties().read) }
+    }
+
     /// The error text of a route or a rule, as this caller may see it. A receiver's text can repeat a URL with its secret.
     pub fn redact(&self, kind: Kind, problem: String) -> String {
         // The text of a rule can name any device of the shard.

@@ -9,7 +9,7 @@
 //! | [`stream_reader`] | reads a stream, or the feedback of commands, page by page |
 //! | [`identities`] | read-modify-write changes of identities |
 //! | [`authentication`] | checks and generates keys and thumbprints |
-//! | [`secrets`], [`mqtt_users`] | hash and rotate the passwords and tokens of devices and of the broker's users |
+//! | [`secrets`] | hashes and rotates the passwords and tokens of devices and of the broker's users |
 //! | [`commands`] | checks the properties of a command |
 //! | [`feedback`] | shows how commands ended, in Azure's form |
 //! | [`import`] | brings the registry in line with identities in Azure's JSON |
@@ -32,7 +32,6 @@ pub mod grpc_status;
 pub mod identities;
 pub mod import;
 pub mod messages;
-pub mod mqtt_users;
 pub mod pages;
 pub mod parameters;
 mod permits;

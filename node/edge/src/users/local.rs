@@ -1,12 +1,12 @@
-//! Stores users, and signs local ones in. A password is replaced by its hash before the proposal, so the log never contains one.
+//! Signs local users in, and changes their passwords.
 
 use std::sync::{Arc, LazyLock};
 
+use drover_cluster::Cluster;
 use drover_cluster::wire::Invalid;
-use drover_cluster::{Cluster, Error};
 use drover_core::change::Condition;
-use drover_core::definitions::{Content, Definition, Kind, Spec, User};
-use drover_core::document::{Object, Value};
+use drover_core::definitions::{Definition, Kind, User};
+use drover_core::document::Value;
 
 use super::passwords::Hasher;
 use super::sessions::{Grant, Origin, SignedIn};
@@ -16,38 +16,9 @@ use crate::service::problem::Problem;
 /// All ports share it, so a guesser gains nothing by using several.
 static HASHER: LazyLock<Hasher> = LazyLock::new(Hasher::default);
 
-/// Creates or replaces a user. Without the member `password`, the user keeps the stored one.
-pub async fn define(
-    cluster: &Cluster,
-    name: &str,
-    if_match: Condition,
-    mut document: Object,
-) -> Result<Arc<Definition>, Problem> {
-    // A hash of the caller could have parameters that exhaust the node at a sign-in.
-    document.remove(User::HASH);
-    let given = match document.remove("password") {
-        None | Some(Value::Null) => None,
-        Some(Value::Text(password)) => Some(HASHER.hash("password", &password).await?),
-        Some(_) => return Err(Invalid::new("password", "use a string").into()),
-    };
-    let complete = |known: Option<&Definition>| -> Result<Object, Error> {
-        let known = known.and_then(Definition::user);
-        if known.is_some_and(|known| overrides_provider(known, &document)) {
-            let problem = "the identity provider's groups decide it: change them, or their mapping";
-            return Err(Error::Invalid { field: "role".into(), problem: problem.into() });
-        }
-        let hash = given.clone().or_else(|| known?.password_hash.clone());
-        let mut document = document.clone();
-        document.extend(hash.map(|hash| (User::HASH.to_owned(), Value::Text(hash))));
-        Ok(document)
-    };
-    Ok(cluster.redefine_if(Kind::User, name, if_match, complete).await?)
-}
-
-/// Whether a document changes rights that the user's next sign-in would set back.
-fn overrides_provider(known: &User, document: &Object) -> bool {
-    let Ok(content) = Content::read(Kind::User, document.clone()) else { return false };
-    matches!(content.spec(), Spec::User(user) if user.provider.is_some() && user.rights != known.rights)
+/// The hash of a new password, or the reason why it is not accepted.
+pub(crate) async fn hash(password: &str) -> Result<String, Problem> {
+    HASHER.hash("password", password).await
 }
 
 /// Opens a session, and returns its token. The error is the same for an unknown name, a wrong password and a disabled user.

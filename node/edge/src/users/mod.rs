@@ -3,7 +3,7 @@
 //! | file | does |
 //! |---|---|
 //! | [`sessions`] | opens, finds, renews and ends sessions |
-//! | [`local`] | stores users, and signs them in with their passwords |
+//! | [`local`] | signs users in with their passwords |
 //! | `passwords` | hashes passwords on a bounded pool, and slows down guessing |
 //! | [`single_sign_on`] | makes a user of a person whom an identity provider vouches for |
 //! | [`oidc`] | speaks OpenID Connect with a provider |

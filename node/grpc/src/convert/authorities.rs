@@ -5,9 +5,10 @@ use drover_base::credentials::certificate::{Thumbprints, Unfit};
 use drover_base::tls::pem;
 use drover_core::definitions::{Authority, CERTIFICATE_BYTES_MAX, Possession};
 use drover_core::device::Status;
+use drover_core::document::Object;
+use drover_core::documents::{members, text};
 use drover_proto::admin;
 use prost_types::Timestamp;
-use rand::RngCore as _;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -15,8 +16,14 @@ use x509_parser::time::ASN1Time;
 
 use crate::status::Invalid;
 
-/// 160 bits cannot be guessed, and their hex text still fits into a common name.
-const CODE_BYTES: usize = 20;
+/// The document of a new authority. Text that is not one certificate stays as it is, so that the refusal is that of any put.
+pub(crate) fn document(pem: &str) -> Object {
+    let Ok(certificate) = certificate(pem) else { return members([("certificate", text(pem))]) };
+    let possession = Possession::Unproven { code: String::new() };
+    let mut document = Authority { certificate, possession, status: Status::Enabled }.document();
+    document.remove(Authority::CODE);
+    document
+}
 
 /// The one certificate of a PEM text. A chain is refused, because its other certificates would have no effect.
 pub(crate) fn certificate(pem: &str) -> Result<Bytes, Invalid> {
@@ -38,12 +45,6 @@ fn invalid(problem: impl std::fmt::Display) -> Invalid {
     Invalid::new("certificate_pem", problem)
 }
 
-pub(crate) fn new_code() -> String {
-    let mut code = [0; CODE_BYTES];
-    rand::rng().fill_bytes(&mut code);
-    hex::encode(code)
-}
-
 pub(crate) fn answer(name: &str, authority: &Authority) -> admin::Authority {
     let code = match &authority.possession {
         Possession::Unproven { code } => code.clone(),
@@ -55,7 +56,7 @@ pub(crate) fn answer(name: &str, authority: &Authority) -> admin::Authority {
     admin::Authority {
         name: name.to_owned(),
         certificate_pem: pem(&authority.certificate),
-        verified: code.is_empty(),
+        verified: authority.possession == Possession::Proven,
         verification_code: code,
         enabled: authority.status == Status::Enabled,
         subject: parsed.as_ref().map(|parsed| parsed.subject().to_string()).unwrap_or_default(),
@@ -82,10 +83,5 @@ mod tests {
         assert!(certificate(&format!("{given}{given}")).is_err());
         assert!(certificate("").is_err());
         assert!(certificate("nonsense").is_err());
-    }
-
-    #[test]
-    fn codes_do_not_repeat() {
-        assert_ne!(new_code(), new_code());
     }
 }

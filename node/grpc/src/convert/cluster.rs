@@ -7,6 +7,8 @@ use drover_cluster::hub::initial::Initialization;
 use drover_cluster::hub::status::{ClusterStatus, NodeStatus, ShardStatus};
 use drover_core::access::Permission;
 use drover_core::definitions::{Policy, Scope};
+use drover_core::document::{Object, Value};
+use drover_core::documents::{self, text};
 use drover_core::ids::{GroupId, NodeId, ShardCount, ShardId};
 use drover_core::membership::{Departure, Move};
 use drover_core::meta::{Member, Meta};
@@ -88,33 +90,22 @@ pub(crate) fn check_address(field: &str, address: &str) -> Result<(), Invalid> {
     port.map(drop).ok_or_else(|| Invalid::new(field, format!("{address:?} is not host:port")))
 }
 
-/// A policy to be stored. Empty keys are taken from `current`, or generated if there is none. An absent scope is taken from it, too.
-pub(crate) fn policy(given: &admin::Policy, current: Option<&Policy>) -> Result<Policy, Invalid> {
+/// The document of a policy. An absent scope is taken from `current`.
+pub(crate) fn policy(given: &admin::Policy, current: Option<&Policy>) -> Result<Object, Invalid> {
     let permissions: BTreeSet<_> = given
         .permissions
         .iter()
         .map(|permission| self::permission(*permission))
         .collect::<Result<_, _>>()?;
-    if permissions.is_empty() {
-        return Err(Invalid::new("policy.permissions", "a policy needs at least one permission"));
-    }
-    let scope = match given.scope.as_deref().map(str::trim) {
-        None => current.and_then(|current| current.scope.clone()),
-        Some("") => None,
-        Some(text) => {
-            Some(Scope::parse(text).map_err(|wrong| Invalid::new("policy.scope", wrong.problem))?)
-        }
-    };
-    Ok(Policy {
-        scope,
-        primary: key("policy.primary_key", &given.primary_key, current.map(|p| &p.primary))?,
-        secondary: key(
-            "policy.secondary_key",
-            &given.secondary_key,
-            current.map(|p| &p.secondary),
-        )?,
-        permissions,
-    })
+    let mut document = documents::members([
+        ("permissions", Value::Array(permissions.iter().map(|it| text(it.name())).collect())),
+        ("primaryKey", text(&given.primary_key)),
+        ("secondaryKey", text(&given.secondary_key)),
+    ]);
+    let kept = current.and_then(|current| current.scope.as_ref()).map(Scope::text);
+    let scope = given.scope.as_deref().map(str::trim).or(kept).filter(|scope| !scope.is_empty());
+    document.extend(scope.map(|scope| ("scope".to_owned(), text(scope))));
+    Ok(document)
 }
 
 fn permission(permission: i32) -> Result<Permission, Invalid> {
@@ -323,26 +314,5 @@ mod tests {
         nowhere.members[0].peer_address = "localhost".to_owned();
         assert!(initialization(nowhere).is_err());
         assert!(initialization(request(0, 0)).is_err());
-    }
-
-    #[test]
-    fn a_policy_keeps_the_keys_that_a_change_leaves_empty() {
-        let given = admin::Policy {
-            name: "reader".to_owned(),
-            permissions: vec![admin::Permission::RegistryRead.into()],
-            ..Default::default()
-        };
-        let made = policy(&given, None).expect("it is valid");
-        assert_ne!(made.primary, made.secondary);
-        let kept = policy(&given, Some(&made)).expect("it is valid");
-        assert_eq!(kept, made);
-        let with = |scope: &str| admin::Policy { scope: Some(scope.to_owned()), ..given.clone() };
-        let scoped = policy(&with("tags.site = 'north'"), Some(&made)).expect("it is valid");
-        assert_eq!(policy(&given, Some(&scoped)).as_ref(), Ok(&scoped), "a put keeps the scope");
-        assert_eq!(policy(&with(""), Some(&scoped)), Ok(made));
-        let nothing = admin::Policy { permissions: vec![], ..given.clone() };
-        assert!(policy(&nothing, None).is_err());
-        let unknown = admin::Policy { permissions: vec![0], ..given };
-        assert!(policy(&unknown, None).is_err());
     }
 }

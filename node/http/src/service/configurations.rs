@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use drover_cluster::features::configurations::ConfigurationReport;
 use drover_cluster::{Cluster, Error};
-use drover_core::access::Permission::{self, RegistryRead, ServiceConnect, ServiceRead};
+use drover_core::access::Permission::{self, ServiceConnect};
 use drover_core::change::Condition;
 use drover_core::definitions::{ABSENT, Configuration, Definition, Kind};
 use drover_core::document::{Object, Value};
 use drover_core::documents::{iso_time, members, text};
-use drover_core::meta::MetaRefusal;
 use drover_core::operations::UpdateTwin;
 use drover_core::query::{Collection, Query, Target};
+use drover_edge::definitions::Writer;
 use drover_edge::service::parameters;
+use drover_edge::service::problem::Problem as Refusal;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -24,8 +25,8 @@ use super::response::{self, Answer};
 use super::router::{Operation, operation};
 use crate::azure::problem::{Code, Problem};
 
-const READ: &[Permission] = &[RegistryRead, ServiceRead];
-const WRITE: &[Permission] = &[ServiceConnect];
+const READ: &[Permission] = Kind::Configuration.properties().read;
+const WRITE: &[Permission] = Kind::Configuration.properties().write;
 
 const INVALID_TARGET: Code = Code(400_401, "InvalidConfigurationTargetCondition");
 const FIXED_CONTENT: Code = Code(400_403, "CannotModifyImmutableConfigurationContent");
@@ -38,7 +39,7 @@ pub(super) fn operations() -> Vec<Operation> {
         operation("PUT /configurations/{id}", WRITE, put),
         operation("DELETE /configurations/{id}", WRITE, delete),
         operation("POST /configurations/testQueries", READ, test_queries),
-        operation("POST /devices/{device}/applyConfigurationContent", WRITE, apply),
+        operation("POST /devices/{device}/applyConfigurationContent", &[ServiceConnect], apply),
     ]
 }
 
@@ -98,14 +99,15 @@ async fn put(call: Call) -> Answer {
     let former = if_match.map(|_| call.cluster().definition(Kind::Configuration, name));
     let former = former.transpose().map_err(problem)?;
     let document = document(request, former.as_deref().and_then(Definition::configuration))?;
-    let put =
-        call.cluster().define(Kind::Configuration, name, if_match.unwrap_or(ABSENT), document);
+    let if_match = if_match.unwrap_or(ABSENT);
+    let put = call.server.writer.put(&call.caller, Kind::Configuration, name, if_match, document);
     one(put.await.map(ConfigurationReport::from))
 }
 
 async fn delete(call: Call) -> Answer {
     let if_match = call.if_match()?.unwrap_or(Condition::Any);
-    let deleted = call.cluster().delete_definition(Kind::Configuration, call.name("id"), if_match);
+    let deleted =
+        call.server.writer.delete(&call.caller, Kind::Configuration, call.name("id"), if_match);
     deleted.await.map(|()| response::no_content()).map_err(problem)
 }
 
@@ -148,7 +150,7 @@ pub(super) async fn export(cluster: &Cluster) -> Result<Vec<String>, Error> {
 }
 
 /// Creates or changes the configuration of such a line, unless it is so already.
-pub(super) async fn import(cluster: &Cluster, line: &str) -> Result<(), Problem> {
+pub(super) async fn import(cluster: &Cluster, writer: &Writer, line: &str) -> Result<(), Problem> {
     let request: Request = parse(line.as_bytes())?;
     if request.import_mode.as_ref().is_some_and(|mode| !mode.eq_ignore_ascii_case("createOrUpdate"))
     {
@@ -159,7 +161,7 @@ pub(super) async fn import(cluster: &Cluster, line: &str) -> Result<(), Problem>
     let document = document(request, former.as_deref().and_then(Definition::configuration))?;
     if former.as_ref().is_none_or(|former| *former.content.document() != document) {
         let if_match = former.map_or(ABSENT, |former| Condition::Match(former.etag));
-        cluster.define(Kind::Configuration, &name, if_match, document).await.map_err(problem)?;
+        writer.import(Kind::Configuration, &name, if_match, document).await.map_err(problem)?;
     }
     Ok(())
 }
@@ -197,27 +199,23 @@ fn document(request: Request, former: Option<&Configuration>) -> Result<Object, 
     ]))
 }
 
-fn one(report: Result<ConfigurationReport, Error>) -> Answer {
+fn one(report: Result<ConfigurationReport, impl Into<Refusal>>) -> Answer {
     let report = report.map_err(problem)?;
     Ok(response::tagged(report.definition.etag, shown(&report).unwrap_or_default()))
 }
 
-fn problem(error: Error) -> Problem {
-    use MetaRefusal::{
-        ConfigurationsFeedEachOther, DefinitionAlreadyExists, DefinitionNotFound,
-        InvalidDefinition, TooManyConfigurations,
+fn problem(refusal: impl Into<Refusal>) -> Problem {
+    let refusal: Refusal = refusal.into();
+    let code = match refusal.reason {
+        "DEFINITION_NOT_FOUND" => Code(404_301, "ConfigurationNotFound"),
+        "DEFINITION_ALREADY_EXISTS" => Code(409_401, "ConfigurationAlreadyExists"),
+        "TOO_MANY_CONFIGURATIONS" => Code(413_101, "ConfigurationCountLimitExceeded"),
+        "CONFIGURATIONS_FEED_EACH_OTHER" => INVALID_TARGET,
+        "INVALID_DEFINITION" if refusal.text.starts_with("desired") => INVALID_CONTENT,
+        "INVALID_DEFINITION" if refusal.text.starts_with("metrics") => INVALID_METRIC,
+        _ => return refusal.into(),
     };
-    let refusal = if let Error::RefusedByMeta(refusal) = &error { Some(refusal) } else { None };
-    let code = match refusal {
-        Some(DefinitionNotFound { .. }) => Code(404_301, "ConfigurationNotFound"),
-        Some(DefinitionAlreadyExists { .. }) => Code(409_401, "ConfigurationAlreadyExists"),
-        Some(TooManyConfigurations { .. }) => Code(413_101, "ConfigurationCountLimitExceeded"),
-        Some(ConfigurationsFeedEachOther { .. }) => INVALID_TARGET,
-        Some(InvalidDefinition { path, .. }) if path.starts_with("desired") => INVALID_CONTENT,
-        Some(InvalidDefinition { path, .. }) if path.starts_with("metrics") => INVALID_METRIC,
-        Some(_) | None => return error.into(),
-    };
-    Problem::new(code, error.to_string())
+    Problem::new(code, refusal.text)
 }
 
 /// `None`: the definition is no configuration.

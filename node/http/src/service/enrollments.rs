@@ -11,7 +11,7 @@ use drover_core::document::{self, Object};
 use drover_core::json::parse_object;
 use drover_core::provisioning::RegistrationId;
 use drover_core::query::records::Filter;
-use drover_edge::provisioning::{definitions, records};
+use drover_edge::provisioning::records;
 use drover_edge::service::pages::{page_start, page_token};
 use drover_edge::service::parameters::registration_id;
 use serde::Deserialize;
@@ -27,8 +27,8 @@ use crate::azure::problem::Problem;
 
 /// Enrollments in one bulk call, as in Azure.
 const BULK_MAX: usize = 10;
-/// Enrollments contain keys.
-const ADMIN: &[Permission] = &[ClusterAdmin];
+/// Enrollments contain keys, so reading needs the same permission as writing.
+const ADMIN: &[Permission] = Enrollment.properties().write;
 const READ: &[Permission] = &[ClusterAdmin, RegistryRead];
 const WRITE: &[Permission] = &[ClusterAdmin, RegistryWrite];
 
@@ -115,13 +115,12 @@ async fn write(
     if name != id && text(&record, "deviceId").is_none() {
         record.insert("deviceId".to_owned(), document::Value::Text(id.to_owned()));
     }
-    let host_names = &call.server.authorizer.host_names;
-    Ok(definitions::define(call.cluster(), host_names, kind, &name, if_match, record).await?)
+    Ok(call.server.writer.put(&call.caller, kind, &name, if_match, record).await?)
 }
 
 async fn delete(call: Call, kind: Kind) -> Answer {
     let if_match = call.if_match()?.unwrap_or(Condition::Any);
-    call.cluster().delete_definition(kind, &stored(kind, call.name("id")), if_match).await?;
+    call.server.writer.delete(&call.caller, kind, &stored(kind, call.name("id")), if_match).await?;
     Ok(response::no_content())
 }
 
@@ -174,7 +173,13 @@ async fn change(
         Mode::UpdateIfMatchETag => {
             condition(text(&record, "etag").ok_or_else(|| invalid("give its etag"))?)?
         }
-        Mode::Delete => return Ok(cluster.delete_definition(kind, &name, Condition::Any).await?),
+        Mode::Delete => {
+            return Ok(call
+                .server
+                .writer
+                .delete(&call.caller, kind, &name, Condition::Any)
+                .await?);
+        }
     };
     write(call, kind, id, if_match, record).await.map(drop)
 }

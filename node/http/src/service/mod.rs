@@ -37,6 +37,7 @@ mod twins;
 use axum::Router;
 use drover_base::config::Config;
 use drover_cluster::Cluster;
+use drover_edge::definitions::Writer;
 use drover_edge::service::authorization::Authorizer;
 use tokio_util::sync::CancellationToken;
 
@@ -48,6 +49,7 @@ use self::transfers::Runner;
 pub struct Server {
     cluster: Cluster,
     authorizer: Authorizer,
+    writer: Writer,
     transfers: Runner,
 }
 
@@ -59,10 +61,12 @@ impl Server {
         config: &Config,
         stop: &CancellationToken,
     ) -> Result<Self, String> {
-        let transfers = Runner::new(cluster.clone(), &config.transfers)?;
+        let https_port = config.listen.https.address().map(|address| address.port());
+        let writer = Writer::new(cluster.clone(), host_names, https_port);
+        let transfers = Runner::new(cluster.clone(), writer.clone(), &config.transfers)?;
         tokio::spawn(stop.clone().run_until_cancelled_owned(transfers.clone().run()));
         let authorizer = Authorizer { host_names: host_names.into() };
-        Ok(Self { cluster: cluster.clone(), authorizer, transfers })
+        Ok(Self { cluster: cluster.clone(), authorizer, writer, transfers })
     }
 }
 

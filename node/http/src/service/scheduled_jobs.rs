@@ -3,12 +3,11 @@
 use axum::response::Response;
 use drover_cluster::Error;
 use drover_cluster::features::jobs::JobReport;
-use drover_core::access::Permission::{ServiceConnect, ServiceRead};
-use drover_core::definitions::{Action, Job, JobStatus, Kind};
+use drover_core::definitions::{ABSENT, Action, Job, JobStatus, Kind};
 use drover_core::document::{Object, Value};
 use drover_core::documents::{iso_time, members, parse_time, text};
 use drover_core::json;
-use drover_core::meta::MetaRefusal;
+use drover_edge::service::problem::Problem as Refusal;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -20,11 +19,12 @@ use super::transfers::JOB_NOT_FOUND;
 use crate::azure::problem::{Code, Problem};
 
 pub(super) fn operations() -> Vec<Operation> {
+    let needs = Kind::Job.properties();
     vec![
-        operation("PUT /jobs/v2/{job}", &[ServiceConnect], schedule),
-        operation("GET /jobs/v2/{job}", &[ServiceRead], get),
-        operation("POST /jobs/v2/{job}/cancel", &[ServiceConnect], cancel),
-        operation("GET /jobs/v2/query", &[ServiceRead], list),
+        operation("PUT /jobs/v2/{job}", needs.write, schedule),
+        operation("GET /jobs/v2/{job}", needs.read, get),
+        operation("POST /jobs/v2/{job}/cancel", needs.write, cancel),
+        operation("GET /jobs/v2/query", needs.read, list),
     ]
 }
 
@@ -56,7 +56,8 @@ async fn schedule(call: Call) -> Answer {
     if request.job_id.as_ref().is_some_and(|id| id != name) {
         return Err(invalid("jobId: use the same as in the path"));
     }
-    one(call.cluster().schedule_job(name, document(request)?).await)
+    let put = call.server.writer.put(&call.caller, Kind::Job, name, ABSENT, document(request)?);
+    one(call.cluster().uncounted_job(put.await.map_err(problem)?))
 }
 
 async fn get(call: Call) -> Answer {
@@ -104,14 +105,14 @@ fn one(report: Result<JobReport, Error>) -> Answer {
     report.map(|report| response::json(shown(&report))).map_err(problem)
 }
 
-fn problem(error: Error) -> Problem {
-    let refusal = if let Error::RefusedByMeta(refusal) = &error { Some(refusal) } else { None };
-    let code = match refusal {
-        Some(MetaRefusal::DefinitionNotFound { .. }) => JOB_NOT_FOUND,
-        Some(MetaRefusal::DefinitionAlreadyExists { .. }) => Code(409_104, "JobAlreadyExists"),
-        Some(MetaRefusal::TooManyJobs { .. }) => Code(403_003, "JobQuotaExceeded"),
-        Some(MetaRefusal::InvalidDefinition { path, problem }) => {
-            let name = match path.as_str() {
+fn problem(refusal: impl Into<Refusal>) -> Problem {
+    let refusal: Refusal = refusal.into();
+    let code = match (refusal.reason, refusal.text.split_once(": ")) {
+        ("DEFINITION_NOT_FOUND", _) => JOB_NOT_FOUND,
+        ("DEFINITION_ALREADY_EXISTS", _) => Code(409_104, "JobAlreadyExists"),
+        ("TOO_MANY_JOBS", _) => Code(403_003, "JobQuotaExceeded"),
+        ("INVALID_DEFINITION", Some((path, problem))) => {
+            let name = match path {
                 "devices" => "queryCondition",
                 "start" => "startTime",
                 "seconds" => "maxExecutionTimeInSeconds",
@@ -119,9 +120,9 @@ fn problem(error: Error) -> Problem {
             };
             return invalid(format!("{name}: {problem}"));
         }
-        Some(_) | None => return error.into(),
+        _ => return refusal.into(),
     };
-    Problem::new(code, error.to_string())
+    Problem::new(code, refusal.text)
 }
 
 fn document(request: Request) -> Result<Object, Problem> {

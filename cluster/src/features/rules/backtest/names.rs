@@ -7,9 +7,9 @@ use drover_core::json::parse_object;
 use drover_core::rules::names::{NameSearch, UnknownName};
 use futures::{StreamExt as _, stream};
 
+use super::parse_rule;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::hub::definitions::parse_rule;
 
 /// Devices that are looked at, and as many modules. Usually the first one has all names.
 const DEVICES_MAX: u32 = 200;

@@ -14,9 +14,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use drover_cluster::{Cluster, Error};
-use drover_core::access::Permission::{RegistryWrite, ServiceConnect};
 use drover_core::change::Condition;
-use drover_core::definitions::{ABSENT, Definition, Kind, Transfer, TransferStatus};
+use drover_core::definitions::{ABSENT, Definition, Kind, Properties, Transfer, TransferStatus};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -25,7 +24,6 @@ use super::request::{Call, invalid};
 use super::response::{self, Answer, time};
 use super::router::{Operation, operation};
 use crate::azure::problem::{Code, Problem};
-use drover_edge::service::authorization::denied;
 use drover_edge::service::parameters::PAGE_SIZE_MAX;
 
 /// A new job deletes those that are older than so many others.
@@ -35,11 +33,12 @@ const REQUEST_BYTES_MAX: usize = 8 * 1024;
 pub(super) const JOB_NOT_FOUND: Code = Code(404_002, "JobNotFound");
 
 pub(super) fn operations() -> Vec<Operation> {
+    let Properties { read, write, .. } = Kind::Transfer.properties();
     vec![
-        operation("POST /jobs/create", &[RegistryWrite], create),
-        operation("GET /jobs", &[RegistryWrite], |call| async move { list(&call) }),
-        operation("GET /jobs/{job}", &[RegistryWrite], |call| async move { get(&call) }),
-        operation("DELETE /jobs/{job}", &[RegistryWrite], cancel),
+        operation("POST /jobs/create", write, create),
+        operation("GET /jobs", read, |call| async move { list(&call) }),
+        operation("GET /jobs/{job}", read, |call| async move { get(&call) }),
+        operation("DELETE /jobs/{job}", write, cancel),
     ]
 }
 
@@ -93,8 +92,8 @@ async fn create(call: Call) -> Answer {
     }
     let transfer = call.json::<Request>()?.transfer()?;
     let configures = transfer.input.is_some() && transfer.configurations_blob.is_some();
-    if configures && !call.caller.may(ServiceConnect) {
-        return Err(denied("importing configurations needs a policy with ServiceConnect").into());
+    if configures {
+        call.caller.require(Kind::Configuration.properties().write)?;
     }
     for url in transfer.input.iter().chain([&transfer.output]) {
         runner.containers.open(url).map_err(invalid)?;

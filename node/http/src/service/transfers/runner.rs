@@ -13,6 +13,7 @@ use drover_cluster::{Cluster, Error};
 use drover_core::audit::{Actor, ActorKind, Protocol};
 use drover_core::change::Condition;
 use drover_core::definitions::{Definition, Kind, Transfer, TransferStatus};
+use drover_edge::definitions::Writer;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
@@ -31,6 +32,7 @@ const ATTEMPTS_MAX: u32 = 10;
 #[derive(Clone)]
 pub(in crate::service) struct Runner {
     cluster: Cluster,
+    writer: Writer,
     pub(super) containers: Containers,
     created: Arc<Notify>,
 }
@@ -38,11 +40,12 @@ pub(in crate::service) struct Runner {
 impl Runner {
     pub(in crate::service) fn new(
         cluster: Cluster,
+        writer: Writer,
         config: &config::Transfers,
     ) -> Result<Self, String> {
         let containers = Containers::new(config)
             .map_err(|problem| format!("transfers.url is not a folder or a bucket: {problem}"))?;
-        Ok(Self { cluster, containers, created: Arc::default() })
+        Ok(Self { cluster, writer, containers, created: Arc::default() })
     }
 
     /// Makes this node look for a job now.
@@ -85,7 +88,8 @@ impl Runner {
             .await?;
         info!(job = name, attempt, "began a transfer of the registry");
         let progress = AtomicU32::new(0);
-        let work = Work { cluster, containers: &self.containers, transfer, progress: &progress };
+        let (definitions, containers) = (&self.writer, &self.containers);
+        let work = Work { cluster, definitions, containers, transfer, progress: &progress };
         let actor = Actor::new(ActorKind::Job, name, "", Protocol::Internal);
         let outcome = tokio::select! {
             outcome = acting(actor, work.run()) => outcome,

@@ -8,6 +8,7 @@ use drover_cluster::{Cluster, Error};
 use drover_core::change::Refusal;
 use drover_core::definitions::Transfer;
 use drover_core::device::Device;
+use drover_edge::definitions;
 use drover_edge::service::import;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
@@ -20,6 +21,7 @@ const ERRORS_BLOB: &str = "importErrors.log";
 
 pub(super) struct Work<'a> {
     pub(super) cluster: &'a Cluster,
+    pub(super) definitions: &'a definitions::Writer,
     pub(super) containers: &'a Containers,
     pub(super) transfer: &'a Transfer,
     /// In per cent.
@@ -139,7 +141,8 @@ impl Work<'_> {
                 number += 1;
                 let line = user_input::trimmed(line);
                 if !line.is_empty()
-                    && let Err(problem) = configurations::import(self.cluster, line).await
+                    && let Err(problem) =
+                        configurations::import(self.cluster, self.definitions, line).await
                 {
                     if problem.status().is_server_error() {
                         return Err(Failure::Transient(problem.text().to_owned()));

@@ -1,9 +1,7 @@
-//! Completes and checks enrollments, linked hubs and issuers before they are stored, whichever API they come by.
+//! Completes and checks enrollments, linked hubs and issuers before they are stored.
 //!
 //! The core has no randomness, parses no certificates and does not know the hub's host names, so that part of the work is here.
 //! Secrets that are left out stay as they are, or are made if there are none.
-
-use std::sync::Arc;
 
 use drover_base::credentials::certificate::{Thumbprints, Unfit, check_authority};
 use drover_base::credentials::keys::{key_text, random_key};
@@ -11,8 +9,6 @@ use drover_base::tls::issuer::{self, Signer};
 use drover_base::tls::{pem, trust};
 use drover_base::user_input;
 use drover_cluster::wire::Invalid;
-use drover_cluster::{Cluster, Error};
-use drover_core::change::Condition;
 use drover_core::definitions::{Attestation, Content, Definition, Kind, LinkedHub, Spec, Terms};
 use drover_core::document::{self, Object};
 use drover_core::json::{parse_value, render_value};
@@ -20,36 +16,29 @@ use reqwest::Url;
 use serde_json::{Value, json};
 use x509_parser::prelude::{ASN1Time, FromDer as _, X509Certificate};
 
-use super::allocation::Hubs;
-use super::tpm::PublicKey;
-use super::{hub, records};
+use super::{References, Writer};
 use crate::azure_error::timestamp;
+use crate::provisioning::allocation::Hubs;
+use crate::provisioning::tpm::PublicKey;
+use crate::provisioning::{hub, records};
+use crate::service::problem::Problem;
 
-/// Creates or replaces a definition, as [`Cluster::define`] does. Those of other kinds are stored as they are.
-pub async fn define(
-    cluster: &Cluster,
-    host_names: &[String],
-    kind: Kind,
-    name: &str,
-    if_match: Condition,
+pub(super) fn prepare(
+    writer: &Writer,
+    (kind, name): (Kind, &str),
     document: Object,
-) -> Result<Arc<Definition>, Error> {
-    if !matches!(kind, Kind::Enrollment | Kind::EnrollmentGroup | Kind::LinkedHub | Kind::Issuer) {
-        return cluster.define(kind, name, if_match, document).await;
-    }
-    let draft = Draft { kind, name, hubs: Hubs::of(cluster, host_names)?, now_s: cluster.now_s() };
-    // Secrets are taken from the stored version, so the write succeeds only while that is the newest.
-    let prepared = |known: Option<&Definition>| {
-        let prepared = draft.prepare(document.clone(), known);
-        prepared.map_err(|Invalid { field, problem }| Error::Invalid { field, problem })
-    };
-    cluster.redefine_if(kind, name, if_match, prepared).await
+    known: Option<&Definition>,
+) -> Result<Object, Problem> {
+    let (hubs, now_s) = (Hubs::of(&writer.cluster, &writer.host_names)?, writer.cluster.now_s());
+    let draft = Draft { kind, name, hubs, references: writer.references, now_s };
+    Ok(draft.prepare(document, known)?)
 }
 
 struct Draft<'a> {
     kind: Kind,
     name: &'a str,
     hubs: Hubs<'a>,
+    references: References,
     now_s: u64,
 }
 
@@ -161,9 +150,11 @@ impl Draft<'_> {
 
     fn check_terms(&self, Terms { allocation, .. }: &Terms) -> Result<(), Invalid> {
         const FIELD: &str = "customAllocationDefinition";
-        self.hubs
-            .candidates(allocation)
-            .map_err(|problem| Invalid::new("iotHubs", problem.message))?;
+        if self.references != References::Skipped {
+            self.hubs
+                .candidates(allocation)
+                .map_err(|problem| Invalid::new("iotHubs", problem.message))?;
+        }
         let Some(webhook) = &allocation.webhook else { return Ok(()) };
         Url::parse(webhook.url.expose()).map_err(|error| Invalid::new(FIELD, error))?;
         check_ca(FIELD, webhook.ca.as_deref())

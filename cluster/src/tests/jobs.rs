@@ -1,0 +1,33 @@
+//! Old jobs. No API can create one, because it replaces a past start with the present.
+
+use drover_core::definitions::{ABSENT, JobStatus, Kind};
+use drover_core::documents::{iso_time, members, text};
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn a_job_is_deleted_after_thirty_days_and_newer_ones_keep_their_results() {
+    let nodes = start_in_memory(1).await;
+    let cluster = &nodes[0].cluster;
+    create(cluster, &id("pump")).await;
+    let schedule = async |name: &str, days: u64| {
+        let start = text(iso_time(cluster.now().minus_ms(days * 24 * 3_600_000)));
+        let tags = Value::Object(members([("site", text("north"))]));
+        let job = members([("devices", text("*")), ("tags", tags), ("start", start)]);
+        cluster.define(Kind::Job, name, ABSENT, job).await.expect("a job");
+    };
+    let status = async |name: &str| cluster.job(name).await.ok().map(|report| report.status);
+    schedule("new", 0).await;
+    until("its end", async || status("new").await == Some(JobStatus::Completed)).await;
+    let query = "SELECT * FROM devices.jobs WHERE devices.jobs.jobId = 'new'";
+    let rows = async || cluster.query(query, None, 10).await.expect("a query").rows;
+    let before = rows().await;
+    assert_eq!(before.len(), 1);
+
+    schedule("old-29", 29).await;
+    until("its time-out", async || status("old-29").await == Some(JobStatus::Failed)).await;
+    schedule("old-31", 31).await;
+    until("its deletion", async || cluster.definition(Kind::Job, "old-31").is_err()).await;
+    assert_eq!(status("old-29").await, Some(JobStatus::Failed));
+    assert_eq!(rows().await, before);
+}

@@ -1,0 +1,16 @@
+//! The one way in which clients write definitions: by gRPC, by REST, with `drover apply` or by restoring a version (decision 75).
+//!
+//! | file | does |
+//! |---|---|
+//! | `writer` | authorizes a change by the properties of its kind, and proposes it |
+//! | `prepare` | completes and checks a document where the core cannot, with one arm for each kind |
+//! | `authority`, `logins`, `provisioning` | the longer of those arms |
+
+mod authority;
+mod logins;
+mod prepare;
+mod provisioning;
+mod writer;
+
+pub use authority::verification_code;
+pub use writer::{References, Writer};

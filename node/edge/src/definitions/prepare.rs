@@ -1,0 +1,136 @@
+//! Turns a client's document into the one that is proposed.
+//!
+//! The core has no clock, randomness, certificates, time zones or codecs, so the checks that need them are here. A document that
+//! the core cannot read passes, and the core then refuses it.
+
+use std::sync::Arc;
+
+use drover_cluster::wire::{Invalid, zones};
+use drover_core::access::Permission;
+use drover_core::change::Condition;
+use drover_core::definitions::{Change, Definition, Kind, Rule, secrets};
+use drover_core::document::{Object, Value};
+use drover_types::{PushTarget, changes};
+
+use super::{References, Writer, authority, logins, provisioning};
+use crate::origin::https_url;
+use crate::service::authorization::{Caller, denied};
+use crate::service::problem::Problem;
+
+impl Writer {
+    /// `known`: the version that the document replaces. Only kinds with secrets or with state of the hub can rely on it.
+    pub(super) async fn prepare(
+        &self,
+        caller: &Caller,
+        (kind, name): (Kind, &str),
+        mut document: Object,
+        known: Option<Arc<Definition>>,
+    ) -> Result<Object, Problem> {
+        let known = known.as_deref();
+        let stored = known.map(|known| known.content.document());
+        check_hub_fields(kind, &document, stored)?;
+        secrets::restore(kind, &mut document, stored)
+            .map_err(|wrong| Invalid::new(&wrong.path, wrong.problem))?;
+        let document = match kind {
+            Kind::Authority => authority::prepare(caller, document, known, self.cluster.now_s())?,
+            Kind::Policy => logins::policy(document, known),
+            Kind::User => logins::user(document, known).await?,
+            Kind::MqttUser => logins::mqtt_user(document, known)?,
+            Kind::Enrollment | Kind::EnrollmentGroup | Kind::LinkedHub | Kind::Issuer => {
+                provisioning::prepare(self, (kind, name), document, known)?
+            }
+            Kind::Job => self.cluster.prepare_job(document)?,
+            Kind::Campaign => self.cluster.prepare_campaign(self.with_url(document)?)?,
+            Kind::Route => self.cluster.check_contact(&document).map(|()| document)?,
+            Kind::Rule => check_rule(&document).map(|()| document)?,
+            Kind::DeviceType => check_type(caller, &document).map(|()| document)?,
+            Kind::Codec
+            | Kind::SavedQuery
+            | Kind::Board
+            | Kind::Drawing
+            | Kind::Configuration
+            | Kind::Halt
+            | Kind::SigningKey
+            | Kind::IdentityProvider
+            | Kind::Notification
+            | Kind::Acme
+            | Kind::Firmware
+            | Kind::Revocations
+            | Kind::Session
+            | Kind::Transfer => document,
+        };
+        self.check_catalog((kind, name), Some(&document)).await?;
+        Ok(document)
+    }
+
+    /// Compiles the types and codecs as they would be after a change, and runs its examples. No document: a deletion.
+    pub(super) async fn check_catalog(
+        &self,
+        (kind, name): (Kind, &str),
+        document: Option<&Object>,
+    ) -> Result<(), Problem> {
+        if !matches!(kind, Kind::DeviceType | Kind::Codec) || self.references == References::Skipped
+        {
+            return Ok(());
+        }
+        let (name, document) = (name.to_owned(), document.cloned());
+        let change = Change { kind, name, if_match: Condition::Any, document };
+        let before = self.catalogs.current(&self.cluster);
+        let after = changes::check(&before, &self.decoders, &change).await?;
+        if self.references == References::Checked {
+            changes::check_homes(&self.cluster, &before, &after, &change).await?;
+        }
+        Ok(())
+    }
+
+    /// The devices of a campaign download from this node's public address, unless the plan has a `url`.
+    fn with_url(&self, mut plan: Object) -> Result<Object, Invalid> {
+        if plan.get("url").is_none_or(|url| *url == Value::Null) {
+            let url = public_url(&self.host_names, self.https_port)?;
+            plan.insert("url".to_owned(), Value::Text(url));
+        }
+        Ok(plan)
+    }
+}
+
+fn check_hub_fields(kind: Kind, document: &Object, stored: Option<&Object>) -> Result<(), Invalid> {
+    for &key in kind.properties().hub_fields {
+        if document.contains_key(key) && document.get(key) != stored.and_then(|it| it.get(key)) {
+            return Err(Invalid::new(key, "the hub sets it: remove it"));
+        }
+    }
+    Ok(())
+}
+
+fn check_rule(document: &Object) -> Result<(), Invalid> {
+    Rule::parse(document).map_or(Ok(()), |rule| zones::check(&rule))
+}
+
+fn check_type(caller: &Caller, document: &Object) -> Result<(), Problem> {
+    // Only administrators may make the hub call another host.
+    if PushTarget::is_in(document) && !caller.may(Permission::ClusterAdmin) {
+        return Err(denied("a type with settings.downlinks needs ClusterAdmin"));
+    }
+    let problem = document.get("timeZone").and_then(Value::as_text).and_then(zones::problem);
+    problem.map_or(Ok(()), |problem| Err(Invalid::new("timeZone", problem).into()))
+}
+
+fn public_url(host_names: &[String], https_port: Option<u16>) -> Result<String, Invalid> {
+    let (host, port) = host_names.first().zip(https_port).ok_or_else(|| {
+        Invalid::new("url", "this node has no HTTPS listener: give the address for downloads")
+    })?;
+    Ok(https_url(host, port))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_public_url_has_a_port_only_if_it_needs_one() {
+        let url = |host: &str, port| public_url(&[host.to_owned()], port).ok();
+        assert_eq!(url("hub.example", Some(443)).as_deref(), Some("https://hub.example"));
+        assert_eq!(url("::1", Some(8443)).as_deref(), Some("https://[::1]:8443"));
+        assert_eq!(url("hub.example", None), None);
+    }
+}

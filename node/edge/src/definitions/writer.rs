@@ -1,0 +1,159 @@
+//! Authorizes, prepares and proposes a client's change of a definition. An API only converts its request and calls a [`Writer`].
+
+use std::sync::Arc;
+
+use drover_cluster::wire::Invalid;
+use drover_cluster::{Cluster, Error};
+use drover_core::change::Condition;
+use drover_core::definitions::{ABSENT, Change, Definition, Kind, WrittenBy};
+use drover_core::document::Object;
+use drover_types::{Catalogs, Decoders};
+
+use crate::service::authorization::Caller;
+use crate::service::problem::Problem;
+
+/// Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Writer {
+    pub(super) cluster: Cluster,
+    pub(super) host_names: Arc<[String]>,
+    pub(super) https_port: Option<u16>,
+    pub(super) references: References,
+    pub catalogs: Arc<Catalogs>,
+    /// Not those of the devices, so that a draft cannot delay their messages.
+    pub decoders: Arc<Decoders>,
+}
+
+/// How a change is checked against the stored types, codecs and linked hubs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum References {
+    Checked,
+    /// Checked, but a type may take or move topics that are in use.
+    Forced,
+    /// Only for [`Writer::check`], if those definitions will change first.
+    Skipped,
+}
+
+impl Writer {
+    /// The first host name and the port are the default address for downloads of firmware.
+    pub fn new(cluster: Cluster, host_names: &[String], https_port: Option<u16>) -> Self {
+        Self {
+            cluster,
+            host_names: host_names.into(),
+            https_port,
+            references: References::Checked,
+            catalogs: Arc::default(),
+            decoders: Arc::default(),
+        }
+    }
+
+    pub fn with(&self, references: References) -> Self {
+        Self { references, ..self.clone() }
+    }
+
+    /// Creates or replaces a definition. Success: durable on a majority of the meta group, and seen at this node.
+    pub async fn put(
+        &self,
+        caller: &Caller,
+        kind: Kind,
+        name: &str,
+        if_match: Condition,
+        document: Object,
+    ) -> Result<Arc<Definition>, Problem> {
+        authorize(caller, kind)?;
+        self.write(caller, (kind, name), if_match, document).await
+    }
+
+    /// Like [`Self::put`], for an import job. Its creator was authorized for the kind, and the job has no further rights.
+    pub async fn import(
+        &self,
+        kind: Kind,
+        name: &str,
+        if_match: Condition,
+        document: Object,
+    ) -> Result<Arc<Definition>, Problem> {
+        self.write(&Caller::Anyone, (kind, name), if_match, document).await
+    }
+
+    /// Like [`Self::put`], with a document that depends on the stored version. `document` is called again if that changes.
+    pub async fn amend(
+        &self,
+        caller: &Caller,
+        kind: Kind,
+        name: &str,
+        document: impl Fn(Option<&Definition>) -> Result<Object, Problem>,
+    ) -> Result<Arc<Definition>, Problem> {
+        authorize(caller, kind)?;
+        let prepare = move |known: Option<Arc<Definition>>| {
+            let document = document(known.as_deref());
+            async move { self.prepare(caller, (kind, name), document?, known).await }
+        };
+        self.cluster.redefine_if(kind, name, condition(kind, Condition::Any)?, prepare).await
+    }
+
+    pub async fn delete(
+        &self,
+        caller: &Caller,
+        kind: Kind,
+        name: &str,
+        if_match: Condition,
+    ) -> Result<(), Problem> {
+        self.check(caller, kind, name, None).await?;
+        Ok(self.cluster.delete_definition(kind, name, if_match).await?)
+    }
+
+    /// Makes this node's checks of a put, or of a deletion if there is no document, and changes nothing. It leaves out the
+    /// leader's checks against other definitions.
+    pub async fn check(
+        &self,
+        caller: &Caller,
+        kind: Kind,
+        name: &str,
+        document: Option<Object>,
+    ) -> Result<(), Problem> {
+        authorize(caller, kind)?;
+        let Some(document) = document else { return self.check_catalog((kind, name), None).await };
+        let if_match = condition(kind, Condition::Any)?;
+        let known = self.cluster.definition(kind, name).ok().filter(|_| if_match != ABSENT);
+        let document = Some(self.prepare(caller, (kind, name), document, known).await?);
+        let change = Change { kind, name: name.to_owned(), if_match, document };
+        change.validate().map_err(Error::from)?;
+        Ok(())
+    }
+
+    async fn write(
+        &self,
+        caller: &Caller,
+        (kind, name): (Kind, &str),
+        if_match: Condition,
+        document: Object,
+    ) -> Result<Arc<Definition>, Problem> {
+        let (if_match, properties) = (condition(kind, if_match)?, kind.properties());
+        if properties.secrets.is_empty() && properties.hub_fields.is_empty() {
+            let document = self.prepare(caller, (kind, name), document, None).await?;
+            return Ok(self.cluster.define(kind, name, if_match, document).await?);
+        }
+        // Secrets and the hub's state are taken from the stored version, so the write succeeds only while that is the newest.
+        let prepare = |known| self.prepare(caller, (kind, name), document.clone(), known);
+        self.cluster.redefine_if(kind, name, if_match, prepare).await
+    }
+}
+
+/// A definition can affect any device, so a caller with a scope changes none.
+fn authorize(caller: &Caller, kind: Kind) -> Result<(), Problem> {
+    caller.require(kind.properties().write)?;
+    caller.scope().map_or(Ok(()), |scope| Err(Error::from(scope.refusal()).into()))
+}
+
+/// The condition under which a client may put a definition of this kind.
+fn condition(kind: Kind, asked: Condition) -> Result<Condition, Invalid> {
+    match kind.properties().written_by {
+        WrittenBy::Clients => Ok(asked),
+        WrittenBy::ClientsOnce if asked == Condition::Any || asked == ABSENT => Ok(ABSENT),
+        WrittenBy::ClientsOnce => {
+            let problem = format!("a {} cannot be replaced: start another one", kind.name());
+            Err(Invalid::new("if_match", problem))
+        }
+        WrittenBy::Hub(advice) => Err(Invalid::new("kind", advice)),
+    }
+}
