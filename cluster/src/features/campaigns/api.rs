@@ -1,4 +1,4 @@
-//! Campaigns: methods of the [`Cluster`] handle that prepare, read and control them. `leader_tasks` runs them.
+//! Campaigns: methods of the [`Cluster`] handle that prepare, read and control them. `tasks` runs them.
 
 use std::sync::{Arc, OnceLock};
 

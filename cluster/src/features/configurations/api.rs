@@ -1,4 +1,4 @@
-//! Configurations: methods of the [`Cluster`] handle that count their devices. `leader_tasks` applies them.
+//! Configurations: methods of the [`Cluster`] handle that count their devices. `tasks` applies them.
 //!
 //! Nothing is counted in advance. Each count is a fleet query, so it is exact and costs nothing until it is asked for.
 

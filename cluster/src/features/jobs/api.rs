@@ -1,4 +1,4 @@
-//! Jobs: methods of the [`Cluster`] handle that prepare and cancel them, and tell how far they are. `leader_tasks` runs them.
+//! Jobs: methods of the [`Cluster`] handle that prepare and cancel them, and tell how far they are. `tasks` runs them.
 
 use std::sync::Arc;
 
