@@ -239,7 +239,7 @@ impl Router {
     {
         let changes = matches!(request, Request::Change(_) | Request::Invoke(_));
         let mut encoded = None;
-        let mut backoff = BACKOFF;
+        let (mut backoff, mut restarts) = (BACKOFF, 0);
         for attempt in 0.. {
             let local = self.local(to);
             if self.is_unreachable(to, local.as_ref()) {
@@ -270,7 +270,9 @@ impl Router {
                 Attempt::Answered(Ok(answer)) => return Ok(answer),
                 Attempt::Answered(Err(Failure::NotLeader { leader })) => self.learn(to, leader),
                 Attempt::Answered(Err(Failure::Unknown)) if !changes => {}
-                Attempt::Answered(Err(Failure::Restarted { .. })) if attempt < RESTARTS_MAX => {}
+                Attempt::Answered(Err(Failure::Restarted { .. })) if restarts < RESTARTS_MAX => {
+                    restarts += 1
+                }
                 // Another replica will lead.
                 Attempt::Answered(Err(Failure::GroupStopped { .. })) if !changes => {
                     self.learn(to, None);
