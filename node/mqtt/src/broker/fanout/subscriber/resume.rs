@@ -156,12 +156,12 @@ impl Subscriber {
                 track.add_replay(Arc::clone(&text), Replay { at: at.min(end(shard)), after }, page);
             }
         }
-        if filter.route == Route::Dealers {
+        if filter.route == Route::Dispatchers {
             let what = "the user's table of shared subscriptions at this node";
             let seats = self.allowance.seats(filter.starts.len());
             let seats = seats.ok_or_else(|| Error::Busy { what: what.to_owned() })?;
             if filter.options.qos > 0 {
-                self.ask_dealers(&filter, seats);
+                self.ask_dispatchers(&filter, seats);
             } else {
                 // No cursor was kept for this member, so its group would go back to the start of the subscription.
                 self.join(&mut filter, seats).await?;

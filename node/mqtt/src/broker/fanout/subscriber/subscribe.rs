@@ -241,11 +241,11 @@ impl Subscriber {
         }
         let starts: Vec<_> = stream::iter(joins).buffered(READS_AT_ONCE).try_collect().await?;
         filter.starts = starts.into();
-        self.ask_dealers(filter, seats);
+        self.ask_dispatchers(filter, seats);
         Ok(())
     }
 
-    pub(super) fn ask_dealers(&mut self, filter: &Filter, seats: Seats) {
+    pub(super) fn ask_dispatchers(&mut self, filter: &Filter, seats: Seats) {
         let poll = self.member_poll(filter);
         let groups =
             self.groups.get_or_insert_with(|| Box::new(Groups::new(Arc::clone(&self.inbox))));
