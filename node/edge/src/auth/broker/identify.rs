@@ -67,7 +67,7 @@ impl Claimant {
 impl Authenticator {
     pub(super) async fn claimant(&self, peer: &Peer, login: Login<'_>) -> Result<Claimant, Error> {
         // A node without a cluster knows no users yet, so it must not call a password wrong.
-        self.cluster.meta().ok_or(drover_cluster::Error::NotInitialized)?;
+        self.cluster.meta().ok_or(Error::NotInitialized)?;
         let user = |name: &str| self.cluster.trust().mqtt_users.get(name).cloned();
         let has_certificate = peer.certificates.as_deref().is_some_and(|chain| !chain.is_empty());
         if !login.user.is_empty() && !login.password.is_empty() {
