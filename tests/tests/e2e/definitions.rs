@@ -173,7 +173,7 @@ async fn an_engineer_writes_the_kinds_of_daily_work_and_no_others() -> Result<()
     for &kind in Kind::ALL {
         if engineer.put(kind, "new", &example(kind)?).await.is_none() {
             written.push(kind.name());
-            assert_eq!(engineer.delete(kind, "new").await, None);
+            assert_eq!(engineer.delete(kind, "new").await.is_some(), kind == Kind::Job, "{kind:?}");
         } else if engineer.list(kind).await.is_ok() {
             read.push(kind.name());
         }

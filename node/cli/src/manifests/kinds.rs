@@ -74,11 +74,12 @@ pub(super) fn complete(
         document.extend(members([("certificate", certificate), ("key", key)]));
     }
     // The hub keeps the proof of a certificate, so a file from before the proof makes no difference.
-    if *kind == Kind::Authority
-        && known("certificate").as_ref() == document.get("certificate")
-        && let Some(verified) = known(Authority::VERIFIED)
-    {
-        document.entry(Authority::VERIFIED.to_owned()).or_insert(verified);
+    if *kind == Kind::Authority && known("certificate").as_ref() == document.get("certificate") {
+        if let Some(verified) = known(Authority::VERIFIED) {
+            document.entry(Authority::VERIFIED.to_owned()).or_insert(verified);
+        } else if document.get(Authority::VERIFIED) == Some(&Value::Bool(false)) {
+            document.remove(Authority::VERIFIED);
+        }
     }
     Ok(())
 }

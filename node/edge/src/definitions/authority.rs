@@ -48,6 +48,8 @@ pub(super) fn prepare(
         (_, Some(Possession::Unproven { code })) => Some(code.clone()),
         (_, Some(Possession::Proven) | None) => Some(verification_code()),
     };
+    // `false` is not stored: its export would withdraw a later proof.
+    document.remove(Authority::VERIFIED);
     document.remove(Authority::CODE);
     match code {
         Some(code) => document.insert(Authority::CODE.to_owned(), Value::Text(code)),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use drover_cluster::wire::Invalid;
 use drover_cluster::{Cluster, Error};
+use drover_core::access::Permission;
 use drover_core::change::Condition;
 use drover_core::definitions::{ABSENT, Change, Definition, Kind, WrittenBy};
 use drover_core::document::Object;
@@ -112,7 +113,13 @@ impl Writer {
         document: Option<Object>,
     ) -> Result<(), Problem> {
         authorize(caller, kind)?;
-        let Some(document) = document else { return self.check_catalog((kind, name), None).await };
+        let Some(document) = document else {
+            // Back ends only cancel these. The hub deletes them later, and their number limits the results that shards keep.
+            if matches!(kind, Kind::Job | Kind::Transfer) {
+                caller.require(&[Permission::ClusterAdmin])?;
+            }
+            return self.check_catalog((kind, name), None).await;
+        };
         let if_match = condition(kind, Condition::Any)?;
         let known = self.cluster.definition(kind, name).ok().filter(|_| if_match != ABSENT);
         let document = Some(self.prepare(caller, (kind, name), document, known).await?);
