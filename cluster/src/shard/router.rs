@@ -271,7 +271,7 @@ impl Router {
                 Attempt::Answered(Err(Failure::NotLeader { leader })) => self.learn(to, leader),
                 Attempt::Answered(Err(Failure::Unknown)) if !changes => {}
                 Attempt::Answered(Err(Failure::Restarted { .. })) if restarts < RESTARTS_MAX => {
-                    restarts += 1
+                    restarts += 1;
                 }
                 // Another replica will lead.
                 Attempt::Answered(Err(Failure::GroupStopped { .. })) if !changes => {
