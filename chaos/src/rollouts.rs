@@ -52,7 +52,7 @@ impl Round {
             "devices": condition(),
             "url": "https://hub.example",
             "phases": [2, 4, "100%"],
-            "soakSeconds": 0,
+            "soak": "0s",
             "successPercent": 100,
             "failurePercent": 100,
             "retries": 10,

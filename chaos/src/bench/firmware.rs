@@ -102,7 +102,7 @@ async fn waiting(sitting: &mut Sitting) -> anyhow::Result<()> {
     let before = nodes.usage()?.rss_bytes;
 
     let begun = Instant::now();
-    start_campaign(&nodes, json!({ "phases": [1, "100%"], "soakSeconds": 15, "approval": true }))
+    start_campaign(&nodes, json!({ "phases": [1, "100%"], "soak": "15s", "approval": true }))
         .await?;
     until_campaign(&nodes, |state| state["counts"]["phases"][0]["open"] == 1).await?;
     let took = begun.elapsed().as_secs_f64();

@@ -52,7 +52,7 @@ async fn rate<T>(load: &Steady, work: impl Future<Output = T>) -> (f64, T) {
 
 async fn patch(mut backend: Backend, count: usize) -> anyhow::Result<Duration> {
     let (begun, name) = (Instant::now(), "bench".to_owned());
-    let document = r#"{"devices":"*","seconds":600,"desired":{"rate":5}}"#.to_owned();
+    let document = r#"{"devices":"*","deadline":"10m","desired":{"rate":5}}"#.to_owned();
     backend.jobs.schedule_job(ScheduleJobRequest { name: name.clone(), document }).await?;
     loop {
         sleep(POLL_EVERY).await;

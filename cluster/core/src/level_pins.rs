@@ -117,8 +117,11 @@ fn limits() -> Vec<String> {
                 lines.push(format!("limit {name} = {}", value.trim_end_matches(';')));
             }
         }
-        let numbers = code.split(".number(\"").skip(1).filter_map(|rest| rest.split(")?").next());
-        lines.extend(numbers.map(|arguments| format!("number \"{arguments}")));
+        for reader in ["number", "duration"] {
+            let call = format!(".{reader}(\"");
+            let calls = code.split(&call).skip(1).filter_map(|rest| rest.split(")?").next());
+            lines.extend(calls.map(|arguments| format!("{reader} \"{arguments}")));
+        }
     }
     lines
 }

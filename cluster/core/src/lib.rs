@@ -11,6 +11,7 @@ pub mod definitions;
 pub mod delays;
 pub mod document;
 pub mod documents;
+pub mod duration;
 pub mod encoding;
 pub mod firmware;
 pub mod ids;

@@ -290,9 +290,9 @@ fn document(input: &[u8]) -> bool {
 }
 
 const DEFINITIONS: &[&str] = &[
-    r#"route {"source":"telemetry","condition":"$body.t > 30","url":"https://erp.example/events","headers":{"a":"b"},"timeout":5}"#,
+    r#"route {"source":"telemetry","condition":"$body.t > 30","url":"https://erp.example/events","headers":{"a":"b"},"timeout":"5s"}"#,
     r#"rule {"devices":"tags.kind = 'truck'","when":"t > 8 for '5m'","until":"t < 6","alarm":"high","command":{"a":1},"desired":{"b":2},"atMost":"4/h","escalation":{"after":"30m","to":"critical"},"group":{"by":"tags.site","atLeast":3,"wait":"30s"},"canary":10,"stable":{"when":"t"}}"#,
-    r#"job {"devices":"*","start":"2027-01-01T02:00:00Z","seconds":3600,"method":"reboot","payload":"{}","connectSeconds":60}"#,
+    r#"job {"devices":"*","start":"2027-01-01T02:00:00Z","deadline":"1h","method":"reboot","payload":"{}","connectTimeout":"1m"}"#,
     r#"configuration {"devices":"tags.a = 1","priority":10,"desired":{"rate":5},"labels":{"a":"b"},"metrics":{"m":"SELECT deviceId FROM devices"}}"#,
     r#"board {"title":"Cold","tiles":[{"device":"pump","reading":"t","show":"chart","width":8,"label":"Fish"}]}"#,
     r#"policy {"permissions":["service-read"],"primaryKey":"MDEyMzQ1Njc4OWFiY2RlZg==","secondaryKey":"MDEyMzQ1Njc4OWFiY2RlZg=="}"#,

@@ -159,7 +159,7 @@ async fn mistakes_change_nothing(hub: &Cli) -> Result<()> {
 }
 
 async fn secrets_stay_with_their_address(hub: &Cli) -> Result<()> {
-    hub.edit("route/erp.json", "\"enabled\"", "\"timeout\": 9, \"enabled\"")?;
+    hub.edit("route/erp.json", "\"enabled\"", "\"timeout\": \"9s\", \"enabled\"")?;
     assert!(!hub.says(1, "diff -f plant", &["timeout"]).await?.contains("PLANTED"));
     hub.says(0, "apply -f plant", &["updated route/erp", "2 changed"]).await?;
     let put = "definitions put route erp @plant/route/erp.json";

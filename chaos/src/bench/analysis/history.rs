@@ -44,7 +44,7 @@ impl History {
             "url": format!("file://{}", folder.display()),
             "format": "parquet",
             "start": "beginning",
-            "every": 1,
+            "every": "1s",
         });
         let (kind, name) = ("route".to_owned(), "archive".to_owned());
         let delete = DeleteDefinitionRequest {

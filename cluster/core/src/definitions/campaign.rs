@@ -2,7 +2,7 @@
 //!
 //! ```json
 //! {"firmware": "pump:2.5.0", "devices": "tags.kind = 'pump'", "url": "https://hub.example.com",
-//!  "phases": ["1%", "10%", "100%"], "soakSeconds": 7200, "window": {"days": ["sun"], "from": "02:00", "to": "04:00"}}
+//!  "phases": ["1%", "10%", "100%"], "soak": "2h", "window": {"days": ["sun"], "from": "02:00", "to": "04:00"}}
 //! ```
 //!
 //! The hub adds `state`. Nothing else changes after the start. The work is in [`crate::firmware`].
@@ -168,7 +168,7 @@ impl Plan {
             target: Target::parse(devices).map_err(|it| violation("devices", it.to_string()))?,
             url: url.trim_end_matches('/').to_owned(),
             phases: phases(members.list("phases")?)?,
-            soak_seconds: members.number("soakSeconds", 3600, 0..=2_592_000)?,
+            soak_seconds: members.duration("soak", 3600, 0..=2_592_000)?,
             is_continuous: members.flag("continuous", false)?,
             devices_max: given(members.number("maxDevices", 0, 1..=u32::MAX)?),
             needs_approval: members.flag("approval", false)?,
@@ -182,7 +182,7 @@ impl Plan {
             success_percent: members.number("successPercent", 90, 1..=100)?,
             failure_percent: members.number("failurePercent", 10, 0..=100)?,
             failures_min: members.number("minFailures", 3, 1..=u32::MAX)?,
-            deadline_seconds: members.number("deadlineSeconds", 86_400, 1..=31_536_000)?,
+            deadline_seconds: members.duration("deadline", 86_400, 1..=31_536_000)?,
             retries: members.number("retries", 0, 0..=10)?,
             on_harm: on_harm.ok_or_else(|| violation("onHarm", "use rollback, stop or pause"))?,
             rollback_to: rollback_to.map(str::to_owned),

@@ -34,7 +34,7 @@ pub struct IdentityProvider {
     /// The claim that lists a person's groups. Dots lead into objects.
     pub groups_claim: String,
     /// The longest life of a session. A change of groups at the provider counts from the next sign-in.
-    pub session_hours: u32,
+    pub session_lifetime_s: u32,
     groups: Vec<(String, Rights)>,
 }
 
@@ -85,7 +85,7 @@ impl Define for IdentityProvider {
             ca: members.text("ca")?.map(str::to_owned),
             request_scopes: members.texts("requestScopes")?,
             groups_claim: members.text("groupsClaim")?.unwrap_or("groups").to_owned(),
-            session_hours: members.number("sessionHours", 12, 1..=168)?,
+            session_lifetime_s: members.duration("sessionLifetime", 43_200, 3_600..=604_800)?,
         };
         members.end()?;
         if provider.groups.is_empty() {

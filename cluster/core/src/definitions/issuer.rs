@@ -1,7 +1,7 @@
 //! Issuers: certificate authorities whose keys the hub has, to sign the certificates that devices ask for when they register.
 //!
 //! ```json
-//! {"certificate": "-----BEGIN CERTIFICATE-----…", "key": "…", "validityDays": 365}
+//! {"certificate": "-----BEGIN CERTIFICATE-----…", "key": "…", "validity": "365d"}
 //! ```
 
 use super::secrets::Secret;
@@ -20,11 +20,11 @@ pub struct Issuer {
     /// PEM, PKCS #8.
     pub key: Password,
     /// The lifetime of the certificates that it signs.
-    pub validity_days: u32,
+    pub validity_s: u32,
 }
 
 impl Issuer {
-    pub const DEFAULT_DAYS: u32 = 365;
+    pub const DEFAULT_VALIDITY_S: u32 = 365 * 86_400;
 }
 
 impl Define for Issuer {
@@ -45,9 +45,10 @@ impl Define for Issuer {
             given.ok_or_else(|| violation(name, "give both certificate and key as PEM, or neither"))
         };
         let (certificate, key) = (pem("certificate")?, Password(pem("key")?));
-        let validity_days = members.number("validityDays", Self::DEFAULT_DAYS, 1..=3650)?;
+        let validity_s =
+            members.duration("validity", Self::DEFAULT_VALIDITY_S, 86_400..=315_360_000)?;
         members.end()?;
-        Ok(Self { certificate, key, validity_days })
+        Ok(Self { certificate, key, validity_s })
     }
 
     fn dismiss(name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {

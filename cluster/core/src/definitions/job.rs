@@ -1,8 +1,8 @@
 //! Jobs: a patch of the twin or a call of a method, once for each device that matches at the start (Azure IoT Hub: jobs).
 //!
 //! ```json
-//! {"devices": "tags.site = 'north'", "start": "2027-01-01T02:00:00Z", "seconds": 3600, "desired": {"rate": 5}}
-//! {"devices": "*", "start": "2027-01-01T02:00:00Z", "method": "reboot", "payload": "{\"delay\": 5}", "connectSeconds": 60}
+//! {"devices": "tags.site = 'north'", "start": "2027-01-01T02:00:00Z", "deadline": "1h", "desired": {"rate": 5}}
+//! {"devices": "*", "start": "2027-01-01T02:00:00Z", "method": "reboot", "payload": "{\"delay\": 5}", "connectTimeout": "1m"}
 //! ```
 //!
 //! The hub adds `cancelled` and `end`. Nothing else changes after the job is made. The work in a shard is in [`crate::job`].
@@ -28,8 +28,6 @@ const OPEN_MAX: usize = 100;
 const KEPT_MAX: usize = 10_000;
 /// Leaves room for the members that the hub adds.
 const NEW_BYTES_MAX: usize = DEFINITION_BYTES_MAX - 1024;
-/// The longest that a job may run, as in Azure IoT Hub: two days.
-const SECONDS_MAX: u32 = 172_800;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Job {
@@ -102,8 +100,8 @@ impl Action {
                     .parse::<MethodName>()
                     .map_err(|wrong| violation("method", wrong.to_string()))?,
                 payload: members.text("payload")?.unwrap_or("null").to_owned(),
-                connect_seconds: members.number("connectSeconds", 0, 0..=300)?,
-                response_seconds: members.number("responseSeconds", 30, 1..=300)?,
+                connect_seconds: members.duration("connectTimeout", 0, 0..=300)?,
+                response_seconds: members.duration("responseTimeout", 30, 1..=300)?,
             })),
             _ => {
                 Err(violation("", "give either a method, or a patch of tags or desired properties"))
@@ -113,6 +111,9 @@ impl Action {
 }
 
 impl Job {
+    /// The longest deadline, as in Azure IoT Hub.
+    pub const SECONDS_MAX: u32 = 172_800;
+
     pub fn key(&self, name: &str) -> JobKey {
         JobKey { start: self.start, name: name.to_owned() }
     }
@@ -187,7 +188,7 @@ impl Define for Job {
                 .map_err(|wrong| violation("devices", wrong.to_string()))?,
             action: Action::read(&mut members)?,
             start: time(&mut members, "start")?,
-            seconds: members.number("seconds", SECONDS_MAX, 1..=SECONDS_MAX)?,
+            seconds: members.duration("deadline", Self::SECONDS_MAX, 1..=Self::SECONDS_MAX)?,
             is_cancelled: members.flag("cancelled", false)?,
             end: members.object("end")?.map(JobEnd::read).transpose()?,
         };

@@ -93,6 +93,7 @@ use minicbor::{Decode, Decoder, Encode, Encoder};
 
 use crate::device::Condition;
 use crate::document::{Object, Value, Violation};
+use crate::duration;
 use crate::encoding::{Decoded, Encoded, Write, encoded_as};
 use crate::ids::{Etag, LogTime};
 use crate::meta::{MetaRefusal, is_legal_name};
@@ -435,6 +436,22 @@ impl<'a> Members<'a> {
         };
         given.filter(|number| allowed.contains(number)).ok_or_else(|| {
             violation(key, format!("use a number from {} to {}", allowed.start(), allowed.end()))
+        })
+    }
+
+    /// Returns the seconds of a duration such as `"2h"`. The default and the range are seconds, too.
+    pub fn duration(
+        &mut self,
+        key: &str,
+        otherwise: u32,
+        allowed: RangeInclusive<u32>,
+    ) -> Result<u32, Violation> {
+        let Some(given) = self.take(key) else { return Ok(otherwise) };
+        let given = given.as_text().and_then(|it| u32::try_from(duration::parse(it).ok()?).ok());
+        given.filter(|seconds| allowed.contains(seconds)).ok_or_else(|| {
+            let [least, most] =
+                [*allowed.start(), *allowed.end()].map(u64::from).map(duration::text);
+            violation(key, format!("use a duration from {least:?} to {most:?}"))
         })
     }
 

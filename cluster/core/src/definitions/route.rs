@@ -145,10 +145,10 @@ impl Define for Route {
             receiver,
             password: members.text("password")?.map(|password| Password(password.to_owned())),
             format,
-            every_s: members.number("every", format.default_every_s(), 1..=3600)?,
+            every_s: members.duration("every", format.default_every_s(), 1..=3600)?,
             start: Start::from_name(members.text("start")?.unwrap_or("now"))
                 .ok_or_else(|| violation("start", "use now or beginning"))?,
-            timeout_s: members.number("timeout", 30, 1..=300)?,
+            timeout_s: members.duration("timeout", 30, 1..=300)?,
             catch_up: members.number("catchUp", catch_up, 1..=CATCH_UP_MAX)?,
             headers: members.take("headers").map_or(Ok(BTreeMap::new()), headers)?,
             enrichments: members.take("enrich").map_or(Ok(Vec::new()), Enrichment::all)?,

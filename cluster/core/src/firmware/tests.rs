@@ -72,7 +72,7 @@ fn failures_stop_it_and_each_device_returns_to_its_own_former_version() {
 
 #[test]
 fn a_silent_device_is_lost_at_the_deadline_and_a_retry_is_a_new_action() {
-    let mut fleet = started(1, "{phases:[100%],deadlineSeconds:100,retries:1,onHarm:pause}");
+    let mut fleet = started(1, "{phases:[100%],deadline:100s,retries:1,onHarm:pause}");
     let (first, _) = fleet.offer(0).expect("an offer");
     fleet.wait(100);
     assert_eq!((fleet.action(0).state, fleet.offer(0)), (ActionState::Lost, None));

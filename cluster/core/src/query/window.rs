@@ -13,6 +13,7 @@ use super::baseline::{self, Baseline};
 use super::index::Term;
 use super::latest::Latest;
 use super::{Datum, Expression};
+use crate::duration;
 use crate::ids::LogTime;
 
 /// Parts of a window. With more, a rule would need more than 200 bytes for each device.
@@ -108,20 +109,10 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 
 /// Reads a length of time such as `90s`, `5m`, `12h` or `7d`, in milliseconds.
 pub fn length(text: &str) -> Result<u64, String> {
-    let unit_at = text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_at);
-    let unit_ms = match unit {
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 24 * 3_600_000,
-        _ => 0,
-    };
-    let length_ms = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
-    match length_ms {
-        Some(length_ms @ 1..=LENGTH_MS_MAX) => Ok(length_ms),
-        Some(1..) => Err(format!("{text} is too long: use at most 7d")),
-        _ => Err(format!("{text:?} is no length of time: write 90s, 5m, 12h or 7d")),
+    match duration::parse(text)?.saturating_mul(1_000) {
+        0 => Err(format!("{text} is too short: write 90s, 5m, 12h or 7d")),
+        length_ms @ 1..=LENGTH_MS_MAX => Ok(length_ms),
+        _ => Err(format!("{text} is too long: use at most 7d")),
     }
 }
 

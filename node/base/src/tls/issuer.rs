@@ -82,7 +82,7 @@ impl Signer {
         if !parsed.is_ca() || !left.is_positive() {
             return Err("its certificate has expired or lacks the basic constraint CA: replace it");
         }
-        let lifetime = left.min(Duration::days(issuer.validity_days.into()));
+        let lifetime = left.min(Duration::seconds(issuer.validity_s.into()));
         let issuer = rcgen::Issuer::from_ca_cert_der(&own, key).map_err(|_| UNREADABLE)?;
         Ok(Self { issuer, chain, now, lifetime })
     }

@@ -145,11 +145,12 @@ pub(super) struct Grant {
 impl Grant {
     /// `user` and `provider` are the versions that the person was checked against.
     pub(super) fn new(cluster: &Cluster, user: &Definition, provider: Option<&Definition>) -> Self {
-        let hours = provider.and_then(Definition::identity_provider).map(|it| it.session_hours);
+        let life_s =
+            provider.and_then(Definition::identity_provider).map(|it| it.session_lifetime_s);
         Self {
             user: user.name.clone(),
             stamp: stamp(cluster, user, provider),
-            ends_s: cluster.now_s() + hours.map_or(LIFE_S_MAX, |hours| u64::from(hours) * 3_600),
+            ends_s: cluster.now_s() + life_s.map_or(LIFE_S_MAX, u64::from),
             how: if provider.is_some() { "single sign-on" } else { "password" },
         }
     }

@@ -6,7 +6,7 @@ use drover_cluster::features::jobs::JobReport;
 use drover_core::definitions::{ABSENT, Action, Job, JobStatus, Kind};
 use drover_core::document::{Object, Value};
 use drover_core::documents::{iso_time, members, parse_time, text};
-use drover_core::json;
+use drover_core::{duration, json};
 use drover_edge::service::problem::Problem as Refusal;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -115,7 +115,12 @@ fn problem(refusal: impl Into<Refusal>) -> Problem {
             let name = match path {
                 "devices" => "queryCondition",
                 "start" => "startTime",
-                "seconds" => "maxExecutionTimeInSeconds",
+                "deadline" => {
+                    let most = Job::SECONDS_MAX;
+                    return invalid(format!(
+                        "maxExecutionTimeInSeconds: use a number from 1 to {most}"
+                    ));
+                }
                 other => other,
             };
             return invalid(format!("{name}: {problem}"));
@@ -140,11 +145,8 @@ fn document(request: Request) -> Result<Object, Problem> {
             members([
                 ("method", text(method.name.as_str())),
                 ("payload", text(String::from_utf8_lossy(&method.payload))),
-                ("connectSeconds", Value::Integer(method.connect_timeout.as_secs().cast_signed())),
-                (
-                    "responseSeconds",
-                    Value::Integer(method.response_timeout.as_secs().cast_signed()),
-                ),
+                ("connectTimeout", text(duration::text(method.connect_timeout.as_secs()))),
+                ("responseTimeout", text(duration::text(method.response_timeout.as_secs()))),
             ])
         }
         _ => {
@@ -161,7 +163,7 @@ fn document(request: Request) -> Result<Object, Problem> {
     document.extend(members([
         ("devices", text(devices.as_deref().unwrap_or("*"))),
         ("start", start.map_or(Value::Null, text)),
-        ("seconds", seconds.map_or(Value::Null, Value::Integer)),
+        ("deadline", seconds.map_or(Value::Null, |seconds| text(format!("{seconds}s")))),
     ]));
     document.retain(|_, value| *value != Value::Null);
     Ok(document)

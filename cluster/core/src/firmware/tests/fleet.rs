@@ -81,7 +81,7 @@ impl Fleet {
 
     /// For all devices, with a soak time of a minute.
     pub(super) fn start(&mut self, name: &str, version: &str, more: &str) {
-        let mut plan = object("{devices:*,soakSeconds:60}");
+        let mut plan = object("{devices:*,soak:60s}");
         plan.extend(members([("firmware", text(format!("pump:{version}")))]));
         plan.extend(members([("url", text("https://hub"))]));
         plan.extend(document(more));

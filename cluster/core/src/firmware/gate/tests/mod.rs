@@ -62,7 +62,7 @@ fn an_outage_in_a_fleet_of_all_habits_is_no_harm_and_hides_none() {
 #[test]
 fn a_phase_waits_until_sleeping_devices_wake_again_and_stops_if_they_do_not() {
     let fleet = Fleet::new(&[(300, Habit::Sleepy)]);
-    let mut fleet = fleet.started(0, r#"{"phases": ["20%", "100%"], "soakSeconds": 600}"#);
+    let mut fleet = fleet.started(0, r#"{"phases": ["20%", "100%"], "soak": "10m"}"#);
     let good = fleet.clone().run(PAUSE, 2);
     assert_calm(&good, 2);
     assert!(good.phase_start.since_ms(good.start) > HOUR + 30 * MINUTE, "{good:#?}");
@@ -74,7 +74,7 @@ fn a_phase_waits_until_sleeping_devices_wake_again_and_stops_if_they_do_not() {
 #[test]
 fn a_reading_stops_a_campaign_by_its_direction_alone() {
     let fleet = Fleet::new(&[(600, Habit::Sleepy)]);
-    let plan = r#"{"phases": ["50%", "100%"], "soakSeconds": 10800,
+    let plan = r#"{"phases": ["50%", "100%"], "soak": "3h",
         "gate": {"readings": {"heat": "higher"}}}"#;
     let mut fleet = fleet.started(0, plan);
     assert_calm(&fleet.clone().run(2 * PAUSE, 2), 2);
