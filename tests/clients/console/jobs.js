@@ -21,7 +21,7 @@ module.exports = {
 
     await page.at('/jobs?new=1');
     await page.getByLabel('Operation').selectOption('method');
-    await fill({ Name: 'reboot', 'Target devices': '*', Method: 'reboot', 'Seconds to wait': '300' });
+    await fill({ Name: 'reboot', 'Target devices': '*', Method: 'reboot', 'Time to wait': '5m' });
     await page.button('Start now').click();
     await page.getByRole('cell', { name: 'running' }).waitFor();
     await page.button('Cancel job').click();

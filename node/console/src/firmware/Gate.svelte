@@ -1,7 +1,8 @@
 <!-- The updated devices against the others, for each signal of the gate. -->
 <script lang="ts">
-  import type { Campaign, Comparison } from '../lib/campaigns.svelte';
+  import { SOAK, type Campaign, type Comparison } from '../lib/campaigns.svelte';
   import { capital } from '../lib/text';
+  import { parseDuration } from '../lib/time.svelte';
   import { percent } from '../lib/versions.svelte';
 
   let { campaign }: { campaign: Campaign } = $props();
@@ -55,7 +56,7 @@
     </p>
   {:else}
     <p class="mid foot">
-      {campaign.plan.soakSeconds === 0
+      {parseDuration(campaign.plan.soak ?? SOAK) === 0
         ? 'Without a soak time, the gate is off.'
         : campaign.hasEnded || campaign.isWithdrawing
           ? 'No devices were compared.'

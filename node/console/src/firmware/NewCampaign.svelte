@@ -8,11 +8,11 @@
   import { loaded } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
   import { count, counted } from '../lib/text';
+  import { parseDuration } from '../lib/time.svelte';
   import Act from '../parts/Act.svelte';
   import Head from '../parts/Head.svelte';
   import Problem from '../parts/Problem.svelte';
 
-  const UNITS: Record<string, number> = { s: 1, m: 60, min: 60, h: 3_600, d: 86_400 };
   const NUMBERS = [
     ['perMinute', 'Offers a minute', 'no limit'],
     ['atOnce', 'Devices under way at once', 'no limit'],
@@ -62,11 +62,6 @@
     ),
   );
 
-  /** NaN for a text that is no duration. */
-  function seconds(text: string): number {
-    const [, amount, unit = ''] = /^\s*([\d.]+)\s*([a-z]+)\s*$/.exec(text) ?? [];
-    return Math.round(Number(amount) * Number(UNITS[unit]));
-  }
   const off = $derived(
     !firmware
       ? 'Upload an image first.'
@@ -74,7 +69,7 @@
         ? 'Enter the target devices.'
         : !name
           ? 'Enter a name.'
-          : Number.isNaN(seconds(form.soak) + seconds(form.deadline || '0s'))
+          : Number.isNaN(parseDuration(form.soak) + parseDuration(form.deadline || '0s'))
             ? 'Enter times such as 30s, 10m, 2h or 1d.'
             : form.gate && notJson(form.gate) && 'Enter the gate as JSON.',
   );
@@ -85,13 +80,13 @@
       firmware,
       devices: target(typed),
       phases: sizes,
-      soakSeconds: seconds(soak),
+      soak,
       onHarm,
       approval,
       continuous,
       ...numbers,
       url: url || undefined,
-      deadlineSeconds: deadline ? seconds(deadline) : undefined,
+      deadline: deadline || undefined,
       window: from || to ? { from, to, zone: zone || undefined } : undefined,
       gate: gate ? (JSON.parse(gate) as unknown) : undefined,
     };

@@ -1,12 +1,12 @@
 <!-- The phases of a campaign as steps, and its rollback as one more. -->
 <script lang="ts">
-  import { devices, failures, SOAK_SECONDS, type Actions, type Campaign } from '../lib/campaigns.svelte';
+  import { devices, failures, SOAK, type Actions, type Campaign } from '../lib/campaigns.svelte';
   import { capital, count, counted } from '../lib/text';
-  import { clock, length, SECOND, time } from '../lib/time.svelte';
+  import { clock, length, parseDuration, time } from '../lib/time.svelte';
   import Bar from './Bar.svelte';
 
   let { campaign }: { campaign: Campaign } = $props();
-  const soak = $derived((campaign.plan.soakSeconds ?? SOAK_SECONDS) * SECOND);
+  const soak = $derived(parseDuration(campaign.plan.soak ?? SOAK));
 
   function stateOf(number: number, actions: Actions): string {
     const { status, phase, log, hasEnded, isWithdrawing, phaseStart } = campaign;

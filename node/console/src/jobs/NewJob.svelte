@@ -14,7 +14,7 @@
     method = $state(''),
     json = $state(''),
     start = $state('');
-  let connectSeconds = $state(0),
+  let connectTimeout = $state('0s'),
     error = $state.raw<unknown>();
   const isCall = $derived(action === 'method');
   const off = $derived(
@@ -24,7 +24,7 @@
   async function schedule() {
     const plan = { devices: target(typed), start: start ? new Date(start).toISOString() : undefined };
     const document = isCall
-      ? JSON.stringify({ ...plan, method, payload: json || 'null', connectSeconds })
+      ? JSON.stringify({ ...plan, method, payload: json || 'null', connectTimeout })
       : withMember(plan, action, json);
     try {
       await hub.jobs.scheduleJob({ name, document });
@@ -50,12 +50,7 @@
   {#if isCall}
     <label class="field">Method <input class="mono" bind:value={method} spellcheck="false" /></label>
     <label class="field"
-      >Seconds to wait for a device that is offline <input
-        type="number"
-        min="0"
-        max="300"
-        bind:value={connectSeconds}
-      /></label
+      >Time to wait for a device that is offline <input spellcheck="false" bind:value={connectTimeout} /></label
     >
   {/if}
   <label class="field"

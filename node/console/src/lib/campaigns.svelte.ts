@@ -31,7 +31,7 @@ interface Document {
   firmware: string;
   devices: string;
   phases?: (string | number)[];
-  soakSeconds?: number;
+  soak?: string;
   maxDevices?: number;
   state: {
     status: string;
@@ -57,7 +57,7 @@ interface Document {
 
 /** The hub's defaults. */
 export const PHASES = ['1%', '10%', '100%'],
-  SOAK_SECONDS = 3_600;
+  SOAK = '1h';
 const NONE: Actions = { waiting: 0, open: 0, succeeded: 0, soaked: 0, failed: 0, lost: 0, cancelled: 0, skipped: 0 };
 
 export const sum = (all: Actions[]): Actions =>

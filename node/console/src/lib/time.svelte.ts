@@ -8,6 +8,12 @@ export const SECOND = 1_000,
   HOUR = 60 * MINUTE,
   DAY = 24 * HOUR;
 
+/** The milliseconds of a duration as documents write it, such as `90s` or `1h30m`. NaN for any other text. */
+export function parseDuration(text: string): number {
+  const parts = /^(?=.)(?:(\d+)d)?(?:(\d+)h)?(?:(\d+)m)?(?:(\d+)s)?$/.exec(text);
+  return parts ? [DAY, HOUR, MINUTE, SECOND].reduce((sum, unit, i) => sum + unit * Number(parts[i + 1] ?? 0), 0) : NaN;
+}
+
 /** The ranges that can be chosen, as the address has them. */
 export const SPANS: [name: string, label: string, length: number][] = [
   ['10m', '10 minutes', 10 * MINUTE],

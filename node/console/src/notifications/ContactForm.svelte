@@ -120,13 +120,7 @@
         /></label
       >
       <label class="field"
-        >Longest pause between digests, in seconds <input
-          type="number"
-          min="1"
-          max="3600"
-          bind:value={every}
-          placeholder="60"
-        /></label
+        >Longest pause between digests <input spellcheck="false" bind:value={every} placeholder="1m" /></label
       >
       {#if !isMail}<label class="field"
           >Authorization header <input

@@ -191,12 +191,10 @@
         ></label
       >
       <label class="field grow"
-        >Seconds for each file <input
-          type="number"
-          min="1"
-          max="3600"
+        >Time span of each file <input
+          spellcheck="false"
           bind:value={fields.every}
-          placeholder={fields.format === 'json' ? '60' : '900'}
+          placeholder={fields.format === 'json' ? '1m' : '15m'}
         /></label
       >
     </div>
@@ -206,15 +204,7 @@
   <details>
     <summary>More settings</summary>
     <div class="more">
-      <label class="field"
-        >Timeout in seconds <input
-          type="number"
-          min="1"
-          max="300"
-          bind:value={fields.timeout}
-          placeholder="30"
-        /></label
-      >
+      <label class="field">Timeout <input spellcheck="false" bind:value={fields.timeout} placeholder="30s" /></label>
       <label class="field"
         >Trusted certificates, as PEM <textarea rows="3" class="mono" bind:value={fields.ca} spellcheck="false"
         ></textarea></label

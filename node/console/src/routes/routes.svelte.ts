@@ -15,8 +15,8 @@ export interface Members {
   password?: string;
   format?: string;
   start?: string;
-  every?: number;
-  timeout?: number;
+  every?: string;
+  timeout?: string;
   headers?: Record<string, string>;
   enrich?: Record<string, string>;
   ca?: string;
