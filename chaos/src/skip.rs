@@ -26,7 +26,7 @@ static DECLARED: Mutex<Vec<&str>> = Mutex::new(Vec::new());
 /// | `debian-python:NAME` | this module of Debian's Python |
 /// | `file:PATH` | this file |
 /// | `fuse`, `namespaces` | the right to mount with FUSE, or to create user, mount and network namespaces |
-/// | `time` | more than about ten seconds on an idle machine |
+/// | `time` | a long run that is not the main path of a feature |
 /// | `cores` | the whole machine, because the test measures time or creates load |
 /// | any other | this program, or `libfaketime` |
 pub fn unless(needs: &[&'static str]) -> bool {

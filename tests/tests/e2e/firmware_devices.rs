@@ -111,9 +111,8 @@ async fn curl(nodes: &Nodes, arguments: &[&str]) -> Result<String> {
 async fn a_device_downloads_ranges_of_its_own_offer_and_nothing_else() -> Result<()> {
     let nodes = Nodes::start_with(1, &[("limits.login_failures", "0")]).await?;
     let (admin, image) = (nodes.admin(0)?, b"0123456789".repeat(20_000));
-    for id in ["pump", "fan"] {
-        admin.create_device(id).await?;
-    }
+    admin.create_device("pump").await?;
+    admin.create_device("fan").await?;
     admin.upload_firmware("pump", "2", "pump.bin", &image).await?;
     let secret = admin.upload_firmware("pump", "3", "pump.bin", b"secret").await?;
     roll_out(&nodes, "2", "*", &url(&nodes)).await?;

@@ -1,6 +1,6 @@
 //! Tests rolling upgrades: nodes of two feature levels run side by side under load.
 //!
-//! In `make test` the next release is this build with one more level and table. `make upgrade-test` starts from a real earlier build.
+//! In CI the next release is this build with one more level and table. `make upgrade-test` starts from a real earlier build.
 
 mod on_demand;
 
