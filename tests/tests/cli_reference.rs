@@ -1,9 +1,9 @@
-//! Generates the references of the command line and of its settings from their definitions, and checks `drover --help`.
+//! Generates the references of the command line and of its settings from their definitions, and checks its help and its grammar.
 
 use std::fmt::{self, Write as _};
 use std::fs;
 
-use clap::{Arg, Command, CommandFactory as _};
+use clap::{Arg, Command, CommandFactory as _, Parser as _};
 use drover_base::config::Config;
 use drover_base::config::show::{Key, keys};
 use drover_node::commands::Arguments;
@@ -130,4 +130,150 @@ fn the_help_lists_every_command_under_one_heading() {
         let count = help.matches(&format!("\n  {name} ")).count();
         assert_eq!(count, 1, "list {name} once in GROUPS, in node/src/commands/parser.rs");
     }
+}
+
+/// Words that the help no longer shows, each with its replacement.
+const FORMER_WORDS: [(&str, &str); 4] =
+    [("show", "get"), ("add", "put or create"), ("pause", "disable"), ("resume", "enable")];
+/// These interrupt work that is under way. They switch no definition off.
+const INTERRUPTIONS: [&str; 5] = [
+    "campaigns pause",
+    "campaigns resume",
+    "cluster moves pause",
+    "cluster moves resume",
+    "rules resume",
+];
+/// These fail if the name is taken.
+const NEVER_REPLACED: [&str; 8] = [
+    "authorities",
+    "cluster backup",
+    "cluster key",
+    "devices",
+    "firmware keys",
+    "modules",
+    "mqtt users",
+    "users",
+];
+/// These list the state of a device, a consumer group or a user. They are no kinds of named things.
+const RECORDS: [&str; 4] = ["alarms", "commands", "cursors", "sessions"];
+/// Only the hub deletes these.
+const EXPIRING: [&str; 2] = ["jobs", "versions"];
+
+/// Lists where a command, and those below it, depart from the grammar.
+fn departures(path: &str, command: &Command) -> Vec<String> {
+    let has = |name: &str| subcommands(command).any(|sub| sub.get_name() == name);
+    let is_kind = (has("put") || has("list") || has("delete")) && !RECORDS.contains(&path);
+    let mut options = subcommands(command).flat_map(Command::get_arguments);
+    let has_switch = has("disable")
+        || has("enable")
+        || options.any(|it| matches!(it.get_long(), Some("disabled" | "enable")));
+    let rules = [
+        (is_kind && !(has("get") && has("list")), "add get and list"),
+        (is_kind && !has("delete") && !EXPIRING.contains(&path), "add delete"),
+        (has("create") && !NEVER_REPLACED.contains(&path), "use put, unless it never replaces"),
+        (has_switch && !(has("disable") && has("enable")), "add disable and enable"),
+        (command.get_about().is_none(), "describe it"),
+        (command.get_visible_aliases().next().is_some(), "hide its aliases"),
+    ];
+    let broken = rules.into_iter().filter(|rule| rule.0);
+    let mut found: Vec<_> = broken.map(|(_, advice)| format!("{path}: {advice}")).collect();
+    for (former, word) in FORMER_WORDS {
+        if command.get_name() == former && !INTERRUPTIONS.contains(&path) {
+            found.push(format!("{path}: use {word}"));
+        }
+    }
+    for option in command.get_arguments().filter(|option| !option.is_hide_set()) {
+        found.extend(
+            departure(option).map(|advice| format!("{path} {}: {advice}", option.get_id())),
+        );
+    }
+    for sub in subcommands(command) {
+        found.extend(departures(format!("{path} {}", sub.get_name()).trim_start(), sub));
+    }
+    found
+}
+
+fn departure(option: &Arg) -> Option<&'static str> {
+    let long = option.get_long().filter(|_| option.get_action().takes_values())?;
+    let value = option.get_value_names().and_then(<[_]>::first).map_or("", |name| name.as_str());
+    let accepts = |text: &str| {
+        let alone = Arg::new("value").value_parser(option.get_value_parser().clone());
+        Command::new("probe").arg(alone).try_get_matches_from(["probe", text]).is_ok()
+    };
+    let parses_durations =
+        ["90s", "2h", "1h30m", "7d"].into_iter().all(accepts) && !accepts("soon");
+    let is_moment = ["at", "from", "since", "start", "until"].contains(&long);
+    let is_duration = parses_durations
+        || ["DURATION", "MS", "SECONDS", "MINUTES", "HOURS", "DAYS"].contains(&value)
+        || ["timeout", "ttl", "every", "within"].into_iter().any(|end| long.ends_with(end))
+        || (value == "TIME" && !is_moment);
+    // The other conditions are about events, or limit a permission.
+    let selects_devices = value == "CONDITION"
+        && !["condition", "gate-condition", "scope", "until", "when"].contains(&long);
+    let rules = [
+        (is_duration && !(parses_durations && value == "DURATION"), "take a DURATION, such as 2h"),
+        (selects_devices != (long == "devices"), "select devices with --devices CONDITION"),
+        (option.get_visible_aliases().is_some_and(|all| !all.is_empty()), "hide its aliases"),
+    ];
+    rules.into_iter().find(|rule| rule.0).map(|rule| rule.1)
+}
+
+#[test]
+fn every_command_follows_the_grammar() {
+    let found = departures("", &Arguments::command());
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+#[test]
+fn a_kind_with_its_own_words_is_found() {
+    let named = |name: &'static str| Command::new(name).about("text");
+    let option =
+        |name: &'static str, value: &'static str| Arg::new(name).long(name).value_name(value);
+    let options = [option("for", "CONDITION"), option("keep", "DAYS"), option("soak", "DURATION")];
+    let kind = named("pets").subcommands(["list", "show", "create", "disable"].map(named));
+    assert_eq!(
+        departures("pets", &kind.args(options)),
+        [
+            "pets: add get and list",
+            "pets: add delete",
+            "pets: use put, unless it never replaces",
+            "pets: add disable and enable",
+            "pets for: select devices with --devices CONDITION",
+            "pets keep: take a DURATION, such as 2h",
+            "pets soak: take a DURATION, such as 2h",
+            "pets show: use get",
+        ]
+    );
+}
+
+#[test]
+fn former_spellings_mean_the_same() {
+    let parsed = |line: &str| {
+        let words = ["drover"].into_iter().chain(line.split(' '));
+        format!("{:?}", Arguments::try_parse_from(words).expect(line))
+    };
+    for (line, former, present) in [
+        ("rules _ a", "show", "get"),
+        ("campaigns _ a", "show", "get"),
+        ("firmware _ a:1", "show", "get"),
+        ("versions _ rule a 1", "show", "get"),
+        ("cluster moves _", "show", "get"),
+        ("config _", "show", "get"),
+        ("devices _ a", "show", "state"),
+        ("types _ a", "add", "copy"),
+        ("mqtt users _ a", "add", "create"),
+        ("firmware keys _ a a.pub", "add", "create"),
+        ("routes _ a", "pause", "disable"),
+        ("routes _ a", "resume", "enable"),
+        ("rules put a --when t>1 _ *", "--for", "--devices"),
+        ("notifications put a --to b _ *", "--for", "--devices"),
+        ("campaigns start a --firmware a:1 _ *", "--for", "--devices"),
+        ("campaigns approve a _ 5", "--devices", "--max-devices"),
+        ("routes put a --to b --every _ --answer-within _", "1", "1s"),
+        ("contacts put a --every _", "120", "2m"),
+    ] {
+        assert_eq!(parsed(&line.replace('_', former)), parsed(&line.replace('_', present)));
+    }
+    parsed("issuers put a --days 30");
+    parsed("notifications put a --to b --disabled");
 }

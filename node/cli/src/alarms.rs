@@ -62,7 +62,7 @@ pub(super) enum Command {
         #[command(flatten)]
         which: Which,
         /// How long to shelve the alarm, such as 2h. Use 0s to unshelve it.
-        #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
+        #[arg(long = "for", value_name = "DURATION", value_parser = times::length)]
         length: Duration,
     },
     /// Assign an alarm to a person.

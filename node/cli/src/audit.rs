@@ -89,7 +89,8 @@ pub(super) enum Command {
     /// List the earlier versions of a definition, also of a deleted one.
     List { kind: String, name: String },
     /// Show an earlier version, without its secrets.
-    Show(Version),
+    #[command(alias = "show")]
+    Get(Version),
     /// Show how an earlier version was changed.
     Diff {
         #[command(flatten)]
@@ -142,7 +143,7 @@ pub(super) async fn versions(
                 table.row([it.version.to_string().as_str(), &written, &ended, how, &it.ended_by]);
             })
         }
-        Command::Show(version) => {
+        Command::Get(version) => {
             let found = client.call(GetVersionRequest::from(version)).await?;
             match out.form() {
                 Form::Json => out.json(&json::of(&found)),

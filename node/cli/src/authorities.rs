@@ -2,22 +2,26 @@
 
 use clap::{Args, Subcommand};
 use drover_proto::admin::{
-    Authority, CreateAuthorityRequest, DeleteAuthorityRequest, GenerateVerificationCodeRequest,
-    GetAuthorityRequest, ListAuthoritiesRequest, SetAuthorityStatusRequest, VerifyAuthorityRequest,
+    Authority, CreateAuthorityRequest, GenerateVerificationCodeRequest, GetAuthorityRequest,
+    ListAuthoritiesRequest, SetAuthorityStatusRequest, VerifyAuthorityRequest,
 };
 
 use super::client::Client;
+use super::grammar::{Common, about};
 use super::output::{Form, Output, Table};
-use super::{Failure, files, json};
+use super::{Failure, definitions, files, json};
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show an authority",
+    "List the authorities",
+    "Delete an authority, and disconnect its devices",
+))]
 pub(super) enum Command {
     /// Register a certificate authority. Its devices can connect once it is verified.
     Create(WithCertificate),
-    /// Show an authority.
-    Get { name: String },
-    /// List the authorities.
-    List,
+    #[command(flatten)]
+    Common(Common),
     /// Create a new verification code. The old one is no longer accepted.
     NewCode { name: String },
     /// Prove that you own an authority's key. Pass a certificate that it has signed, with the verification code as common
@@ -27,8 +31,6 @@ pub(super) enum Command {
     Enable { name: String },
     /// Block the devices of an authority, and disconnect them.
     Disable { name: String },
-    /// Delete an authority, and disconnect its devices.
-    Delete { name: String },
 }
 
 #[derive(Debug, Args)]
@@ -49,8 +51,8 @@ pub(super) async fn call(
             let certificate_pem = files::read_text(&certificate)?;
             client.call(CreateAuthorityRequest { name, certificate_pem }).await?
         }
-        Command::Get { name } => client.call(GetAuthorityRequest { name }).await?,
-        Command::List => {
+        Command::Common(Common::Get { name }) => client.call(GetAuthorityRequest { name }).await?,
+        Command::Common(Common::List) => {
             return list(&client.call(ListAuthoritiesRequest {}).await?.authorities, out);
         }
         Command::NewCode { name } => client.call(GenerateVerificationCodeRequest { name }).await?,
@@ -64,9 +66,8 @@ pub(super) async fn call(
         Command::Disable { name } => {
             client.call(SetAuthorityStatusRequest { name, enabled: false }).await?
         }
-        Command::Delete { name } => {
-            client.call(DeleteAuthorityRequest { name }).await?;
-            return Ok(());
+        Command::Common(Common::Delete { name, if_match }) => {
+            return definitions::delete(client, "authority", name, if_match).await;
         }
     };
     show(&authority, out)

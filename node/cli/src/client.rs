@@ -28,10 +28,10 @@ use tonic::transport::{ClientTlsConfig, Endpoint};
 use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use super::Failure;
 use super::endpoints::Endpoints;
 use super::output::Form;
 use super::saved_login::SavedLogin;
+use super::{Failure, times};
 
 /// The usual port of the API.
 const PORT_DEFAULT: u16 = 7443;
@@ -74,7 +74,7 @@ pub struct HubArguments {
     #[arg(long, env = "DROVER_PROFILE", value_name = "FOLDER", global = true)]
     profile: Option<PathBuf>,
     /// How long to wait for a response.
-    #[arg(long, env = "DROVER_TIMEOUT", value_name = "TIME", default_value = "30s", value_parser = humantime::parse_duration, global = true)]
+    #[arg(long, env = "DROVER_TIMEOUT", value_name = "DURATION", default_value = "30s", value_parser = times::length, global = true)]
     timeout: Duration,
     /// Print one JSON object per line instead of a table.
     #[arg(long, global = true)]

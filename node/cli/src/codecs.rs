@@ -7,6 +7,7 @@ use drover_proto::admin::Definition;
 use serde_json::{Value, json};
 
 use super::client::Client;
+use super::grammar::{Common, about};
 use super::json::{self, text_argument};
 use super::output::{Form, Output};
 use super::{Failure, definitions, files};
@@ -15,6 +16,11 @@ const KIND: &str = "codec";
 const LANGUAGES: [&str; 2] = ["javascript", "protobuf"];
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Print the source of a codec",
+    "List the codecs",
+    "Delete a codec that no type uses",
+))]
 pub(super) enum Command {
     /// Create or replace a codec. Its examples must pass.
     Put {
@@ -28,17 +34,8 @@ pub(super) enum Command {
         #[arg(long, value_name = "ETAG", default_value = "")]
         if_match: String,
     },
-    /// Print the source of a codec.
-    Get { name: String },
-    /// List the codecs.
-    List,
-    /// Delete a codec that no type uses.
-    Delete {
-        name: String,
-        /// Only if the codec still has this etag.
-        #[arg(long, value_name = "ETAG", default_value = "")]
-        if_match: String,
-    },
+    #[command(flatten)]
+    Common(Common),
 }
 
 pub(super) async fn call(
@@ -57,15 +54,15 @@ pub(super) async fn call(
                 definitions::put(client, KIND, name, document.to_string(), if_match).await?;
             list(&[codec], out)
         }
-        Command::Get { name } => {
+        Command::Common(Common::Get { name }) => {
             let codec = definitions::get(client, KIND, &name).await?;
             match out.form() {
                 Form::Json => out.json(&json::of(&codec)),
                 Form::People => source(&codec).1.lines().try_for_each(|line| out.line(line)),
             }
         }
-        Command::List => list(&definitions::all(client, KIND).await?, out),
-        Command::Delete { name, if_match } => {
+        Command::Common(Common::List) => list(&definitions::all(client, KIND).await?, out),
+        Command::Common(Common::Delete { name, if_match }) => {
             definitions::delete(client, KIND, name, if_match).await
         }
     }

@@ -1,5 +1,7 @@
 //! `drover commands`: sends commands to devices, shows and changes their mailboxes, reads feedback.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand, ValueEnum};
 use drover_base::clock;
 use drover_proto::admin::read_feedback_request::From as Start;
@@ -69,8 +71,8 @@ pub(super) struct Sending {
     #[arg(long, value_enum, default_value_t = Ack::None)]
     ack: Ack,
     /// Time until the command expires, such as 10m or 2h.
-    #[arg(long, value_name = "TIME")]
-    ttl: Option<String>,
+    #[arg(long, value_name = "DURATION", value_parser = length)]
+    ttl: Option<Duration>,
     /// The earliest delivery, as a time (2026-11-22T10:00:00Z) or a delay (10m).
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
@@ -157,9 +159,9 @@ async fn send(send: Send, client: &Client, out: &mut Output<'_>) -> Result<(), F
 
 /// The request without the device id and module id.
 pub(super) fn send_request(send: &Sending, now_ms: u64) -> Result<SendCommandRequest, Failure> {
-    let time_to_live = |text: &String| -> Result<Expiry, Failure> {
-        let time = length(text)?.try_into();
-        let time = time.map_err(|_| Failure::Usage(format!("{text:?} is too long")))?;
+    let time_to_live = |ttl: Duration| -> Result<Expiry, Failure> {
+        let time = ttl.try_into();
+        let time = time.map_err(|_| Failure::Usage("--ttl is too long".to_owned()))?;
         Ok(Expiry::TimeToLive(time))
     };
     let acknowledgement = match send.ack {
@@ -178,7 +180,7 @@ pub(super) fn send_request(send: &Sending, now_ms: u64) -> Result<SendCommandReq
         acknowledgement: acknowledgement.into(),
         supersede_key: send.key.clone(),
         scheduled_for: send.at.as_ref().map(|text| later(text, now_ms)).transpose()?,
-        expiry: send.ttl.as_ref().map(time_to_live).transpose()?,
+        expiry: send.ttl.map(time_to_live).transpose()?,
         ..SendCommandRequest::default()
     })
 }

@@ -10,20 +10,22 @@ use drover_proto::admin::{
 use serde_json::json;
 
 use super::client::Client;
+use super::grammar::{Common, about};
 use super::json::{self, Printed, object_argument};
 use super::output::{Form, Output, json_text};
 use super::{Failure, definitions};
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show a configuration with its metrics",
+    "List the configurations, and how many devices have them",
+    "Delete a configuration. The properties that it has set stay",
+))]
 pub(super) enum Command {
     /// Create or replace a configuration.
     Put(Put),
-    /// Show a configuration with its metrics.
-    Get { name: String },
-    /// List the configurations, and how many devices have them.
-    List,
-    /// Delete a configuration. The properties that it has set stay.
-    Delete { name: String },
+    #[command(flatten)]
+    Common(Common),
 }
 
 #[derive(Debug, Args)]
@@ -65,16 +67,16 @@ pub(super) async fn call(
             let put = client.call(request(put)?).await?;
             definitions::show(&put.definition.unwrap_or_default(), out)
         }
-        Command::Get { name } => {
+        Command::Common(Common::Get { name }) => {
             definitions::warn_of_skips(client, "configuration", &name).await;
             let shown = json::of(&client.call(GetConfigurationRequest { name }).await?);
             if out.form() == Form::Json { out.json(&shown) } else { out.document(&shown) }
         }
-        Command::List => {
+        Command::Common(Common::List) => {
             list(&client.call(ListConfigurationsRequest {}).await?.configurations, out)
         }
-        Command::Delete { name } => {
-            client.call(DeleteConfigurationRequest { name, if_match: String::new() }).await?;
+        Command::Common(Common::Delete { name, if_match }) => {
+            client.call(DeleteConfigurationRequest { name, if_match }).await?;
             Ok(())
         }
     }

@@ -11,16 +11,16 @@ use drover_base::credentials::console::{Claims, LIFE_S_MAX, Purpose};
 use drover_proto::admin::GetHubRequest;
 use serde_json::json;
 
-use super::Failure;
 use super::client::HubArguments;
 use super::output::Output;
+use super::{Failure, times};
 
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
     pub connection: HubArguments,
     /// How long the link can be used.
-    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = times::whole_seconds)]
     ttl: Duration,
 }
 
@@ -50,7 +50,7 @@ pub fn link(by: &ConnectionString, port: u16, ttl: Duration) -> Result<String, F
     };
     let host = by.host_name.rsplit_once(':').map_or(by.host_name.as_str(), |(host, _)| host);
     if ttl.as_secs() > LIFE_S_MAX {
-        return Err(Failure::Usage("--ttl: use at most 7days".to_owned()));
+        return Err(Failure::Usage("--ttl: use at most 7d".to_owned()));
     }
     let now_s = clock::unix_ms() / 1_000;
     let claims = Claims::new(policy.clone(), by.key.clone(), now_s);

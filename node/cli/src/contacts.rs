@@ -4,26 +4,35 @@ use clap::{Args, Subcommand};
 use drover_core::definitions::{Channel, PASSWORD_IN_URL};
 use drover_proto::admin::{Definition, ShardProgress, TestContactRequest};
 use serde_json::{Value, json};
+use tonic::Status;
 
 use super::client::Client;
 use super::definitions::{self, document, text};
+use super::grammar::{Common, about};
 use super::output::Output;
 use super::routes::put::{address, pairs};
 use super::routes::{self, KIND};
-use super::{Failure, files, json};
+use super::{Failure, files, json, times};
 
 const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show a contact and its health",
+    "List the contacts and their health",
+    "Delete a contact that no notification names",
+))]
 pub(super) enum Command {
-    /// Create or replace a contact. It is a route, so `drover routes` can pause it and show its dead letters.
+    /// Create or replace a contact. It is a route, so `drover routes` can show its dead letters.
     Put(Box<Put>),
-    /// List the contacts and their health.
-    List,
+    #[command(flatten)]
+    Common(Common),
+    /// Send nothing to a contact until it is enabled.
+    Disable { name: String },
+    /// Send messages to a contact again.
+    Enable { name: String },
     /// Send a test message, and report whether it was accepted.
     Test { name: String },
-    /// Delete a contact that no notification names.
-    Delete { name: String },
 }
 
 #[derive(Debug, Args)]
@@ -62,9 +71,9 @@ pub(super) struct Put {
     /// PEM file with CA certificates for the URL, in addition to those that the system trusts.
     #[arg(long, value_name = "FILE")]
     to_ca: Option<String>,
-    /// The longest pause between two messages during a flood, in seconds [default: 60].
-    #[arg(long, value_name = "SECONDS")]
-    every: Option<u32>,
+    /// The longest pause between two messages during a flood [default: 1m].
+    #[arg(long, value_name = "DURATION", value_parser = times::for_document_or_seconds)]
+    every: Option<String>,
     /// The address of the console, for links [default: that of the node that sends the message].
     #[arg(long, value_name = "URL")]
     console: Option<String>,
@@ -81,7 +90,12 @@ pub(super) async fn call(
             let contact = definitions::put(client, KIND, put.name, document, String::new()).await?;
             list(&[(contact, Vec::new())], out)
         }
-        Command::List => {
+        Command::Common(Common::Get { name }) => {
+            let contact = get(client, &name).await?;
+            let shards = routes::progress(client, &contact).await.unwrap_or_default();
+            list(&[(contact, shards)], out)
+        }
+        Command::Common(Common::List) => {
             let mut all = Vec::new();
             for contact in definitions::all(client, KIND).await?.into_iter().filter(is_contact) {
                 let shards = routes::progress(client, &contact).await.unwrap_or_default();
@@ -93,9 +107,12 @@ pub(super) async fn call(
             client.call(TestContactRequest { name: name.clone() }).await?;
             out.either(&json!({ "name": name, "sent": true }), &format!("sent a test to {name}"))
         }
-        Command::Delete { name } => {
-            let etag = etag_of(client, &name).await?;
-            definitions::delete(client, KIND, name, etag).await
+        Command::Disable { name } => switch(client, &name, false, out).await,
+        Command::Enable { name } => switch(client, &name, true, out).await,
+        Command::Common(Common::Delete { name, if_match }) => {
+            let etag = get(client, &name).await?.etag;
+            let if_match = if if_match.is_empty() { etag } else { if_match };
+            definitions::delete(client, KIND, name, if_match).await
         }
     }
 }
@@ -104,15 +121,25 @@ fn is_contact(route: &Definition) -> bool {
     document(route)["contact"].is_object()
 }
 
-/// Contacts share their names with the other routes, which these commands must not delete.
-async fn etag_of(client: &Client, name: &str) -> Result<String, Failure> {
+/// Contacts share their names with the other routes, which these commands must not change.
+async fn get(client: &Client, name: &str) -> Result<Definition, Failure> {
     match definitions::all(client, KIND).await?.into_iter().find(|route| route.name == name) {
-        Some(route) if is_contact(&route) => Ok(route.etag),
+        Some(route) if is_contact(&route) => Ok(route),
         Some(_) => {
-            Err(Failure::Usage(format!("{name} is a route, not a contact: use another name")))
+            Err(Failure::Usage(format!("{name} is a route, not a contact: use drover routes")))
         }
-        None => Ok(String::new()),
+        None => Err(Status::not_found(format!("there is no contact {name}")).into()),
     }
+}
+
+async fn switch(
+    client: &Client,
+    name: &str,
+    is_enabled: bool,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    get(client, name).await?;
+    list(&[(definitions::switch(client, KIND, name, is_enabled).await?, Vec::new())], out)
 }
 
 fn list(all: &[(Definition, Vec<ShardProgress>)], out: &mut Output<'_>) -> Result<(), Failure> {

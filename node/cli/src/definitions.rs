@@ -110,6 +110,16 @@ pub(super) async fn change(
     put(client, kind, definition.name, document, definition.etag).await
 }
 
+/// Enables or disables a route, a contact or a notification.
+pub(super) async fn switch(
+    client: &Client,
+    kind: &str,
+    name: &str,
+    is_enabled: bool,
+) -> Result<Definition, Failure> {
+    change(client, kind, name, &[("enabled", is_enabled.into())]).await
+}
+
 pub(super) fn document(definition: &Definition) -> Value {
     serde_json::from_str(&definition.document).unwrap_or_default()
 }

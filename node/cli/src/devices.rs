@@ -29,7 +29,8 @@ pub(super) enum Command {
     /// Show a device, keys included.
     Get { id: String },
     /// Show a device's twin, connection and open alarms, now or at an earlier time.
-    Show(super::past::Show),
+    #[command(alias = "show")]
+    State(super::past::State),
     /// Show how a device changed between two times, as a diff.
     Diff(super::past::Diff),
     /// List devices.
@@ -143,7 +144,7 @@ pub(super) async fn call(
     match command {
         Command::Create(arguments) => create(arguments, connection, out).await,
         Command::Get { id } => show(&get(&client()?, &id).await?, out),
-        Command::Show(arguments) => super::past::show(arguments, &client()?, out).await,
+        Command::State(arguments) => super::past::show(arguments, &client()?, out).await,
         Command::Diff(arguments) => super::past::diff(arguments, &client()?, out).await,
         Command::List { limit } => list(limit, &client()?.for_list(out.form()), out).await,
         Command::Update(arguments) => update(arguments, connection, out).await,

@@ -11,7 +11,7 @@ use super::client::Client;
 use super::members::said;
 use super::output::{Output, counted};
 use super::replicas::replica_hosts;
-use super::{Failure, progress};
+use super::{Failure, progress, times};
 
 /// Pause between two status requests while waiting for a drain.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ pub(super) struct Drain {
     #[arg(long)]
     wait: bool,
     /// Wait no longer than this. The drain continues.
-    #[arg(long, value_name = "TIME", requires = "wait", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", requires = "wait", value_parser = times::length)]
     wait_timeout: Option<Duration>,
 }
 

@@ -11,12 +11,18 @@ use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 
 use super::client::Client;
+use super::grammar::{Common, about};
 use super::output::Output;
 use super::{Failure, definitions, files};
 
 const KIND: &str = "drawing";
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show the document of a drawing, with its image",
+    "List the drawings",
+    "Delete a drawing",
+))]
 pub(super) enum Command {
     /// Create or replace a drawing.
     Put {
@@ -27,15 +33,8 @@ pub(super) enum Command {
         #[arg(long, value_name = "ETAG", default_value = "")]
         if_match: String,
     },
-    /// List the drawings.
-    List,
-    /// Delete a drawing.
-    Delete {
-        name: String,
-        /// Only if the drawing still has this etag.
-        #[arg(long, value_name = "ETAG", default_value = "")]
-        if_match: String,
-    },
+    #[command(flatten)]
+    Common(Common),
 }
 
 pub(super) async fn call(
@@ -51,8 +50,13 @@ pub(super) async fn call(
                 out,
             )
         }
-        Command::List => definitions::list(&definitions::all(client, KIND).await?, out),
-        Command::Delete { name, if_match } => {
+        Command::Common(Common::Get { name }) => {
+            definitions::show(&definitions::get(client, KIND, &name).await?, out)
+        }
+        Command::Common(Common::List) => {
+            definitions::list(&definitions::all(client, KIND).await?, out)
+        }
+        Command::Common(Common::Delete { name, if_match }) => {
             definitions::delete(client, KIND, name, if_match).await
         }
     }

@@ -37,6 +37,10 @@ pub(super) enum Command {
         #[arg(long, value_name = "ETAG", default_value = "")]
         if_match: String,
     },
+    /// Refuse registrations. Devices that have registered stay.
+    Disable(Named),
+    /// Accept registrations again.
+    Enable(Named),
     /// Print the key by which a device of a group registers. It is derived from the key of the group.
     DeviceKey {
         group: String,
@@ -127,7 +131,7 @@ pub(super) struct Put {
     /// Accept only devices with this id scope. Without it, any is accepted.
     #[arg(long, value_name = "SCOPE")]
     id_scope: Option<String>,
-    /// Refuse the devices until the enrollment is put again.
+    /// Refuse the devices until the enrollment is enabled.
     #[arg(long)]
     disabled: bool,
     /// Only if the enrollment still has this etag.
@@ -163,6 +167,8 @@ pub(super) async fn call(
         Command::Delete { named, if_match } => {
             definitions::delete(client, named.kind(), named.stored(), if_match).await
         }
+        Command::Disable(named) => show(&set_status(client, &named, "disabled").await?, out),
+        Command::Enable(named) => show(&set_status(client, &named, "enabled").await?, out),
         Command::DeviceKey { group, registration_id, secondary } => {
             let key = group_key(client, &group, secondary).await?;
             let key = key_text(&derive_key(&key, registration_id.as_str()));
@@ -185,6 +191,11 @@ async fn put(client: &Client, put: Put) -> Result<Definition, Failure> {
     };
     let document = with_terms(with_allocation(document, &put)?, put)?.to_string();
     definitions::put(client, &kind, name, document, if_match).await
+}
+
+async fn set_status(client: &Client, named: &Named, status: &str) -> Result<Definition, Failure> {
+    let members = [("provisioningStatus", status.into())];
+    definitions::change(client, named.kind(), &named.stored(), &members).await
 }
 
 /// How the devices prove who they are.

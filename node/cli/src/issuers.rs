@@ -2,15 +2,22 @@
 
 use clap::Subcommand;
 use drover_core::definitions::{Issuer, Kind};
+use drover_core::duration;
 use drover_proto::admin::Definition;
 use serde_json::{Value, json};
 
 use super::client::Client;
 use super::definitions::{self, document};
+use super::grammar::{Common, about};
 use super::output::{Form, Output};
-use super::{Failure, files, json};
+use super::{Failure, files, json, times};
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Print the certificates of an issuer as PEM",
+    "List the issuers",
+    "Delete an issuer with its key. Devices can connect until their certificates expire",
+))]
 pub(super) enum Command {
     /// Create or update an issuer. Without files, the hub generates a root CA for a new issuer.
     Put {
@@ -21,16 +28,14 @@ pub(super) enum Command {
         /// A PEM file with its private key. All nodes store it.
         #[arg(long, value_name = "FILE", requires = "chain")]
         signing_key: Option<String>,
-        /// The lifetime of the certificates of devices: 1 to 3650.
-        #[arg(long, default_value_t = Issuer::DEFAULT_DAYS)]
-        days: u32,
+        /// The lifetime of the certificates of devices: 1d to 3650d.
+        #[arg(long, value_name = "DURATION", value_parser = times::for_document, default_value_t = default_validity())]
+        validity: String,
+        #[arg(long, hide = true, conflicts_with = "validity")]
+        days: Option<u32>,
     },
-    /// Print the certificates of an issuer as PEM.
-    Get { name: String },
-    /// List the issuers.
-    List,
-    /// Delete an issuer with its key. Devices can connect until their certificates expire.
-    Delete { name: String },
+    #[command(flatten)]
+    Common(Common),
 }
 
 pub(super) async fn call(
@@ -40,14 +45,15 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     let kind = Kind::Issuer.name();
     match command {
-        Command::Put { name, chain, signing_key, days } => {
+        Command::Put { name, chain, signing_key, validity, days } => {
+            let validity = days.map_or(validity, |days| format!("{days}d"));
             let [chain, key] =
                 [chain, signing_key].map(|file| file.as_deref().map(files::read_text).transpose());
             let document =
-                json!({ "certificate": chain?, "key": key?, "validityDays": days }).to_string();
+                json!({ "certificate": chain?, "key": key?, "validity": validity }).to_string();
             list(&[definitions::put(client, kind, name, document, String::new()).await?], out)
         }
-        Command::Get { name } => {
+        Command::Common(Common::Get { name }) => {
             let issuer = public(&definitions::get(client, kind, &name).await?);
             match out.form() {
                 Form::Json => out.json(&issuer),
@@ -56,22 +62,28 @@ pub(super) async fn call(
                     .try_for_each(|line| out.line(line)),
             }
         }
-        Command::List => list(&definitions::all(client, kind).await?, out),
-        Command::Delete { name } => definitions::delete(client, kind, name, String::new()).await,
+        Command::Common(Common::List) => list(&definitions::all(client, kind).await?, out),
+        Command::Common(Common::Delete { name, if_match }) => {
+            definitions::delete(client, kind, name, if_match).await
+        }
     }
 }
 
 fn list(issuers: &[Definition], out: &mut Output<'_>) -> Result<(), Failure> {
-    let columns = ["ISSUER", "DAYS", "CHANGED"];
+    let columns = ["ISSUER", "VALIDITY", "CHANGED"];
     out.list(issuers, public, &columns, |issuer, table| {
         let changed = json::time_cell(issuer.changed);
-        table.row([&issuer.name, &public(issuer)["validityDays"].to_string(), &changed]);
+        table.row([issuer.name.as_str(), definitions::text(&public(issuer), "validity"), &changed]);
     })
 }
 
 /// An issuer without its key.
 fn public(issuer: &Definition) -> Value {
     let document = document(issuer);
-    let days = document["validityDays"].as_u64().unwrap_or(Issuer::DEFAULT_DAYS.into());
-    json!({ "name": issuer.name, "certificate": document["certificate"], "validityDays": days })
+    let validity = document["validity"].as_str().map_or_else(default_validity, str::to_owned);
+    json!({ "name": issuer.name, "certificate": document["certificate"], "validity": validity })
+}
+
+fn default_validity() -> String {
+    duration::text(Issuer::DEFAULT_VALIDITY_S.into())
 }

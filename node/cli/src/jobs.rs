@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 use tonic::Code;
 
-use super::Failure;
 use super::client::Client;
 use super::definitions::{self, text};
 use super::json::{self, Printed, object_argument};
 use super::output::{Form, Output, Table, counted, json_text};
+use super::{Failure, times};
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// Polls in a row that may go unanswered, as during an election.
@@ -43,11 +43,11 @@ pub(super) enum Command {
         #[arg(default_value = "null", hide_default_value = true)]
         payload: String,
         /// How long to wait for each device to connect.
-        #[arg(long, value_name = "TIME", default_value = "0s", value_parser = humantime::parse_duration)]
-        connect_timeout: Duration,
+        #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = times::for_document)]
+        connect_timeout: String,
         /// How long to wait for its answer.
-        #[arg(long, value_name = "TIME", default_value = "30s", value_parser = humantime::parse_duration)]
-        response_timeout: Duration,
+        #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = times::for_document)]
+        response_timeout: String,
     },
     /// List the jobs of the last 30 days.
     List,
@@ -77,8 +77,8 @@ pub(super) struct Plan {
     #[arg(long, value_name = "TIME")]
     start: Option<String>,
     /// The maximum run time. After it, the job starts on no more devices.
-    #[arg(long, value_name = "TIME", default_value = "48h", value_parser = humantime::parse_duration)]
-    within: Duration,
+    #[arg(long, value_name = "DURATION", default_value = "48h", value_parser = times::for_document)]
+    within: String,
 }
 
 pub(super) async fn call(
@@ -100,8 +100,8 @@ pub(super) async fn call(
             let document = json!({
                 "method": method,
                 "payload": json::text_argument(&payload)?,
-                "connectSeconds": connect_timeout.as_secs(),
-                "responseSeconds": response_timeout.as_secs(),
+                "connectTimeout": connect_timeout,
+                "responseTimeout": response_timeout,
             });
             schedule(client, plan, document.into()).await?
         }
@@ -124,7 +124,7 @@ pub(super) async fn call(
 async fn schedule(client: &Client, plan: Plan, mut document: Printed) -> Result<Job, Failure> {
     document.set("devices", json!(plan.devices));
     document.set("start", json!(plan.start));
-    document.set("seconds", json!(plan.within.as_secs()));
+    document.set("deadline", json!(plan.within));
     let request = ScheduleJobRequest { name: plan.name, document: json_text(&document) };
     Ok(client.call(request).await?)
 }

@@ -31,6 +31,7 @@ mod failure;
 pub mod files;
 mod firmware;
 mod follow;
+mod grammar;
 mod groups;
 pub mod hub;
 mod import;

@@ -7,10 +7,16 @@ use serde_json::json;
 
 use super::client::Client;
 use super::definitions::{self, document};
+use super::grammar::{Common, about};
 use super::output::{Form, Output, Table};
 use super::{Failure, files, json};
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show a linked hub by its host name",
+    "List the linked hubs",
+    "Delete a link. Its devices stay at that hub, and count as new when they register again",
+))]
 pub(super) enum Command {
     /// Link a Drover or an Azure IoT Hub, or replace its link. With the host name of this hub, set its weight.
     Put {
@@ -29,10 +35,8 @@ pub(super) enum Command {
         #[arg(long, requires = "to")]
         default: bool,
     },
-    /// List the linked hubs.
-    List,
-    /// Delete a link. Its devices stay at that hub, and count as new when they register again.
-    Delete { host_name: String },
+    #[command(flatten)]
+    Common(Common),
 }
 
 pub(super) async fn call(
@@ -52,9 +56,12 @@ pub(super) async fn call(
             let (name, document) = (host_name.to_ascii_lowercase(), document.to_string());
             show(&[definitions::put(client, kind, name, document, String::new()).await?], out)
         }
-        Command::List => show(&definitions::all(client, kind).await?, out),
-        Command::Delete { host_name } => {
-            definitions::delete(client, kind, host_name.to_ascii_lowercase(), String::new()).await
+        Command::Common(Common::Get { name }) => {
+            show(&[definitions::get(client, kind, &name.to_ascii_lowercase()).await?], out)
+        }
+        Command::Common(Common::List) => show(&definitions::all(client, kind).await?, out),
+        Command::Common(Common::Delete { name, if_match }) => {
+            definitions::delete(client, kind, name.to_ascii_lowercase(), if_match).await
         }
     }
 }

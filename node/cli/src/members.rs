@@ -12,12 +12,12 @@ use serde_json::json;
 
 use super::client::Client;
 use super::output::{Form, Output, Table, counted};
-use super::{Failure, groups, json};
+use super::{Failure, groups, json, times};
 
 #[derive(Debug, Args)]
 pub(crate) struct JoinToken {
     /// How long the token is valid: a second to seven days.
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = times::whole_seconds)]
     ttl: Duration,
 }
 
@@ -46,7 +46,8 @@ pub(crate) struct Split {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Moves {
     /// Show the progress of replica moves.
-    Show,
+    #[command(alias = "show")]
+    Get,
     /// Pause all replica moves, and automatic splits of groups.
     Pause,
     /// Continue after a pause.
@@ -108,7 +109,7 @@ pub(crate) async fn moves(
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
     match command {
-        Moves::Show => return show(&client.cluster_status().await?, out),
+        Moves::Get => return show(&client.cluster_status().await?, out),
         Moves::Pause => {
             client.call(PauseMovesRequest {}).await?;
             said(out, "Moves are paused")

@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use drover_proto::admin::InvokeMethodRequest;
 
-use super::Failure;
 use super::client::Client;
 use super::credentials::Identity;
 use super::json::{self, Printed};
 use super::output::{Form, Output};
+use super::{Failure, times};
 
 /// Time for the hub itself, in addition to the two timeouts of the call.
 const SLACK: Duration = Duration::from_secs(15);
@@ -30,10 +30,10 @@ pub(super) struct Invoke {
     #[arg(default_value = "null", hide_default_value = true)]
     payload: String,
     /// How long to wait for the device to connect.
-    #[arg(long, value_name = "TIME", default_value = "0s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = times::length)]
     connect_timeout: Duration,
     /// How long to wait for the answer, once the device is connected.
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = times::length)]
     response_timeout: Duration,
 }
 

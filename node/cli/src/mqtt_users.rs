@@ -8,24 +8,29 @@ use tonic::Status;
 
 use super::client::{Client, HubArguments};
 use super::definitions::ABSENT;
+use super::grammar::{Common, about};
 use super::login_settings::{self, Example, Login, secret};
 use super::output::{Form, Output};
 use super::{Failure, json};
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show a user with its topics",
+    "List the users with their topics",
+    "Delete a user, and end its connections. The devices that it has created stay",
+))]
 pub(super) enum Command {
     /// Create a back end with its topics, or a login that devices share. Prints its password.
-    Add(Add),
-    /// List the users with their topics.
-    List,
+    #[command(alias = "add")]
+    Create(Create),
+    #[command(flatten)]
+    Common(Common),
     /// Change a user's password or topics, and end its connections. Options that are not given keep their values.
     Update(Update),
-    /// Delete a user, and end its connections. The devices that it has created stay.
-    Delete { name: String },
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Add {
+pub(super) struct Create {
     name: String,
     /// This text, @FILE, or - for standard input [default: generated].
     #[arg(long, value_name = "TEXT", num_args = 0..=1, default_missing_value = "")]
@@ -99,12 +104,15 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     let client = connection.client()?;
     let request = match command {
-        Command::List => return list(&client.call(ListMqttUsersRequest {}).await?.users, out),
-        Command::Delete { name } => {
-            client.call(DeleteMqttUserRequest { name, if_match: String::new() }).await?;
+        Command::Common(Common::Get { name }) => return list(&[get(&client, &name).await?], out),
+        Command::Common(Common::List) => {
+            return list(&client.call(ListMqttUsersRequest {}).await?.users, out);
+        }
+        Command::Common(Common::Delete { name, if_match }) => {
+            client.call(DeleteMqttUserRequest { name, if_match }).await?;
             return Ok(());
         }
-        Command::Add(Add { name, password, access }) => {
+        Command::Create(Create { name, password, access }) => {
             let password = Some(secret(&password.unwrap_or_default(), false)?);
             let user = access.over(MqttUser { name, password, ..MqttUser::default() });
             PutMqttUserRequest { user: Some(user), if_match: ABSENT.to_owned() }
@@ -123,11 +131,15 @@ pub(super) async fn call(
     login_settings::print(login, example, &client, connection, out).await
 }
 
-async fn changed(update: Update, client: &Client) -> Result<PutMqttUserRequest, Failure> {
-    let Update { name, password, keep_former, drop_former, access } = update;
+async fn get(client: &Client, name: &str) -> Result<MqttUser, Status> {
     let users = client.call(ListMqttUsersRequest {}).await?.users;
     let known = users.into_iter().find(|user| user.name == name);
-    let known = known.ok_or_else(|| Status::not_found(format!("there is no MQTT user {name}")))?;
+    known.ok_or_else(|| Status::not_found(format!("there is no MQTT user {name}")))
+}
+
+async fn changed(update: Update, client: &Client) -> Result<PutMqttUserRequest, Failure> {
+    let Update { name, password, keep_former, drop_former, access } = update;
+    let known = get(client, &name).await?;
     let password = match password {
         Some(argument) => Some(secret(&argument, keep_former)?),
         None => drop_former.then(|| Secret { keep_former: Some(false), ..Secret::default() }),

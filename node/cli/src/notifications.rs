@@ -4,22 +4,30 @@ use clap::{Args, Subcommand};
 use drover_proto::admin::Definition;
 use serde_json::{Value, json};
 
-use super::Failure;
 use super::client::Client;
 use super::contacts::given;
 use super::definitions::{self, document, is_enabled, text};
+use super::grammar::{Common, about};
 use super::output::Output;
+use super::{Failure, times};
 
 const KIND: &str = "notification";
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show a notification",
+    "List the notifications",
+    "Delete a notification. Contacts that know of an open alarm are still told when it clears",
+))]
 pub(super) enum Command {
     /// Create or replace a notification.
     Put(Put),
-    /// List the notifications.
-    List,
-    /// Delete a notification. Contacts that know of an open alarm are still told when it clears.
-    Delete { name: String },
+    #[command(flatten)]
+    Common(Common),
+    /// Keep a notification, but report nothing.
+    Disable { name: String },
+    /// Report alarms again.
+    Enable { name: String },
 }
 
 #[derive(Debug, Args)]
@@ -30,11 +38,11 @@ pub(super) struct Put {
     #[arg(long, value_name = "CONTACTS", required = true, value_delimiter = ',')]
     to: Vec<String>,
     /// Tell them only if the alarm is still unacknowledged after this time, such as 2m.
-    #[arg(long, value_name = "DURATION")]
+    #[arg(long, value_name = "DURATION", value_parser = times::for_document)]
     after: Option<String>,
     /// The next contacts, if the alarm is still unacknowledged this long after the previous step: 15m=manager. Can be repeated.
-    #[arg(long, value_name = "DURATION=CONTACTS")]
-    then: Vec<String>,
+    #[arg(long, value_name = "DURATION=CONTACTS", value_parser = step)]
+    then: Vec<(String, String)>,
     /// The lowest severity to report: low, medium, high or critical [default: low].
     #[arg(long, value_name = "SEVERITY")]
     severity: Option<String>,
@@ -42,11 +50,16 @@ pub(super) struct Put {
     #[arg(long = "rule", value_name = "RULE")]
     rules: Vec<String>,
     /// Report only the alarms of these devices, such as "tags.site = 'north'".
-    #[arg(long = "for", value_name = "CONDITION")]
+    #[arg(long, alias = "for", value_name = "CONDITION")]
     devices: Option<String>,
     /// Store the notification, but report nothing.
-    #[arg(long)]
+    #[arg(long, hide = true)]
     disabled: bool,
+}
+
+fn step(text: &str) -> Result<(String, String), String> {
+    let parts = text.split_once('=').ok_or("write the wait and the contacts, as in 15m=manager")?;
+    Ok((times::for_document(parts.0)?, parts.1.to_owned()))
 }
 
 pub(super) async fn call(
@@ -56,13 +69,24 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     match command {
         Command::Put(put) => {
-            let document = put.document()?.to_string();
+            let document = put.document().to_string();
             let stored = definitions::put(client, KIND, put.name, document, String::new()).await?;
             warn_of_rules(client, &put.rules).await;
             list(&[stored], out)
         }
-        Command::List => list(&definitions::all(client, KIND).await?, out),
-        Command::Delete { name } => definitions::delete(client, KIND, name, String::new()).await,
+        Command::Common(Common::Get { name }) => {
+            list(&[definitions::get(client, KIND, &name).await?], out)
+        }
+        Command::Common(Common::List) => list(&definitions::all(client, KIND).await?, out),
+        Command::Disable { name } => {
+            list(&[definitions::switch(client, KIND, &name, false).await?], out)
+        }
+        Command::Enable { name } => {
+            list(&[definitions::switch(client, KIND, &name, true).await?], out)
+        }
+        Command::Common(Common::Delete { name, if_match }) => {
+            definitions::delete(client, KIND, name, if_match).await
+        }
     }
 }
 
@@ -78,25 +102,20 @@ async fn warn_of_rules(client: &Client, named: &[String]) {
 }
 
 impl Put {
-    fn document(&self) -> Result<Value, Failure> {
+    fn document(&self) -> Value {
         let mut steps = vec![given(json!({ "after": self.after, "contacts": self.to }))];
-        for step in &self.then {
-            let (after, contacts) = step.split_once('=').ok_or_else(|| {
-                Failure::Usage(format!(
-                    "--then {step}: write the wait and the contacts, as in 15m=manager"
-                ))
-            })?;
+        for (after, contacts) in &self.then {
             steps.push(
                 json!({ "after": after, "contacts": contacts.split(',').collect::<Vec<_>>() }),
             );
         }
-        Ok(given(json!({
+        given(json!({
             "severity": self.severity,
             "rules": Some(&self.rules).filter(|rules| !rules.is_empty()),
             "devices": self.devices,
             "steps": steps,
             "enabled": self.disabled.then_some(false),
-        })))
+        }))
     }
 }
 

@@ -17,7 +17,7 @@ use super::times::{self, time};
 use super::{Failure, alarms, twins};
 
 #[derive(Debug, Args)]
-pub(super) struct Show {
+pub(super) struct State {
     #[command(flatten)]
     identity: Identity,
     /// Show the state at this time (2026-11-22T10:00:00Z), or this long ago (2h) [default: now].
@@ -48,7 +48,7 @@ pub(super) struct Restore {
 }
 
 pub(super) async fn show(
-    Show { identity, at }: Show,
+    State { identity, at }: State,
     client: &Client,
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {

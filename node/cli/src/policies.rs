@@ -4,22 +4,29 @@ use std::net::IpAddr;
 
 use clap::{Args, Subcommand, ValueEnum};
 use drover_proto::admin::{
-    DeletePolicyRequest, GetHubRequest, ListPoliciesRequest, Permission, Policy, PutPolicyRequest,
+    GetHubRequest, ListPoliciesRequest, Permission, Policy, PutPolicyRequest,
 };
+use tonic::Status;
 
-use super::client::{HubArguments, without_port};
+use super::client::{Client, HubArguments, without_port};
+use super::grammar::{Common, about};
 use super::output::Output;
 use super::tokens::show_connection_string;
-use super::{Failure, json};
+use super::{Failure, definitions, json};
 
 /// The ports that Azure's SDKs use unless a connection string names another.
 const HTTPS_PORT: u32 = 443;
 const AMQPS_PORT: u32 = 5671;
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show a policy; keys are shown with --json",
+    "List the policies; keys are shown with --json",
+    "Delete a policy. Its tokens are no longer accepted",
+))]
 pub(super) enum Command {
-    /// List the policies; keys are shown with --json.
-    List,
+    #[command(flatten)]
+    Common(Common),
     /// Create or update a policy.
     Put(Put),
     /// Print the connection string of a policy, for a back end, a dashboard or another operator.
@@ -38,8 +45,6 @@ pub(super) enum Command {
         #[arg(long, conflicts_with = "https")]
         event_hubs: bool,
     },
-    /// Delete a policy. Its tokens are no longer accepted.
-    Delete { name: String },
 }
 
 #[derive(Debug, Args)]
@@ -98,7 +103,10 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     let client = connection.client()?;
     match command {
-        Command::List => {
+        Command::Common(Common::Get { name }) => {
+            print(&[get(&client.for_list(out.form()), &name).await?], out)
+        }
+        Command::Common(Common::List) => {
             let client = client.for_list(out.form());
             print(&client.call(ListPoliciesRequest {}).await?.policies, out)
         }
@@ -116,12 +124,7 @@ pub(super) async fn call(
             print(&[policy], out)
         }
         Command::ConnectionString { name, host_name, secondary, https, event_hubs } => {
-            let mut policies = client.call(ListPoliciesRequest {}).await?.policies.into_iter();
-            let policy = policies.find(|policy| policy.name == name).ok_or_else(|| {
-                Failure::Failed(format!(
-                    "there is no policy {name}: drover policies list shows them"
-                ))
-            })?;
+            let policy = get(&client, &name).await?;
             let host = host_name.map_or_else(|| connection.host_name(), Ok)?;
             let key = if secondary { policy.secondary_key } else { policy.primary_key };
             let text = if event_hubs {
@@ -136,11 +139,17 @@ pub(super) async fn call(
             };
             show_connection_string(&text, out)
         }
-        Command::Delete { name } => {
-            client.call(DeletePolicyRequest { name }).await?;
-            Ok(())
+        Command::Common(Common::Delete { name, if_match }) => {
+            definitions::delete(&client, "policy", name, if_match).await
         }
     }
+}
+
+async fn get(client: &Client, name: &str) -> Result<Policy, Status> {
+    let policies = client.call(ListPoliciesRequest {}).await?.policies;
+    policies.into_iter().find(|policy| policy.name == name).ok_or_else(|| {
+        Status::not_found(format!("there is no policy {name}: drover policies list shows them"))
+    })
 }
 
 /// A port that the host has already stays: it may be that of a load balancer.

@@ -13,12 +13,12 @@ use drover_proto::admin::{
 use prost_types::Timestamp;
 
 use self::meaning::Meaning;
-use super::Failure;
 use super::client::{Client, HubArguments};
 use super::json;
 use super::output::{Form, Output, Table, counted};
 use super::plot;
 use super::times::time;
+use super::{Failure, times};
 
 /// Buckets if the length of one is not given.
 const BUCKETS: u64 = 64;
@@ -47,7 +47,7 @@ pub(super) struct Arguments {
     until: Option<String>,
     /// The length of a bucket, such as 1h. Without it, there are about 64 buckets. Buckets of whole hours come from
     /// rollups, which outlive messages.
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = times::length)]
     every: Option<Duration>,
     /// Print a table, not a chart. This is the default if the output is not a terminal.
     #[arg(long)]

@@ -13,34 +13,33 @@ use serde_json::{Value, json};
 use self::put::Put;
 use super::client::Client;
 use super::definitions::{self, document, is_enabled, text};
+use super::grammar::{Common, about};
 use super::output::{Form, Output, Table};
 use super::{Failure, json};
 
 pub(super) const KIND: &str = "route";
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show a route with its progress and errors in each shard",
+    "List the routes and their health",
+    "Delete a route: nothing more is sent",
+))]
 pub(super) enum Command {
     /// Create or update a route.
     Put(Box<Put>),
-    /// Show a route with its progress and errors in each shard.
-    Get { name: String },
-    /// List the routes and their health.
-    List,
-    /// Send nothing until the route is resumed. It keeps its position.
-    Pause { name: String },
-    /// Send again, from where the route was paused.
-    Resume { name: String },
+    #[command(flatten)]
+    Common(Common),
+    /// Send nothing until the route is enabled. It keeps its position.
+    #[command(alias = "pause")]
+    Disable { name: String },
+    /// Send again, from where the route was disabled.
+    #[command(alias = "resume")]
+    Enable { name: String },
     /// List the events that the receiver has rejected.
     DeadLetters { name: String },
     /// Send the dead letters again. Those that the receiver accepts leave the list.
     Replay { name: String },
-    /// Delete a route: nothing more is sent.
-    Delete {
-        name: String,
-        /// Only if the route still has this etag.
-        #[arg(long, value_name = "ETAG", default_value = "")]
-        if_match: String,
-    },
 }
 
 pub(super) async fn call(
@@ -63,11 +62,11 @@ pub(super) async fn call(
             }
             Ok(())
         }
-        Command::Get { name } => {
+        Command::Common(Common::Get { name }) => {
             let route = definitions::get(client, KIND, &name).await?;
             show(&route, &progress(client, &route).await?, out)
         }
-        Command::List => {
+        Command::Common(Common::List) => {
             let routes = definitions::all(client, KIND).await?;
             let mut shards = Vec::with_capacity(routes.len());
             for route in &routes {
@@ -76,14 +75,18 @@ pub(super) async fn call(
             }
             list(&routes, &shards, out)
         }
-        Command::Pause { name } => enable(client, &name, false, out).await,
-        Command::Resume { name } => enable(client, &name, true, out).await,
+        Command::Disable { name } => {
+            show(&definitions::switch(client, KIND, &name, false).await?, &[], out)
+        }
+        Command::Enable { name } => {
+            show(&definitions::switch(client, KIND, &name, true).await?, &[], out)
+        }
         Command::DeadLetters { name } => dead_letters(client, name, out).await,
         Command::Replay { name } => {
             client.call(ReplayDeadLettersRequest { route: name }).await?;
             Ok(())
         }
-        Command::Delete { name, if_match } => {
+        Command::Common(Common::Delete { name, if_match }) => {
             definitions::delete(client, KIND, name, if_match).await
         }
     }
@@ -146,16 +149,6 @@ pub(super) fn problem(shards: &[ShardProgress]) -> String {
     }
 }
 
-async fn enable(
-    client: &Client,
-    name: &str,
-    is_enabled: bool,
-    out: &mut Output<'_>,
-) -> Result<(), Failure> {
-    let members = [("enabled", is_enabled.into())];
-    show(&definitions::change(client, KIND, name, &members).await?, &[], out)
-}
-
 /// The shard whose receiver has been refusing for the longest time; else one that is late, or one that has sent anything.
 fn worst(shards: &[ShardProgress]) -> Option<&ShardProgress> {
     let refused = shards.iter().filter(|shard| shard.problem_since.is_some());
@@ -166,10 +159,10 @@ fn worst(shards: &[ShardProgress]) -> Option<&ShardProgress> {
     refused.min_by_key(since).or(any(Health::Degraded)).or(any(Health::Healthy)).or(shards.first())
 }
 
-/// `paused`, or the health of the shard that is worst off.
+/// `disabled`, or the health of the shard that is worst off.
 pub(super) fn state(document: &Value, shards: &[ShardProgress]) -> String {
     if !is_enabled(document) {
-        return "paused".to_owned();
+        return "disabled".to_owned();
     }
     if is_built_in(document) {
         return "healthy".to_owned();

@@ -7,31 +7,29 @@ use drover_proto::admin::{CheckRuleRequest, Definition};
 use serde_json::{Value, json};
 
 use self::backtest::{Canary, Test};
-use super::Failure;
 use super::client::Client;
 use super::definitions::{self, document, is_enabled, text};
+use super::grammar::{Common, about};
 use super::json::{Printed, object_argument};
 use super::output::{Form, Output, Table};
+use super::{Failure, times};
 
 const KIND: &str = "rule";
 /// The kind of the definition that stops automatic commands, and its only name.
 const HALT: (&str, &str) = ("halt", "commands");
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show a rule",
+    "List the rules",
+    "Delete a rule. Its alarms are cleared",
+))]
+#[command(mut_subcommand("get", |get| get.alias("show")))]
 pub(super) enum Command {
     /// Create or update a rule. A new rule is disabled, so that you can test it first.
     Put(Box<Put>),
-    /// List the rules.
-    List,
-    /// Show a rule.
-    Show { name: String },
-    /// Delete a rule. Its alarms are cleared.
-    Delete {
-        name: String,
-        /// Only if the rule still has this etag.
-        #[arg(long, value_name = "ETAG", default_value = "")]
-        if_match: String,
-    },
+    #[command(flatten)]
+    Common(Common),
     /// Enable a rule for all or some of its devices.
     Enable {
         name: String,
@@ -62,7 +60,7 @@ pub(super) struct Put {
     /// The name: 1 to 64 letters, digits, - . _
     name: String,
     /// The devices to watch, such as "tags.kind = 'truck'" [default: all].
-    #[arg(long = "for", value_name = "CONDITION")]
+    #[arg(long, alias = "for", value_name = "CONDITION")]
     devices: Option<String>,
     /// The events to evaluate: telemetry, twin-changes, lifecycle, connections, commands, uploads or firmware.
     #[arg(long, value_name = "EVENTS")]
@@ -89,10 +87,10 @@ pub(super) struct Put {
     #[arg(long, value_name = "JSON")]
     desired: Option<String>,
     /// How often the rule may act on a device, such as 4/h. Alarms are not limited.
-    #[arg(long, value_name = "COUNT/TIME")]
+    #[arg(long, value_name = "RATE")]
     at_most: Option<String>,
     /// Raise the severity if the alarm is not acknowledged in time, such as 30m=critical.
-    #[arg(long, value_name = "TIME=SEVERITY", value_parser = escalation)]
+    #[arg(long, value_name = "DURATION=SEVERITY", value_parser = escalation)]
     escalate: Option<(String, String)>,
     /// Raise one alarm for devices that fail together and have this in common, such as tags.site or tags.gateway.
     #[arg(long, value_name = "ATTRIBUTE")]
@@ -101,13 +99,13 @@ pub(super) struct Put {
     #[arg(long, value_name = "COUNT", requires = "group_by")]
     group_at_least: Option<u32>,
     /// How long the alarm of a device waits for others of its group. The default is 30s.
-    #[arg(long, value_name = "TIME", requires = "group_by")]
+    #[arg(long, value_name = "DURATION", value_parser = times::for_document, requires = "group_by")]
     group_wait: Option<String>,
     /// How long the latest value of a reading counts, such as 10m [default: 1h].
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "DURATION", value_parser = times::for_document)]
     stale_after: Option<String>,
     /// Raise alarms only on these days, such as mon,tue,wed [default: all].
-    #[arg(long, value_name = "DAYS", value_delimiter = ',')]
+    #[arg(long, value_name = "DAY,…", value_delimiter = ',')]
     days: Vec<String>,
     /// Raise alarms only between these local times, such as 08:00-18:00 or 22:00-06:00.
     #[arg(long, value_name = "FROM-UNTIL", value_parser = hours)]
@@ -136,7 +134,7 @@ fn percent(text: &str) -> Result<u32, String> {
 
 fn escalation(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('=').ok_or("write a time and a severity, such as 30m=critical")?;
-    Ok((parts.0.to_owned(), parts.1.to_owned()))
+    Ok((times::for_document(parts.0)?, parts.1.to_owned()))
 }
 
 fn hours(text: &str) -> Result<(String, String), String> {
@@ -240,13 +238,13 @@ pub(super) async fn call(
             warn_of_names(client, rule.name, rule.document).await;
             Ok(())
         }
-        Command::List => list(&definitions::all(client, KIND).await?, out),
-        Command::Show { name } => {
+        Command::Common(Common::List) => list(&definitions::all(client, KIND).await?, out),
+        Command::Common(Common::Get { name }) => {
             show(&definitions::get(client, KIND, &name).await?, out)?;
             definitions::warn_of_skips(client, KIND, &name).await;
             Ok(())
         }
-        Command::Delete { name, if_match } => {
+        Command::Common(Common::Delete { name, if_match }) => {
             definitions::delete(client, KIND, name, if_match).await
         }
         Command::Enable { name, canary } => switch(client, &name, true, canary, out).await,
@@ -325,7 +323,7 @@ fn on(document: &Value) -> String {
 }
 
 fn list(rules: &[Definition], out: &mut Output<'_>) -> Result<(), Failure> {
-    let columns = ["RULE", "ON", "ALARM", "FOR", "WHEN"];
+    let columns = ["RULE", "ON", "ALARM", "DEVICES", "WHEN"];
     out.list(rules, rule_json, &columns, |rule, table| {
         let (document, name) = (document(rule), rule.name.as_str());
         let [alarm, devices, when] = ["alarm", "devices", "when"].map(|key| text(&document, key));
@@ -341,7 +339,7 @@ fn show(rule: &Definition, out: &mut Output<'_>) -> Result<(), Failure> {
     let mut table = Table::new(&["RULE", &rule.name]);
     table.row(["ON", &on(&document)]);
     let rows = [
-        ("FOR", "devices"),
+        ("DEVICES", "devices"),
         ("SOURCE", "source"),
         ("WHEN", "when"),
         ("UNTIL", "until"),

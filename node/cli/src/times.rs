@@ -1,8 +1,9 @@
-//! Parses the times that commands take: an absolute time, or a duration from now.
+//! Parses the times and the durations that commands take.
 
 use std::time::Duration;
 
 use drover_base::clock;
+use drover_core::duration;
 use prost_types::Timestamp;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -14,7 +15,7 @@ pub(crate) fn time(text: &str, now_ms: u64) -> Result<Timestamp, Failure> {
     let ago = || Some(from_ms(now_ms.saturating_sub(ms(humantime::parse_duration(text).ok()?))));
     absolute(text).or_else(ago).ok_or_else(|| {
         Failure::Usage(format!(
-            "{text:?} is not a time: write 2026-11-22T10:00:00Z, or how long ago: 10m, 2h, 3days"
+            "{text:?} is not a time: write 2026-11-22T10:00:00Z, or how long ago: 10m, 2h, 3d"
         ))
     })
 }
@@ -26,13 +27,30 @@ pub(crate) fn optional(text: Option<&str>) -> Result<Option<Timestamp>, Failure>
 
 /// Parses a time, or a delay from now.
 pub(crate) fn later(text: &str, now_ms: u64) -> Result<Timestamp, Failure> {
-    absolute(text).map_or_else(|| Ok(after(length(text)?, now_ms)), Ok)
+    absolute(text).map_or_else(|| Ok(after(length(text).map_err(Failure::Usage)?, now_ms)), Ok)
 }
 
-pub(crate) fn length(text: &str) -> Result<Duration, Failure> {
-    humantime::parse_duration(text).map_err(|_| {
-        Failure::Usage(format!("{text:?} is not a length of time: write 30s, 10m, 2h or 3days"))
-    })
+/// Parses a duration. Every option with the value name `DURATION` goes through this function.
+pub(crate) fn length(text: &str) -> Result<Duration, String> {
+    humantime::parse_duration(text)
+        .map_err(|_| format!("{text:?} is not a length of time: write 30s, 10m, 2h or 3d"))
+}
+
+/// The same where the hub counts in seconds.
+pub(crate) fn whole_seconds(text: &str) -> Result<Duration, String> {
+    let whole = Some(length(text)?).filter(|length| length.subsec_nanos() == 0);
+    whole.ok_or_else(|| format!("{text:?} has a fraction of a second: write whole seconds"))
+}
+
+/// A duration as documents write it. The user's spelling stays if the hub can read it.
+pub(crate) fn for_document(text: &str) -> Result<String, String> {
+    let seconds = whole_seconds(text)?.as_secs();
+    Ok(if duration::parse(text).is_ok() { text.to_owned() } else { duration::text(seconds) })
+}
+
+/// The same for options to which older scripts pass a number of seconds.
+pub(crate) fn for_document_or_seconds(text: &str) -> Result<String, String> {
+    text.parse().map(duration::text).or_else(|_| for_document(text))
 }
 
 pub(crate) fn after(length: Duration, now_ms: u64) -> Timestamp {
@@ -51,4 +69,21 @@ fn ms(length: Duration) -> u64 {
 fn from_ms(ms: u64) -> Timestamp {
     let seconds = i64::try_from(ms / 1_000).unwrap_or(i64::MAX);
     Timestamp { seconds, nanos: (ms % 1_000) as i32 * 1_000_000 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_document_gets_the_exact_duration_or_none() {
+        for (given, written) in
+            [("1h30m", "1h30m"), ("3days", "3d"), ("2000ms", "2s"), ("90", "90s")]
+        {
+            assert_eq!(for_document_or_seconds(given).as_deref(), Ok(written));
+        }
+        for wrong in ["500ms", "1s500ms", "90", "soon"] {
+            for_document(wrong).expect_err(wrong);
+        }
+    }
 }

@@ -18,7 +18,7 @@ use serde_json::json;
 use super::client::{Client, HubArguments};
 use super::credentials::Identity;
 use super::output::Output;
-use super::{Failure, devices, modules};
+use super::{Failure, devices, modules, times};
 
 #[derive(Debug, Args)]
 pub(super) struct SasToken {
@@ -32,7 +32,7 @@ pub(super) struct SasToken {
     #[arg(long, value_name = "TEXT", conflicts_with = "id")]
     device_connection_string: Option<String>,
     /// How long it is valid.
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = times::whole_seconds)]
     ttl: Duration,
     #[command(flatten)]
     hub: HubName,

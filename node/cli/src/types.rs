@@ -19,7 +19,8 @@ pub(super) enum Command {
     /// Show the document of a type.
     Get { name: String },
     /// Copy a type, such as a built-in one, into a definition that you can edit.
-    Add {
+    #[command(alias = "add")]
+    Copy {
         name: String,
         /// The name of the copy. Without it, the copy replaces the built-in type.
         #[arg(long = "as", value_name = "NAME")]
@@ -93,7 +94,7 @@ pub(super) async fn call(
     match command {
         Command::List => list(&client.call(ListTypesRequest {}).await?.types, out),
         Command::Get { name } => show(&client.call(GetTypeRequest { name }).await?, out),
-        Command::Add { name, copy } => {
+        Command::Copy { name, copy } => {
             let DeviceType { name, document, .. } = client.call(GetTypeRequest { name }).await?;
             let (name, if_match) = (copy.unwrap_or(name), ABSENT.to_owned());
             show(

@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::client::Client;
 use super::definitions::{self, ABSENT, text};
+use super::grammar::{Common, about};
 use super::output::{Output, counted};
 use super::password::PasswordSource;
 use super::{Failure, json as printed};
@@ -17,6 +18,11 @@ use super::{Failure, json as printed};
 const KIND: &str = "user";
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show a user",
+    "List the users, also those of identity providers",
+    "Delete a user. A user of an identity provider returns at their next sign-in, so disable those instead",
+))]
 pub(super) enum Command {
     /// Create a local user. Asks for the password.
     Create {
@@ -27,8 +33,8 @@ pub(super) enum Command {
         #[command(flatten)]
         password: PasswordSource,
     },
-    /// List the users, also those of identity providers.
-    List,
+    #[command(flatten)]
+    Common(Common),
     /// Change a user, and end their sessions. Options that are not given keep their values.
     Update {
         name: String,
@@ -46,8 +52,6 @@ pub(super) enum Command {
     Disable { name: String },
     /// Allow a disabled user to sign in again.
     Enable { name: String },
-    /// Delete a user. A user of an identity provider returns at their next sign-in, so disable those instead.
-    Delete { name: String },
 }
 
 #[derive(Debug, Args)]
@@ -104,9 +108,12 @@ pub(super) async fn call(
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
     let (name, members) = match command {
-        Command::List => return print(&definitions::all(client, KIND).await?, out),
-        Command::Delete { name } => {
-            return definitions::delete(client, KIND, name, String::new()).await;
+        Command::Common(Common::Get { name }) => {
+            return print(&[definitions::get(client, KIND, &name).await?], out);
+        }
+        Command::Common(Common::List) => return print(&definitions::all(client, KIND).await?, out),
+        Command::Common(Common::Delete { name, if_match }) => {
+            return definitions::delete(client, KIND, name, if_match).await;
         }
         Command::Create { settings: Settings { role: None, .. }, .. } => {
             let roles = UserRole::ALL.map(UserRole::name).join(", ");

@@ -18,7 +18,8 @@ pub(super) enum Command {
     /// Check whether a node can run with this configuration, its certificates and its keys. Exit code 2 if it cannot.
     Check { file: PathBuf },
     /// Print all keys with their meaning and values: the defaults, or the values from a file and the environment.
-    Show { file: Option<PathBuf> },
+    #[command(alias = "show")]
+    Get { file: Option<PathBuf> },
 }
 
 pub(super) fn call(command: Command) -> Result<(), Failure> {
@@ -27,7 +28,7 @@ pub(super) fn call(command: Command) -> Result<(), Failure> {
             let config = Sources { file: Some(file.clone()), flags: Vec::new() }.load()?;
             check(&file, config)
         }
-        Command::Show { file } => {
+        Command::Get { file } => {
             print(&show::to_toml(&Sources { file, flags: Vec::new() }.load()?))
         }
     }

@@ -82,7 +82,7 @@ async fn the_emulator_explains_a_missing_privilege_and_fails_with_its_command() 
     for wanted in [
         "refused 1\nEndpoint=sb://localhost/;SharedAccessKeyName=service;",
         "all telemetry builtin://events healthy",
-        "rest telemetry builtin://events (fallback) paused",
+        "rest telemetry builtin://events (fallback) disabled",
         "failed 1",
     ] {
         assert!(said.contains(wanted), "no {wanted:?} in {said}{errors}");

@@ -9,23 +9,28 @@ use clap::{Args, Subcommand};
 use drover_core::firmware::state::State;
 use drover_core::json::parse_object;
 use drover_proto::admin::{
-    Campaign, CampaignControl, ControlCampaignRequest, DeleteCampaignRequest, GetCampaignRequest,
-    ListCampaignsRequest, StartCampaignRequest,
+    Campaign, CampaignControl, ControlCampaignRequest, GetCampaignRequest, ListCampaignsRequest,
+    StartCampaignRequest,
 };
 use serde_json::Value;
 
 use super::client::Client;
+use super::grammar::{Common, about};
 use super::output::{Form, Output};
 use super::{Failure, definitions, json};
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show a campaign's phases, the gate's numbers and all decisions",
+    "List the campaigns, the oldest first",
+    "Delete a campaign that has ended",
+))]
+#[command(mut_subcommand("get", |get| get.alias("show")))]
 pub(super) enum Command {
     /// Start to roll out a firmware.
     Start(Box<plan::Plan>),
-    /// List the campaigns, the oldest first.
-    List,
-    /// Show a campaign's phases, the gate's numbers and all decisions.
-    Show { name: String },
+    #[command(flatten)]
+    Common(Common),
     /// Follow a campaign until it ends. The exit code is 0 if all phases have passed, and 8 if it has stopped.
     Watch { name: String },
     /// Show the state of each device in a campaign.
@@ -35,7 +40,7 @@ pub(super) enum Command {
         #[command(flatten)]
         decision: Decision,
         /// Approve this number of devices for the whole campaign, instead of the next phase.
-        #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+        #[arg(long = "max-devices", alias = "devices", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
         devices: Option<u32>,
     },
     /// Begin the next phase now, although this one has not passed.
@@ -50,8 +55,6 @@ pub(super) enum Command {
     Cancel(Decision),
     /// Cancel, and return each updated device to the version that it ran before.
     Rollback(Decision),
-    /// Delete a campaign that has ended.
-    Delete { name: String },
 }
 
 #[derive(Debug, Args)]
@@ -80,12 +83,12 @@ pub(super) async fn call(
     };
     let campaign = match command {
         Command::Start(plan) => return start(&plan, client, out).await,
-        Command::List => return list(client, out).await,
-        Command::Show { name } => return show(&get(client, &name).await?, out),
+        Command::Common(Common::List) => return list(client, out).await,
+        Command::Common(Common::Get { name }) => return show(&get(client, &name).await?, out),
         Command::Watch { name } => return watch::call(&name, client, out).await,
         Command::Devices(arguments) => return devices::call(arguments, client, out).await,
-        Command::Delete { name } => {
-            return Ok(client.call(DeleteCampaignRequest { name }).await.map(drop)?);
+        Command::Common(Common::Delete { name, if_match }) => {
+            return definitions::delete(client, "campaign", name, if_match).await;
         }
         Command::Approve { decision, devices } => {
             control(decision, CampaignControl::Approve, devices.unwrap_or(0)).await?

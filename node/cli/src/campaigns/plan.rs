@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::Failure;
 use crate::json::object_argument;
+use crate::{Failure, times};
 
 #[derive(Debug, Args)]
 pub(crate) struct Plan {
@@ -16,7 +16,7 @@ pub(crate) struct Plan {
     #[arg(long, value_name = "NAME:VERSION")]
     firmware: String,
     /// The target devices, such as "tags.kind = 'pump'", or '*' for all.
-    #[arg(long = "for", visible_alias = "devices", value_name = "CONDITION")]
+    #[arg(long, alias = "for", value_name = "CONDITION")]
     devices: String,
     /// Also update devices that match later. They join the last phase.
     #[arg(long)]
@@ -40,8 +40,8 @@ struct Pace {
     #[arg(long, value_name = "SIZE,…", value_delimiter = ',')]
     phases: Vec<String>,
     /// How long devices must run the version before their phase passes. By default 1h.
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
-    soak: Option<u64>,
+    #[arg(long, value_name = "DURATION", value_parser = times::for_document)]
+    soak: Option<String>,
     /// Wait for an approval before each phase after the first.
     #[arg(long)]
     approval: bool,
@@ -75,8 +75,8 @@ struct Safety {
     #[arg(long, value_name = "COUNT")]
     min_failures: Option<u32>,
     /// A device without a result this long after its offer is lost, which counts as a failure. By default 24h.
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
-    deadline: Option<u64>,
+    #[arg(long, value_name = "DURATION", value_parser = times::for_document)]
+    deadline: Option<String>,
     /// How often a failed or lost device gets the offer again. By default 0.
     #[arg(long, value_name = "COUNT")]
     retries: Option<u32>,
@@ -117,7 +117,7 @@ impl Plan {
             "maxDevices": self.max_devices,
             "url": self.url,
             "phases": pace.phases,
-            "soakSeconds": pace.soak,
+            "soak": pace.soak,
             "approval": pace.approval,
             "perMinute": pace.per_minute,
             "atOnce": pace.at_once,
@@ -125,7 +125,7 @@ impl Plan {
             "successPercent": safety.min_success,
             "failurePercent": safety.max_failures,
             "minFailures": safety.min_failures,
-            "deadlineSeconds": safety.deadline,
+            "deadline": safety.deadline,
             "retries": safety.retries,
             "onHarm": safety.on_harm,
             "rollbackTo": safety.rollback_to,
@@ -142,12 +142,6 @@ fn given(mut object: Value) -> Value {
             .retain(|_, value| ![Value::Null, json!(false), json!([]), json!({})].contains(value));
     }
     object
-}
-
-/// Rounds up, because a soak time of 0 turns the gate off.
-fn seconds(text: &str) -> Result<u64, humantime::DurationError> {
-    humantime::parse_duration(text)
-        .map(|length| length.as_secs() + u64::from(length.subsec_nanos() > 0))
 }
 
 fn percent(text: &str) -> Result<u32, &'static str> {
@@ -179,7 +173,7 @@ mod tests {
 
     #[test]
     fn the_hub_understands_every_option() {
-        let line = "start spring --firmware pump:2 --for * --continuous --max-devices 1 --url http://hub --phases 5,100% \
+        let line = "start spring --firmware pump:2 --devices * --continuous --max-devices 1 --url http://hub --phases 5,100% \
             --soak 2h --approval --per-minute 2 --at-once 3 --window 23:00-01:30 --days sun --zone Asia/Tokyo --min-success 4% \
             --max-failures 5 --min-failures 6 --deadline 7s --retries 8 --on-harm pause --rollback-to pump:1 --gate {}";
         let matches = Plan::augment_args(Command::new("start")).get_matches_from(line.split(' '));

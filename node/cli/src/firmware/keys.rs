@@ -7,27 +7,33 @@ use std::path::Path;
 
 use clap::Subcommand;
 use drover_base::firmware::signature::PrivateKey;
+use drover_proto::admin::Definition;
 use serde_json::json;
 
 use crate::client::Client;
 use crate::definitions::ABSENT;
+use crate::grammar::{Common, about};
 use crate::output::Output;
 use crate::{Failure, definitions, files, json};
 
 const KIND: &str = "signing-key";
 
 #[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show a public key",
+    "List the public keys",
+    "Stop trusting a key. Images that it has signed remain",
+))]
 pub(crate) enum Command {
     /// Trust a public key. From then on the hub refuses images that no such key has signed.
-    Add {
+    #[command(alias = "add")]
+    Create {
         name: String,
         /// PEM file with a public Ed25519 key, or - for standard input.
         file: String,
     },
-    /// List the public keys.
-    List,
-    /// Stop trusting a key. Images that it has signed remain.
-    Delete { name: String },
+    #[command(flatten)]
+    Common(Common),
 }
 
 pub(super) async fn call(
@@ -36,7 +42,7 @@ pub(super) async fn call(
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
     match command {
-        Command::Add { name, file } => {
+        Command::Create { name, file } => {
             let pem = files::read_text(&file)?;
             if pem.contains("PRIVATE KEY") {
                 return Err(Failure::Usage(format!(
@@ -48,18 +54,24 @@ pub(super) async fn call(
             let text = format!("Added the key {}. New images need a signature.", key.name);
             out.either(&definitions::shown_as("key", &key), &text)
         }
-        Command::List => {
-            let keys = definitions::all(client, KIND).await?;
-            let shown = |key: &_| definitions::shown_as("key", key);
-            out.list(&keys, shown, &["KEY", "ADDED", "PUBLIC KEY"], |key, table| {
-                let document = definitions::document(key);
-                let lines = definitions::text(&document, "publicKey").lines();
-                let body: String = lines.filter(|line| !line.starts_with('-')).collect();
-                table.row([&key.name, &json::time_cell(key.created), &body]);
-            })
+        Command::Common(Common::Get { name }) => {
+            list(&[definitions::get(client, KIND, &name).await?], out)
         }
-        Command::Delete { name } => definitions::delete(client, KIND, name, String::new()).await,
+        Command::Common(Common::List) => list(&definitions::all(client, KIND).await?, out),
+        Command::Common(Common::Delete { name, if_match }) => {
+            definitions::delete(client, KIND, name, if_match).await
+        }
     }
+}
+
+fn list(keys: &[Definition], out: &mut Output<'_>) -> Result<(), Failure> {
+    let shown = |key: &_| definitions::shown_as("key", key);
+    out.list(keys, shown, &["KEY", "ADDED", "PUBLIC KEY"], |key, table| {
+        let document = definitions::document(key);
+        let lines = definitions::text(&document, "publicKey").lines();
+        let body: String = lines.filter(|line| !line.starts_with('-')).collect();
+        table.row([&key.name, &json::time_cell(key.created), &body]);
+    })
 }
 
 /// Writes `NAME.key` and `NAME.pub`. Never replaces a file.

@@ -32,7 +32,8 @@ pub(super) enum Command {
         name: Option<String>,
     },
     /// Show an image with its hashes, signature and deltas.
-    Show {
+    #[command(alias = "show")]
+    Get {
         #[arg(value_name = "NAME:VERSION")]
         id: String,
     },
@@ -86,7 +87,7 @@ pub(super) async fn call(
         Command::List { name } => {
             show_all(&list(&connection.client()?, name.unwrap_or_default()).await?, out)
         }
-        Command::Show { id } => {
+        Command::Get { id } => {
             show(&connection.client()?.call(GetFirmwareRequest { id }).await?, out)
         }
         Command::Download { id, delta_from, output } => {

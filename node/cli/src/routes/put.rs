@@ -5,7 +5,7 @@ use drover_core::definitions::{BUILT_IN_URL, Receiver};
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
-use crate::{Failure, files};
+use crate::{Failure, files, times};
 
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags of a command")]
@@ -47,12 +47,12 @@ pub(crate) struct Put {
     /// How files are written: json or parquet, which SQL engines read.
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// How many seconds of events go into one file, at most.
-    #[arg(long, value_name = "SECONDS")]
-    every: Option<u32>,
-    /// The timeout for a webhook, in seconds [default: 30].
-    #[arg(long, value_name = "SECONDS")]
-    answer_within: Option<u32>,
+    /// The longest span of events in one file, such as 5m.
+    #[arg(long, value_name = "DURATION", value_parser = times::for_document_or_seconds)]
+    every: Option<String>,
+    /// The timeout for a webhook [default: 30s].
+    #[arg(long, value_name = "DURATION", value_parser = times::for_document_or_seconds)]
+    answer_within: Option<String>,
     /// The rate limit for a backlog, in extra events per second and shard [default: 5000; for files, 1000000].
     #[arg(long, value_name = "RATE")]
     catch_up: Option<u32>,
@@ -65,7 +65,7 @@ pub(crate) struct Put {
     /// PEM file with CA certificates for the URL, in addition to those that the system trusts.
     #[arg(long, value_name = "FILE")]
     to_ca: Option<String>,
-    /// Create the route, but send nothing until `drover routes resume`.
+    /// Create the route, but send nothing until `drover routes enable`.
     #[arg(long)]
     disabled: bool,
     /// Only if the route still has this etag.
@@ -90,8 +90,8 @@ impl Put {
         };
         set("password", password.map(Value::from));
         set("format", self.format.as_deref().map(Value::from));
-        set("every", self.every.map(Value::from));
-        set("timeout", self.answer_within.map(Value::from));
+        set("every", self.every.as_deref().map(Value::from));
+        set("timeout", self.answer_within.as_deref().map(Value::from));
         set("catchUp", self.catch_up.map(Value::from));
         set("start", self.from_beginning.then(|| "beginning".into()));
         set("condition", self.condition.as_deref().map(Value::from));
