@@ -139,7 +139,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A firmware campaign has stopped by itself"
-          action: "Find it with drover campaigns list, and read why with drover campaigns show."
+          action: "Find it with drover campaigns list, and read why with drover campaigns get."
 
       - alert: DroverCampaignWaits
         expr: max by (status) (drover_firmware_campaigns{status=~"awaiting-approval|paused|rolling-back"}) > 0
@@ -147,4 +147,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A firmware campaign has been {{ $labels.status }} for a day"
-          action: "Read why with drover campaigns show. Then approve, resume or cancel it."
+          action: "Read why with drover campaigns get. Then approve, resume or cancel it."

@@ -134,12 +134,12 @@ def versions():
     drover("versions", "restore", "route", "erp", str(first["version"]))
     same(now(), ("a = 1", NEW_SECRET))
     drover("definitions", "delete", "route", "erp")
-    same(drover("versions", "show", "route", "erp")[0]["missingSecrets"], ["password"])
+    same(drover("versions", "get", "route", "erp")[0]["missingSecrets"], ["password"])
     refused("no such secret is stored", "versions", "restore", "route", "erp")
     drover("versions", "restore", "route", "erp", "--secrets", {"password": "third"})
     same(now(), ("a = 1", "third"))
     refused("lacks a permission", "versions", "list", "route", "erp", policy="service")
-    refused("no such earlier version", "versions", "show", "route", "erp", "999999")
+    refused("no such earlier version", "versions", "get", "route", "erp", "999999")
     refused("keeps no earlier versions", "versions", "list", "job", "any")
 
 

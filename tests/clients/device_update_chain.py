@@ -1,6 +1,6 @@
 """Verifies a Device Update manifest in the order of an agent, with nothing but integer arithmetic and OpenSSL's view of the root keys.
 
-Arguments: the output of `drover firmware show --json`, the image, and ID=FILE for each root key that the agent trusts.
+Arguments: the output of `drover firmware get --json`, the image, and ID=FILE for each root key that the agent trusts.
 """
 
 import base64

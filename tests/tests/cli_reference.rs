@@ -135,8 +135,9 @@ fn the_help_lists_every_command_under_one_heading() {
 /// Words that the help no longer shows, each with its replacement.
 const FORMER_WORDS: [(&str, &str); 4] =
     [("show", "get"), ("add", "put or create"), ("pause", "disable"), ("resume", "enable")];
-/// These interrupt work that is under way. They switch no definition off.
-const INTERRUPTIONS: [&str; 5] = [
+/// The first prints local settings. The others interrupt work that is under way, and switch no definition off.
+const OTHER_MEANINGS: [&str; 6] = [
+    "config show",
     "campaigns pause",
     "campaigns resume",
     "cluster moves pause",
@@ -178,7 +179,7 @@ fn departures(path: &str, command: &Command) -> Vec<String> {
     let broken = rules.into_iter().filter(|rule| rule.0);
     let mut found: Vec<_> = broken.map(|(_, advice)| format!("{path}: {advice}")).collect();
     for (former, word) in FORMER_WORDS {
-        if command.get_name() == former && !INTERRUPTIONS.contains(&path) {
+        if command.get_name() == former && !OTHER_MEANINGS.contains(&path) {
             found.push(format!("{path}: use {word}"));
         }
     }
@@ -258,7 +259,6 @@ fn former_spellings_mean_the_same() {
         ("firmware _ a:1", "show", "get"),
         ("versions _ rule a 1", "show", "get"),
         ("cluster moves _", "show", "get"),
-        ("config _", "show", "get"),
         ("devices _ a", "show", "state"),
         ("types _ a", "add", "copy"),
         ("mqtt users _ a", "add", "create"),

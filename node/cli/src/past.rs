@@ -1,4 +1,4 @@
-//! `drover devices show` and `diff`, and `drover twins restore`: how a device was, and what has changed since.
+//! `drover devices state` and `diff`, and `drover twins restore`: how a device was, and what has changed since.
 
 use clap::Args;
 use drover_base::clock;

@@ -236,8 +236,7 @@ impl Draft {
     }
 }
 
-const NO_KEY: &str =
-    "the hub has no signing key to check it with: add the public key with drover firmware keys add";
+const NO_KEY: &str = "the hub has no signing key to check it with: add the public key with drover firmware keys create";
 const WRONG: &str = "none of the hub's keys has signed this file: sign its SHA-256 with a key in drover firmware keys list";
 
 fn invalid(field: &str, problem: impl ToString) -> Error {

@@ -18,8 +18,7 @@ pub(super) enum Command {
     /// Check whether a node can run with this configuration, its certificates and its keys. Exit code 2 if it cannot.
     Check { file: PathBuf },
     /// Print all keys with their meaning and values: the defaults, or the values from a file and the environment.
-    #[command(alias = "show")]
-    Get { file: Option<PathBuf> },
+    Show { file: Option<PathBuf> },
 }
 
 pub(super) fn call(command: Command) -> Result<(), Failure> {
@@ -28,7 +27,7 @@ pub(super) fn call(command: Command) -> Result<(), Failure> {
             let config = Sources { file: Some(file.clone()), flags: Vec::new() }.load()?;
             check(&file, config)
         }
-        Command::Get { file } => {
+        Command::Show { file } => {
             print(&show::to_toml(&Sources { file, flags: Vec::new() }.load()?))
         }
     }

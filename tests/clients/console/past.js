@@ -47,7 +47,7 @@ module.exports = {
     await page.goBack();
     await page.link('pump-1').click();
     await page.answer('^Temperature was 21.5 °C at pump-1. The pump is too warm');
-    const [{ twin }] = drover(given, 'devices', 'show', 'pump-1', '--at', then);
+    const [{ twin }] = drover(given, 'devices', 'state', 'pump-1', '--at', then);
     await page.getByText(`area: ${twin.tags.area}`).waitFor();
     assert.match(await page.button('Send command').getAttribute('title'), /History is read-only/);
 

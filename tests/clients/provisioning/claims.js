@@ -57,7 +57,7 @@ run(async (hub) => {
   assert.throws(() => hub.drover('enrollments put line --group --claim claim.pem --issuer fleet'), /issuer/);
   hub.drover('issuers put fleet');
   fs.writeFileSync('fleet.pem', hub.drover('issuers get fleet'));
-  hub.drover('issuers put fleet --days 7');
+  hub.drover('issuers put fleet --validity 7d');
   hub.drover('enrollments put line --group --claim claim.pem --issuer fleet');
   assert.throws(() => hub.drover('issuers delete fleet'), /the enrollment line names it/);
 

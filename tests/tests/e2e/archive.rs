@@ -43,7 +43,7 @@ async fn duckdb_reads_an_archive_while_it_is_written_and_nothing_is_missing() ->
 
     let folder = tempfile::tempdir()?;
     let to = format!("file://{}", folder.path().display());
-    let put = ["routes", "put", "archive", "--to", &to, "--format", "parquet", "--every", "1"];
+    let put = ["routes", "put", "archive", "--to", &to, "--format", "parquet", "--every", "1s"];
     nodes.drover(0, &[&put[..], &["--from-beginning"]].concat()).await?;
     for round in 1..5 {
         let first = round * 20;
@@ -71,7 +71,7 @@ async fn what_comes_while_the_archive_is_gone_is_written_when_it_is_back() -> Re
     let (folder, aside) = (location.path().join("archive"), location.path().join("aside"));
     fs::create_dir(&folder)?;
     let to = format!("file://{}", folder.display());
-    let put = ["routes", "put", "archive", "--to", &to, "--format", "parquet", "--every", "1"];
+    let put = ["routes", "put", "archive", "--to", &to, "--format", "parquet", "--every", "1s"];
     nodes.drover(0, &put).await?;
     let found = async || read(&folder).await.unwrap_or_default();
     send(&nodes, "truck", &key, std::array::from_fn(|n| i64::from(n as u8))).await?;

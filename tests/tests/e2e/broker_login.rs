@@ -60,7 +60,7 @@ async fn each_kind_of_login_gets_its_own_topics_and_no_api_shows_its_secret() ->
     let mut observer = observer(&nodes).await?;
     let password = generated(&nodes, "devices create boiler --password").await?;
     let token = generated(&nodes, "devices create meter --type generic --token").await?;
-    let of_user = generated(&nodes, "mqtt users add guest --publish lobby/#").await?;
+    let of_user = generated(&nodes, "mqtt users create guest --publish lobby/#").await?;
     drover(&nodes, "devices create kettle --password a-chosen-password").await?;
     for (login, topic) in [
         (Connect::new(4, "boiler", &password).id("any"), "boiler/t"),

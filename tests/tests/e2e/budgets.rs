@@ -73,7 +73,7 @@ async fn a_rule_warns_a_route_keeps_a_dead_letter_and_a_back_test_fails() -> Res
     let body = json!({ "a": ["x".repeat(30_000)] }).to_string();
     let log = async || device.send(&body).await.map(|()| nodes.log(0)).unwrap_or_default();
     until("the log to say it", log, |log| log.contains("a device was skipped")).await;
-    until_warns(&nodes, &["rules", "show", "odd"]).await
+    until_warns(&nodes, &["rules", "get", "odd"]).await
 }
 
 #[tokio::test]

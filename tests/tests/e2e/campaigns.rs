@@ -32,7 +32,7 @@ fn column(rows: &[Value], name: &str) -> Value {
 async fn phases_wait_for_approval_and_a_pause_holds_offers_back() -> Result<()> {
     let hub = Hub::start(1).await?;
     let mut pumps = hub.pumps("pump", 5).await?;
-    let plan = "--firmware pump:2.5.0 --for tags.kind='pump' --phases 1,60%,100% --soak 1s";
+    let plan = "--firmware pump:2.5.0 --devices tags.kind='pump' --phases 1,60%,100% --soak 1s";
     hub.run(&format!("start spring {plan} --approval --at-once 1")).await?;
     let mut first = next_offered(&mut pumps).await;
     let url = format!(":{}/firmware/{}/", hub.nodes.https(0).port(), first.id);
@@ -61,7 +61,7 @@ async fn phases_wait_for_approval_and_a_pause_holds_offers_back() -> Result<()> 
     hub.run("next spring").await?;
     update(&mut pumps, 3).await;
     assert_eq!(hub.watch("spring").await?, (0, "Completed: 5 of 5 devices run 2.5.0.".into()));
-    let shown = hub.run("show spring").await?;
+    let shown = hub.run("get spring").await?;
     for line in ["Phase 3  [####################] 2 of 2", "Approved by ann (iothubowner)."] {
         assert!(shown.contains(line), "{shown}");
     }
@@ -164,7 +164,7 @@ async fn a_second_campaign_waits_until_a_device_has_stopped_its_cancelled_update
     hub.campaign("pump", "").await?;
     pump.offer().await;
     pump.say("downloading", OLD).await;
-    hub.run("start fix --firmware pump:2.5.1 --for * --phases 100% --soak 0s").await?;
+    hub.run("start fix --firmware pump:2.5.1 --devices * --phases 100% --soak 0s").await?;
     let waiting = hub.until("fix", |state| state.counts.held == 1).await.summary;
     assert!(waiting.ends_with("Waiting for an older campaign: 1 device."), "{waiting}");
     assert_eq!(pump.desired().await["version"], NEW);
@@ -227,11 +227,11 @@ async fn a_campaign_grows_beyond_its_approved_size_only_with_a_new_approval() ->
     hub.until("pump", |state| state.counts.newcomers == 3).await;
     hub.refuses("approve pump", "It would grow to 5 devices, and is approved for 2.").await;
     assert_no_offer(&mut fans).await;
-    hub.run("approve pump --devices 5").await?;
+    hub.run("approve pump --max-devices 5").await?;
     update(&mut fans, 3).await;
 
     // The same protects against a condition that is too wide from the start.
-    hub.run("start all --firmware pump:2.4.0 --for * --max-devices 4").await?;
+    hub.run("start all --firmware pump:2.4.0 --devices * --max-devices 4").await?;
     assert_eq!(hub.until_it_is("all", Status::AwaitingApproval).await.counts.total().devices(), 0);
     Ok(())
 }
@@ -241,10 +241,10 @@ async fn a_wrong_plan_is_refused_and_no_caller_writes_the_state() -> Result<()> 
     let hub = Hub::start(1).await?;
     let mut pumps = hub.pumps("pump", 1).await?;
     for (options, reason) in [
-        ("pump:9 --for *", "there is no firmware"),
-        ("pump:2.5.0 --for tag.kind=1", "there is no tag"),
-        ("pump:2.5.0 --for * --phases 10%,5%,100%", "growing shares"),
-        ("pump:2.5.0 --for * --window 2:00-4:00 --zone Mars", "there is no time zone Mars"),
+        ("pump:9 --devices *", "there is no firmware"),
+        ("pump:2.5.0 --devices tag.kind=1", "there is no tag"),
+        ("pump:2.5.0 --devices * --phases 10%,5%,100%", "growing shares"),
+        ("pump:2.5.0 --devices * --window 2:00-4:00 --zone Mars", "there is no time zone Mars"),
     ] {
         hub.refuses(&format!("start wrong --firmware {options}"), reason).await;
     }
@@ -253,13 +253,13 @@ async fn a_wrong_plan_is_refused_and_no_caller_writes_the_state() -> Result<()> 
     let upload =
         ["firmware", "upload", &image.to_string_lossy(), "--name", "pump", "--version", "3"];
     hub.nodes.drover(0, &[&upload[..], &["--hardware", "b"]].concat()).await?;
-    hub.run("start other --firmware pump:3 --for *").await?;
+    hub.run("start other --firmware pump:3 --devices *").await?;
     let why =
         "The image fits none of the devices: for pump-0, the hardware is a, and the image needs b.";
     assert_eq!(hub.watch("other").await?, (STOPPED, why.into()));
     assert_no_offer(&mut pumps).await;
 
-    let mut forged = hub.json(&["campaigns", "show", "other"]).await?[0]["document"].take();
+    let mut forged = hub.json(&["campaigns", "get", "other"]).await?[0]["document"].take();
     forged["state"]["status"] = "running".into();
     for name in ["other", "new"] {
         let put = hub.json(&["definitions", "put", "campaign", name, &forged.to_string()]).await;
@@ -279,7 +279,7 @@ async fn a_campaign_outlives_its_leader_and_its_cluster() -> Result<()> {
     let leader = until_ok("the leader of the meta group", leader).await as usize - 1;
     hub.node = (leader + 1) % 3;
     let mut pumps = hub.pumps("pump", 6).await?;
-    hub.run("start spring --firmware pump:2.5.0 --for * --phases 1,3,100% --soak 0s").await?;
+    hub.run("start spring --firmware pump:2.5.0 --devices * --phases 1,3,100% --soak 0s").await?;
     let mut updated = update(&mut pumps, 2).await;
     let mut under_way = next_offered(&mut pumps).await;
     hub.nodes.kill(leader)?;

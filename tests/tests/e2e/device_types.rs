@@ -182,8 +182,8 @@ async fn built_in_types_work_at_once_and_moving_their_topics_needs_force() -> Re
     assert_eq!(boiler.send(Publish::new("boiler/t", "72")).await?, 0x87);
 
     // A copy can be edited, and the open connection follows it.
-    nodes.drover(0, &["types", "add", "tasmota"]).await?;
-    assert_refused(&nodes, &["types", "add", "tasmota"], "already").await;
+    nodes.drover(0, &["types", "copy", "tasmota"]).await?;
+    assert_refused(&nodes, &["types", "copy", "tasmota"], "already").await;
     let mut copy =
         lines(&nodes, 0, &["types", "get", "tasmota"]).await?.remove(0)["document"].take();
     copy["up"][0]["pick"] = "ENERGY".into();

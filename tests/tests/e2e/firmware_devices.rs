@@ -28,7 +28,7 @@ pub(crate) fn random_bytes(size: usize) -> Vec<u8> {
 /// Starts a campaign of one phase for `pump:{version}`, which has the version as its name.
 pub(crate) async fn roll_out(nodes: &Nodes, version: &str, devices: &str, url: &str) -> Result<()> {
     let line = format!(
-        "campaigns start {version} --firmware pump:{version} --url {url} --phases 100% --soak 0s --on-harm stop --for"
+        "campaigns start {version} --firmware pump:{version} --url {url} --phases 100% --soak 0s --on-harm stop --devices"
     );
     nodes.drover(0, &line.split(' ').chain([devices]).collect::<Vec<_>>()).await.map(drop)
 }

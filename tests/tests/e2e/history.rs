@@ -61,7 +61,7 @@ async fn an_import_survives_broken_lines_a_failover_and_being_repeated() -> Resu
     }
     for source in ["telemetry", "imports"] {
         let to = format!("file://{}/{source}", folder.path().display());
-        let options = format!("--source {source} --format parquet --every 1 --from-beginning");
+        let options = format!("--source {source} --format parquet --every 1s --from-beginning");
         run(&nodes, &format!("routes put {source} --to {to} {options}")).await?;
     }
 

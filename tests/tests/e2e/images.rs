@@ -132,7 +132,7 @@ async fn an_upload_sends_only_what_the_hub_lacks() -> Result<()> {
     assert_eq!((&stored["id"], &stored["sha256"]), (&json!("pump:2.5.0"), &json!(sha256)));
     assert_eq!(hub.json(&format!("{line} --hardware rev-b --from 2.4.1")).await?["sentBytes"], 0);
     assert!(hub.run(line).await?.contains("had its bytes already"));
-    let shown = hub.json("drover firmware show pump:2.5.0").await?;
+    let shown = hub.json("drover firmware get pump:2.5.0").await?;
     assert_eq!(
         (&shown["hardware"], &shown["fromVersions"]),
         (&json!(["rev-b"]), &json!(["2.4.1"]))
@@ -152,13 +152,13 @@ async fn an_upload_sends_only_what_the_hub_lacks() -> Result<()> {
     let admin = hub.0.admin(0)?;
     admin.create_device("a").await?;
     admin.upload_firmware("pump-x", "2", "f", b"2").await?;
-    hub.run("drover campaigns start spring --firmware pump-x:2 --for deviceId='a'").await?;
+    hub.run("drover campaigns start spring --firmware pump-x:2 --devices deviceId='a'").await?;
     for id in ["pump-x:2", "pump-x:1"] {
         hub.refuses(&format!("drover firmware delete {id}"), "campaign spring may need it").await?;
     }
     hub.run("drover firmware delete pump:2.5.0").await?;
     assert_eq!(hub.run("drover firmware list --json").await?.lines().count(), 2);
-    hub.refuses("drover firmware show pump:2.5.0", "there is no firmware").await
+    hub.refuses("drover firmware get pump:2.5.0", "there is no firmware").await
 }
 
 #[tokio::test]
@@ -241,10 +241,10 @@ async fn a_hub_with_a_key_takes_only_signed_images() -> Result<()> {
     hub.run("openssl pkey -in vault.key -pubout -out vault.pub").await?;
 
     hub.refuses(&upload("1 --key release.key"), "the hub has no signing key").await?;
-    hub.refuses("drover firmware keys add release release.key", "was not sent").await?;
-    hub.refuses("drover firmware keys add release ca.pem", "Ed25519").await?;
-    hub.run("drover firmware keys add release release.pub").await?;
-    hub.refuses("drover firmware keys add release vault.pub", "already").await?;
+    hub.refuses("drover firmware keys create release release.key", "was not sent").await?;
+    hub.refuses("drover firmware keys create release ca.pem", "Ed25519").await?;
+    hub.run("drover firmware keys create release release.pub").await?;
+    hub.refuses("drover firmware keys create release vault.pub", "already").await?;
     hub.refuses(&upload("1"), "only signed images").await?;
     hub.refuses(&upload("1 --key vault.key"), "none of the hub's keys").await?;
     hub.write("other", "another image")?;
@@ -259,7 +259,7 @@ async fn a_hub_with_a_key_takes_only_signed_images() -> Result<()> {
     assert_refused(skipping, Code::InvalidArgument, "only signed images");
 
     assert_eq!(hub.json(&upload("1 --key release.key")).await?["signingKey"], "release");
-    hub.run("drover firmware keys add vault vault.pub").await?;
+    hub.run("drover firmware keys create vault vault.pub").await?;
     hub.run("openssl dgst -sha256 -binary -out image.sha256 image").await?;
     hub.run("openssl pkeyutl -sign -rawin -inkey vault.key -in image.sha256 -out image.sig")
         .await?;
@@ -330,7 +330,7 @@ async fn a_manifest_for_device_update_is_stored_only_with_a_whole_chain() -> Res
 
     let mut agent = hub.command("python3")?;
     agent.arg(programs::checkout().join("tests/clients/device_update_chain.py"));
-    agent.arg(hub.run("drover firmware show pump:2.5 --json").await?);
+    agent.arg(hub.run("drover firmware get pump:2.5 --json").await?);
     let manifest = programs::run(agent.args(["pump.swu", "A=a.pem", "B=b.pem"])).await?;
     let manifest: Value = serde_json::from_str(&manifest)?;
     assert_eq!(

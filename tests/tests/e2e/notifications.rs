@@ -116,12 +116,12 @@ async fn warm_truck(nodes: &Nodes) -> Result<Device> {
 #[tokio::test]
 async fn mail_waits_for_its_server_goes_to_the_next_contact_and_respects_a_shelf() -> Result<()> {
     let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
-    let shift = format!("{} --to gone@example.com --every 1", server.contact("shift", "smtp"));
+    let shift = format!("{} --to gone@example.com --every 1s", server.contact("shift", "smtp"));
     run(&nodes, 0, &shift).await?;
-    run(&nodes, 0, &format!("{} --every 1", server.contact("boss", "smtps"))).await?;
-    run(&nodes, 0, "notifications put south --to boss --for tags.site='south'").await?;
+    run(&nodes, 0, &format!("{} --every 1s", server.contact("boss", "smtps"))).await?;
+    run(&nodes, 0, "notifications put south --to boss --devices tags.site='south'").await?;
     run(&nodes, 0, "notifications put worst --to boss --severity critical").await?;
-    let night = "notifications put night --to shift --for tags.site='north'";
+    let night = "notifications put night --to shift --devices tags.site='north'";
     run(&nodes, 0, night).await?;
     assert!(refusal(&nodes, "contacts test shift").await.contains("Connection refused"));
     let mut truck = warm_truck(&nodes).await?;
@@ -144,7 +144,7 @@ async fn mail_waits_for_its_server_goes_to_the_next_contact_and_respects_a_shelf
     run(&nodes, 0, "alarms shelve truck-0 warm --for 1h").await?;
     run(&nodes, 0, &format!("{night} --then 3s=boss")).await?;
     // The alarm of a group is one mail, and the shelved alarm sends none meanwhile.
-    silent_site(&nodes, 3, "1h --for deviceId!='truck-0'").await?;
+    silent_site(&nodes, 3, "1h --devices deviceId!='truck-0'").await?;
     assert_eq!(mail(&mut inbox, "shift").await?.0, "[medium] @site=north: 3 devices");
     let (subject, text) = mail(&mut inbox, "boss").await?;
     assert!(subject.starts_with("[medium, unacknowledged]") && text.contains("pump-0, pump-1"));
@@ -153,7 +153,7 @@ async fn mail_waits_for_its_server_goes_to_the_next_contact_and_respects_a_shelf
     assert!(mail(&mut inbox, "boss").await?.0.starts_with("[high, unacknowledged] truck-0"));
     let told = ["shift raised", "shift raised", "boss unacknowledged"];
     until_told(&nodes, 0, "truck-0", &told).await;
-    run(&nodes, 0, "routes pause boss").await?;
+    run(&nodes, 0, "contacts disable boss").await?;
     truck.send(r#"{"t":5}"#).await?;
     assert_eq!(mail(&mut inbox, "shift").await?.0, "[cleared] truck-0: Cargo is warm");
     until_told(&nodes, 0, "truck-0", &[&told[..], &["shift cleared", "boss pending"]].concat())
@@ -174,7 +174,7 @@ async fn each_site_of_a_large_group_is_called_until_it_acknowledges_its_own_alar
     let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
     let mut inbox = server.start().await?;
     for name in ["north", "north-boss", "south", "south-boss"] {
-        run(&nodes, 0, &format!("{} --every 1", server.contact(name, "smtp"))).await?;
+        run(&nodes, 0, &format!("{} --every 1s", server.contact(name, "smtp"))).await?;
     }
     // The alarm of the group names only its first ten devices, which are all in the south.
     for id in (0..10).map(|number| format!("a-{number}")).chain(["z".to_owned()]) {
@@ -184,7 +184,8 @@ async fn each_site_of_a_large_group_is_called_until_it_acknowledges_its_own_alar
             .await?;
     }
     let call = async |site: &str, rest: &str| {
-        let put = format!("notifications put {site} --for tags.site='{site}' --to {site}{rest}");
+        let put =
+            format!("notifications put {site} --devices tags.site='{site}' --to {site}{rest}");
         run(&nodes, 0, &put).await
     };
     call("north", "").await?;
@@ -209,7 +210,7 @@ async fn each_site_of_a_large_group_is_called_until_it_acknowledges_its_own_alar
     assert!(shown.contains("north") && !shown.contains("south"), "{shown}");
 
     for name in ["south", "south-boss"] {
-        run(&nodes, 0, &format!("routes pause {name}")).await?;
+        run(&nodes, 0, &format!("routes disable {name}")).await?;
     }
     run(&nodes, 0, "rules disable silent").await?;
     let (subject, text) = mail(&mut inbox, "north").await?;
@@ -223,20 +224,20 @@ async fn each_site_of_a_large_group_is_called_until_it_acknowledges_its_own_alar
 async fn an_alarm_that_ends_without_a_recovery_says_why_even_in_a_late_message() -> Result<()> {
     let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
     let mut inbox = server.start().await?;
-    run(&nodes, 0, &format!("{} --every 1", server.contact("shift", "smtp"))).await?;
+    run(&nodes, 0, &format!("{} --every 1s", server.contact("shift", "smtp"))).await?;
     run(&nodes, 0, "notifications put all --to shift").await?;
     nodes.admin(0)?.create_device("pump").await?;
-    let rule = "rules put silent --when missing(t,'1s') --enable --for deviceId=";
+    let rule = "rules put silent --when missing(t,'1s') --enable --devices deviceId=";
     run(&nodes, 0, &format!("{rule}'pump'")).await?;
     mail(&mut inbox, "shift").await?;
     until_told(&nodes, 0, "pump", &["shift raised"]).await;
-    run(&nodes, 0, "routes pause shift").await?;
+    run(&nodes, 0, "contacts disable shift").await?;
     run(&nodes, 0, "rules disable silent").await?;
     let open = async || run(&nodes, 0, "alarms list").await;
     until("the alarm to clear", open, |open| open.as_ref().is_ok_and(Vec::is_empty)).await?;
     // The rule is on again when the message is sent.
     run(&nodes, 0, &format!("{rule}'other'")).await?;
-    run(&nodes, 0, "routes resume shift").await?;
+    run(&nodes, 0, "contacts enable shift").await?;
     let subject = mail(&mut inbox, "shift").await?.0;
     assert!(subject.starts_with("[cleared, rule disabled] pump"), "{subject}");
 
@@ -254,9 +255,9 @@ async fn a_deleted_device_calls_no_contact_for_its_group() -> Result<()> {
     let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
     let mut inbox = server.start().await?;
     for name in ["crew", "shift", "boss"] {
-        run(&nodes, 0, &format!("{} --every 1", server.contact(name, "smtp"))).await?;
+        run(&nodes, 0, &format!("{} --every 1s", server.contact(name, "smtp"))).await?;
     }
-    run(&nodes, 0, "notifications put crew --for deviceId='pump-0' --to crew").await?;
+    run(&nodes, 0, "notifications put crew --devices deviceId='pump-0' --to crew").await?;
     silent_site(&nodes, 5, "1h").await?;
     mail(&mut inbox, "crew").await?;
     until_told(&nodes, 0, "@site=north", &["crew raised"]).await;
@@ -310,16 +311,16 @@ async fn alertmanager_gets_an_alarm_again_after_a_restart_and_a_webhook_hides_it
     let (nodes, server, address) = (Nodes::start(1).await?, Inbox::new()?, ports::free()?);
     let (mut inbox, mut manager) = (server.start().await?, alertmanager(&server.folder, address)?);
     // An alert lives for ten times `every`, which is longer than a test waits. So only a message can resolve it.
-    let put = format!("contacts put manager --type alertmanager --url http://{address} --every 7");
+    let put = format!("contacts put manager --type alertmanager --url http://{address} --every 7s");
     run(&nodes, 0, &put).await?;
-    let chat = format!("contacts put chat --every 1 --url {}", server.hooks());
+    let chat = format!("contacts put chat --every 1s --url {}", server.hooks());
     run(&nodes, 0, &format!("{chat}/revoked/PLANTED-token --type slack")).await?;
     assert!(refusal(&nodes, "contacts test chat").await.contains("404 Not Found Cannot POST"));
     let endless = "{%for(a)in(range(9999))%}{%for(b)in(range(9999))%}{%endfor%}{%endfor%}";
     let refused = refusal(&nodes, &format!("{chat} --type webhook --template {endless}")).await;
     assert!(refused.contains("too many steps"), "{refused}");
     run(&nodes, 0, &format!("{chat}/PLANTED-token --type slack")).await?;
-    let team = format!("{} --to grey@example.com --every 1", server.contact("team", "smtp"));
+    let team = format!("{} --to grey@example.com --every 1s", server.contact("team", "smtp"));
     run(&nodes, 0, &team).await?;
     run(&nodes, 0, "notifications put all --to manager,chat --rule warm").await?;
 
@@ -381,7 +382,7 @@ async fn a_mail_survives_the_leader_and_its_link_leads_to_a_name_in_the_audit_lo
     let mut nodes = Nodes::start_in(3, Layout { shards: 4, groups: 1 }, &[]).await?;
     let server = Inbox::new()?;
     for name in ["shift", "manager"] {
-        run(&nodes, 0, &format!("{} --every 1", server.contact(name, "smtp"))).await?;
+        run(&nodes, 0, &format!("{} --every 1s", server.contact(name, "smtp"))).await?;
     }
     run(&nodes, 0, "notifications put night --to shift --then 5s=manager").await?;
     let status =

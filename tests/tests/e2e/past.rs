@@ -39,7 +39,7 @@ async fn a_device_is_shown_as_it_was_and_its_twin_comes_back() -> Result<()> {
 
     // Every node tells the same.
     for index in 0..3 {
-        let shown = lines(&nodes, index, &["devices", "show", "valve", "--at", &then]).await?;
+        let shown = lines(&nodes, index, &["devices", "state", "valve", "--at", &then]).await?;
         let shown = &shown[0];
         assert_eq!(shown["twin"]["tags"], json!({ "site": "north" }), "{shown}");
         let desired = &shown["twin"]["properties"]["desired"];
@@ -155,14 +155,14 @@ async fn a_deleted_device_has_a_past_and_one_that_was_not_there_has_none() -> Re
     nodes.drover(0, &["twins", "patch", "valve", "--tags", r#"{"site":"north"}"#]).await?;
     let then = last_change(&nodes, "valve").await?;
     nodes.drover(0, &["devices", "delete", "valve"]).await?;
-    let shown = lines(&nodes, 0, &["devices", "show", "valve", "--at", &then]).await?;
+    let shown = lines(&nodes, 0, &["devices", "state", "valve", "--at", &then]).await?;
     assert_eq!(shown[0]["twin"]["tags"], json!({ "site": "north" }));
     for (time, problem) in [
         ("1h", "there was no valve at 2"),
         ("2999-01-01T00:00:00Z", "time: it is in the future"),
         ("yesterday", "is not a time"),
     ] {
-        let refused = nodes.drover(0, &["devices", "show", "valve", "--at", time]).await;
+        let refused = nodes.drover(0, &["devices", "state", "valve", "--at", time]).await;
         let refused = refused.expect_err(time).to_string();
         assert!(refused.contains(problem), "{refused}");
     }

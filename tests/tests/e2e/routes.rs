@@ -110,7 +110,7 @@ async fn a_route_writes_files_and_leaves_nothing_out_when_a_node_is_killed() -> 
     let mut nodes = Nodes::start(3).await?;
     let folder = tempfile::tempdir()?;
     let to = format!("file://{}", folder.path().display());
-    nodes.drover(0, &["routes", "put", "archive", "--to", &to, "--every", "1"]).await?;
+    nodes.drover(0, &["routes", "put", "archive", "--to", &to, "--every", "1s"]).await?;
     let ids = ["pump-1", "pump-2", "pump-3"];
     let mut keys = Vec::new();
     for id in ids {
@@ -211,10 +211,10 @@ async fn a_route_says_what_is_wrong_with_it() -> Result<()> {
     pump.send("1").await?;
     let shown = async || nodes.drover(0, &["routes", "get", "erp"]).await.unwrap_or_default();
     until("the problem is shown", shown, |shown| shown.contains("Connection refused")).await;
-    let paused = nodes.drover(0, &["routes", "pause", "erp", "--json"]).await?;
-    let paused: Value = serde_json::from_str(&paused)?;
+    let disabled = nodes.drover(0, &["routes", "disable", "erp", "--json"]).await?;
+    let disabled: Value = serde_json::from_str(&disabled)?;
     assert_eq!(
-        (&paused["route"]["enabled"], &paused["route"]["source"]),
+        (&disabled["route"]["enabled"], &disabled["route"]["source"]),
         (&false.into(), &"telemetry".into())
     );
     nodes.drover(0, &["routes", "delete", "erp"]).await?;
@@ -286,7 +286,7 @@ async fn a_receiver_that_answers_after_50_seconds_gets_the_same_events_again() -
     let nodes = Nodes::start(1).await?;
     let receiver = Receiver::start(HERE, 0).await?;
     receiver.answer_after_ms(50_000);
-    put(&nodes, "erp", &receiver.url(""), &["--answer-within", "1"]).await?;
+    put(&nodes, "erp", &receiver.url(""), &["--answer-within", "1s"]).await?;
     let key = nodes.admin(0)?.create_device("pump").await?;
     let mut pump = Device::connect(nodes.mqtt(0), "pump", &key).await?;
     pump.send("0").await?;

@@ -68,7 +68,7 @@ async fn a_reading_raises_an_alarm_and_sends_a_command_and_both_end_with_it() ->
         "rules",
         "put",
         "warm",
-        "--for",
+        "--devices",
         "tags.kind = 'truck'",
         "--when",
         "temperature > 8",
@@ -216,7 +216,7 @@ async fn a_rule_that_makes_no_sense_is_refused_with_the_reason() -> Result<()> {
     for (arguments, problem) in [
         (&["--when", "temperature >"][..], "when: character 14: the text ends"),
         (&["--when", "avg(x, '400d') > 1"], "400d is too long: use at most 7d"),
-        (&["--when", "x > 1", "--for", "tag.a = 1"], "devices: character 1: there is no tag"),
+        (&["--when", "x > 1", "--devices", "tag.a = 1"], "devices: character 1: there is no tag"),
         (&["--when", "x > 1", "--at-most", "often"], "atMost: write how many"),
         (
             &["--source", "commands", "--when", "true", "--command", "1", "--enable"],

@@ -51,7 +51,7 @@ pub(super) async fn call(name: &str, client: &Client, out: &mut Output<'_>) -> R
         }
         if let Some(has_succeeded) = outcome(&report.state) {
             let status = report.state.status.name().replace('-', " ");
-            let stopped = format!("the campaign is {status}: see drover campaigns show {name}");
+            let stopped = format!("the campaign is {status}: see drover campaigns get {name}");
             return if has_succeeded { Ok(()) } else { Err(Failure::Stopped(stopped)) };
         }
         sleep(POLL_INTERVAL).await;

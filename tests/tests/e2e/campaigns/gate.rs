@@ -8,7 +8,7 @@ use serde_json::json;
 use super::STOPPED;
 use super::pumps::{Hub, NEW, OLD, Pump, assert_no_offer, update};
 
-const START: &str = "start spring --firmware pump:2.5.0 --for * --soak 2s --approval";
+const START: &str = "start spring --firmware pump:2.5.0 --devices * --soak 2s --approval";
 
 /// Repeats what the pumps do until the campaign's state is as wanted.
 async fn repeat_until(

@@ -77,7 +77,7 @@ impl Hub {
     /// Starts a campaign for [`NEW`] and the pumps of the kind that has its name. It has one phase and no soak time.
     pub(super) async fn campaign(&self, name: &str, options: &str) -> Result<()> {
         let plan =
-            format!("--firmware pump:{NEW} --for tags.kind='{name}' --phases 100% --soak 0s");
+            format!("--firmware pump:{NEW} --devices tags.kind='{name}' --phases 100% --soak 0s");
         self.run(format!("start {name} {plan} {options}").trim_end()).await.map(drop)
     }
 
