@@ -41,9 +41,9 @@ async function routes(page, given) {
 
   statusOf = (body) => (body.includes('poison') ? 400 : 204);
   await page.link('erp').click();
-  await page.button('Pause').click();
-  await page.answer('^erp is paused');
-  await page.button('Resume').click();
+  await page.button('Disable').click();
+  await page.answer('^erp is disabled');
+  await page.button('Enable').click();
   await page.getByRole('row', { name: /pump.*400 Bad Request/ }).waitFor();
   assert.deepEqual(await inspect(page, 'route'), []);
   say('rejected');

@@ -35,10 +35,10 @@
       [first] = failing;
     if (first)
       return `${failing.length > 1 ? `${count(failing.length)} routes are` : `${short(first.name, 64)} is`} failing${failing.length === 1 && first.now?.since ? `, since ${time(first.now.since)}` : ''}.`;
-    const paused = all.filter(({ members }) => members.enabled === false).length,
-      running = all.length - paused;
+    const disabled = all.filter(({ members }) => members.enabled === false).length,
+      running = all.length - disabled;
     const letters = rows.reduce((sum, { now }) => sum + (now?.deadLetters ?? 0), 0);
-    return `${counted(running, 'route')} ${verb(running, 'is', 'are')} running${paused ? `, ${count(paused)} ${verb(paused, 'is', 'are')} paused` : ''}.${letters ? ` ${counted(letters, 'event')} ${verb(letters, 'was', 'were')} rejected.` : ''}`;
+    return `${counted(running, 'route')} ${verb(running, 'is', 'are')} running${disabled ? `, ${count(disabled)} ${verb(disabled, 'is', 'are')} disabled` : ''}.${letters ? ` ${counted(letters, 'event')} ${verb(letters, 'was', 'were')} rejected.` : ''}`;
   });
 </script>
 

@@ -32,7 +32,7 @@
       case State.TOO_OLD:
         return 'Not sent: the route was created later.';
       case State.PAUSED:
-        return 'Paused before this message.';
+        return 'Disabled before this message.';
       default:
         return 'Unknown.';
     }

@@ -70,7 +70,7 @@
   const isBase = (other: typeof fields) => JSON.stringify(other) === JSON.stringify(fieldsOf(base?.members));
   const isChanged = $derived(!isBase(fields));
   const reset = () => ([base, fields, error] = [stored, fieldsOf(stored?.members), undefined]);
-  // Edits survive a newer version. They are saved over it only if it differs in nothing that the form shows, as after a pause.
+  // Edits survive a newer version. They are saved over it only if it differs in nothing that the form shows, as after Disable.
   $effect(() => {
     const newer = stored;
     untrack(() => (!isChanged ? reset() : isBase(fieldsOf(newer?.members)) && (base = newer)));

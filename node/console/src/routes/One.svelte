@@ -37,7 +37,7 @@
   refresh(shards);
   const now = $derived(shards.value && summary(shards.value));
   const stuck = $derived((shards.value ?? []).filter(({ problem }) => problem));
-  const isPaused = $derived(found.value?.members.enabled === false);
+  const isDisabled = $derived(found.value?.members.enabled === false);
   let isDeleting = $state(false),
     error = $state.raw<unknown>();
 
@@ -64,7 +64,7 @@
     else route.go(address(as));
   }
   const toggle = attempt(
-    async () => found.value && save(name, { ...found.value.members, enabled: isPaused }, found.value.etag),
+    async () => found.value && save(name, { ...found.value.members, enabled: isDisabled }, found.value.etag),
   );
   const remove = attempt(async () => {
     await hub.definitions.deleteDefinition({ kind: KIND, name, ifMatch: found.value?.etag });
@@ -89,7 +89,7 @@
       <Act needs="cluster-admin" press={isDeleting ? remove : () => (isDeleting = true)}
         >{isDeleting ? 'Confirm deletion' : 'Delete'}</Act
       >
-      <Act needs="cluster-admin" press={toggle}>{isPaused ? 'Resume' : 'Pause'}</Act>
+      <Act needs="cluster-admin" press={toggle}>{isDisabled ? 'Enable' : 'Disable'}</Act>
     {/if}
   {/snippet}
 </Head>
@@ -98,7 +98,7 @@
   again={() => ((error = undefined), found.again())}
 />
 {#if isDeleting}<p class="note" role="status">
-    The route loses its position and its dead letters. To stop it for a while, pause it.
+    The route loses its position and its dead letters. To stop it for a while, disable it.
   </p>{/if}
 <div class="split">
   {#if stuck.length || now?.deadLetters}

@@ -64,7 +64,7 @@ export const receiver = ({ url }: Members): string =>
   /^https?:/.test(url) ? url.replace(/^(\w+:\/\/)(?:[^/?]*@)?([^/?]*).*/, '$1$2') : url.replace(/\?.*/, '');
 
 export function stateOf(members: Members, progress?: Progress): string {
-  if (members.enabled === false) return 'Paused';
+  if (members.enabled === false) return 'Disabled';
   return isBuiltIn(members)
     ? 'Open to consumers'
     : (HEALTHS.find(([health]) => health === progress?.health)?.[1] ?? '');
