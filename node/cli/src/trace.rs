@@ -127,7 +127,7 @@ fn state_text(reader: &MessageReader) -> String {
         }
         State::Passed => "passed; the rule was changed since".to_owned(),
         State::TooOld => "not sent: the route is newer".to_owned(),
-        State::Paused => format!("paused, {} before it", counted(reader.behind, "other")),
+        State::Paused => format!("disabled, {} before it", counted(reader.behind, "other")),
         State::Unspecified => "unknown to this build".to_owned(),
     }
 }
