@@ -170,7 +170,7 @@ impl Live {
     ) -> Result<(), End> {
         match packet {
             Packet::Publish { packet_id, publish } => {
-                self.handle_publish(packet_id, &publish, now)?
+                self.handle_publish(packet_id, &publish, now)?;
             }
             Packet::Puback(packet_id) => {
                 self.packet_ids.release(packet_id);
