@@ -9,7 +9,7 @@ use drover_chaos::nodes::HOST;
 use drover_proto::admin::{GetStatusRequest, NodeStatus};
 use drover_tests::clients::{Device, broker, number};
 use drover_tests::nodes::{Layout, Nodes};
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 
 /// More devices than shards, so that each node leads the shard of some.
 const DEVICES: usize = 12;
@@ -113,6 +113,7 @@ async fn without_a_majority_nothing_is_acknowledged_and_it_goes_on_when_one_retu
     Ok(())
 }
 
+#[needs("cores")]
 #[tokio::test]
 async fn a_node_that_gets_too_little_cpu_leads_nothing_and_nothing_is_lost() -> Result<()> {
     const STARVED: u32 = 1;

@@ -182,6 +182,7 @@ async fn a_device_downloads_ranges_of_its_own_offer_and_nothing_else() -> Result
     Ok(())
 }
 
+#[needs("cores")]
 #[tokio::test]
 async fn a_thousand_stalled_downloads_cost_little_and_delay_no_other_device() -> Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
