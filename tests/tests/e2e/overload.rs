@@ -11,7 +11,7 @@ use drover_chaos::process;
 const CONNECTIONS: usize = 2_000;
 const FILES: u32 = 65_536;
 
-#[needs("cores")]
+#[drover_tests::needs("cores")]
 #[tokio::test]
 async fn devices_that_ask_for_more_than_can_be_done_wait_and_stay_connected() -> Result<()> {
     process::raise_file_limit(FILES).await?;
