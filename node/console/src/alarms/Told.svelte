@@ -26,13 +26,13 @@
 {#if told.length || alarm.pending.length}
   <h3>Who was told</h3>
   <ol aria-label="Who was told">
-    {#each told as { contact, news, among, at = 0 }, i (i)}
+    {#each told as { contact, news, among, time: at }, i (i)}
       <li>
         <span
           >{contact}
           <span class="mid">{WORDS[news] ?? news}{among > 1 ? `, with ${counted(among - 1, 'other alarm')}` : ''}</span
           ></span
-        ><time>{time(at, 'exact')}</time>
+        ><time>{time(at ?? 0, 'exact')}</time>
       </li>
     {/each}
     {#each alarm.pending as contact (contact)}<li><span>{contact} <span class="mid">pending</span></span></li>{/each}
