@@ -17,6 +17,7 @@ use drover_base::{clock, tls, user_input};
 use drover_core::device::Key;
 use drover_proto::admin::backups_client::BackupsClient;
 use drover_proto::admin::commands_client::CommandsClient;
+use drover_proto::admin::definitions_client::DefinitionsClient;
 use drover_proto::admin::twins_client::TwinsClient;
 use drover_proto::admin::{Call, ClusterStatus, GetStatusRequest, Paged, StreamCall};
 use http::uri::PathAndQuery;
@@ -198,6 +199,10 @@ impl Client {
 
     pub(crate) fn commands(&self) -> CommandsClient<Authorized> {
         CommandsClient::new(self.authorized()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn definitions(&self) -> DefinitionsClient<Authorized> {
+        DefinitionsClient::new(self.authorized()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub(crate) fn backups(&self) -> BackupsClient<Authorized> {

@@ -4,7 +4,6 @@ use drover_base::device_json::Keys;
 use drover_core::definitions::{self, Health, Kind, secrets};
 use drover_core::ids::Offset;
 use drover_core::json;
-use drover_edge::definitions::References;
 use drover_edge::service::authorization::Caller;
 use drover_proto::admin::definitions_server::Definitions;
 use drover_proto::admin::{
@@ -12,7 +11,7 @@ use drover_proto::admin::{
     GetProgressRequest, GetProgressResponse, ListDefinitionsRequest, ListDefinitionsResponse,
     PutDefinitionRequest, ShardProgress,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::auth::{caller, wanted_secrets};
 use super::convert::{condition, documents, page_size, timestamp};
@@ -22,6 +21,8 @@ use super::status::{self, Invalid};
 
 /// A page ends at this size, so that a page of codecs stays below the 4 MiB that gRPC clients accept by default.
 const PAGE_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// Twice the size of all codecs. A check holds its types, codecs and problems in memory.
+const CHECKED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 #[tonic::async_trait]
 impl Definitions for Service {
@@ -40,17 +41,28 @@ impl Definitions for Service {
         Ok(Response::new(definition(&defined)))
     }
 
-    async fn check_definition(
+    async fn check_definitions(
         &self,
-        request: Request<admin::CheckDefinitionRequest>,
-    ) -> Reply<admin::CheckDefinitionResponse> {
-        let admin::CheckDefinitionRequest { kind, name, document, skip_references } =
-            request.get_ref();
-        let document = documents::object("document", document).map_err(status::of)?;
-        let references = if *skip_references { References::Skipped } else { References::Checked };
-        let writer = self.writer.with(references);
-        writer.check(caller(&request), self::kind(kind)?, name, document).await?;
-        Ok(Response::new(admin::CheckDefinitionResponse {}))
+        request: Request<Streaming<admin::CheckDefinitionsRequest>>,
+    ) -> Reply<admin::CheckDefinitionsResponse> {
+        let (caller, mut steps) = (caller(&request).clone(), request.into_inner());
+        let (rehearsal, mut problems, mut bytes) = (self.writer.rehearsal(), Vec::new(), 0);
+        while let Some(step) = steps.message().await? {
+            bytes += size_of_val(&step) + step.name.len() + step.document.len();
+            if bytes > CHECKED_BYTES_MAX {
+                return Err(status::of(Invalid::new("document", "check at most 64 MiB at once")));
+            }
+            let document = documents::object("document", &step.document).map_err(status::of)?;
+            let checked = rehearsal.check(&caller, kind(&step.kind)?, &step.name, document).await;
+            let problem = match checked.map_err(Status::from) {
+                Ok(()) => String::new(),
+                Err(status) if status.code() == Code::InvalidArgument => status.message().into(),
+                Err(status) => return Err(status),
+            };
+            bytes += problem.len();
+            problems.push(problem);
+        }
+        Ok(Response::new(admin::CheckDefinitionsResponse { problems }))
     }
 
     async fn get_definition(&self, request: Request<GetDefinitionRequest>) -> Reply<Definition> {

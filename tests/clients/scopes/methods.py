@@ -87,7 +87,7 @@ REFUSED = {
     "Cluster": "DeletePolicy GetStatus Initialize ListPolicies PutPolicy",
     "Commands": "CommitFeedbackCursor ListFeedbackCursors ReadFeedback SeekFeedbackCursor",
     "Configurations": "DeleteConfiguration GetConfiguration ListConfigurations PutConfiguration",
-    "Definitions": "CheckDefinition DeleteDefinition GetProgress ListDeadLetters PutDefinition ReplayDeadLetters",
+    "Definitions": "CheckDefinitions DeleteDefinition GetProgress ListDeadLetters PutDefinition ReplayDeadLetters",
     "FirmwareImages": "AddFirmwareDelta BeginUpload CreateFirmware DeleteFirmware DownloadArtifact FinishUpload GetFirmware ListFirmware UploadPart",
     "History": "EraseDevice ImportReadings",
     "Jobs": "CancelJob GetJob ListJobs ScheduleJob",

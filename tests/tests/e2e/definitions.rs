@@ -256,6 +256,47 @@ async fn only_an_administrator_skips_the_proof_of_an_authority_and_must_say_so()
 }
 
 #[tokio::test]
+async fn apply_checks_each_file_as_if_the_earlier_ones_were_stored() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let owner = owner(&nodes).await?;
+    owner.admin.create_device("pumps").await?;
+    let owning = |root: &str| {
+        let up = json!([{ "topic": format!("{root}/{{device}}/data"), "decode": "js:level" }]);
+        json!({ "own": [format!("{root}/{{device}}/#")], "up": up })
+    };
+    let enrolled = |hub| json!({ "iotHubs": [hub], "attestation": { "type": "symmetricKey" } });
+    let access = format!("SharedAccessKeyName=owner;SharedAccessKey={}", "A".repeat(32));
+    let link = json!({ "connectionString": format!("HostName=far.example;{access}") });
+    let (codec, tank, near) = (example(Kind::Codec)?, owning("tanks"), enrolled("far.example"));
+    let good = [
+        (Kind::Codec, "level", &codec),
+        (Kind::DeviceType, "tank", &tank),
+        (Kind::LinkedHub, "far.example", &link),
+        (Kind::Enrollment, "near", &near),
+    ];
+    for (kind, wrong, part) in [
+        (Kind::DeviceType, owning("pumps"), "the device pumps can no longer use"),
+        (Kind::Enrollment, enrolled("absent.example"), "absent.example is neither"),
+    ] {
+        let refusal = owner.apply(&[&good[..], &[(kind, "wrong", &wrong)]].concat()).await?;
+        assert!(refusal.as_ref().is_some_and(|text| text.contains(part)), "{refusal:?}");
+        for (kind, ..) in good {
+            assert_eq!(owner.list(kind).await?, []);
+        }
+    }
+    assert_eq!(owner.apply(&good).await?, None);
+    Ok(())
+}
+
+#[tokio::test]
+async fn not_even_an_administrator_takes_back_the_revocations_of_tokens() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let refusal = owner(&nodes).await?.delete(Kind::Revocations, "console").await;
+    assert!(refusal.is_some_and(|text| text.contains("would be valid again")));
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_policy_keeps_the_keys_that_a_change_leaves_empty() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let owner = owner(&nodes).await?;
@@ -279,6 +320,7 @@ async fn a_policy_keeps_the_keys_that_a_change_leaves_empty() -> Result<()> {
     assert_eq!(put(&read, None).await?, made);
     let scoped = put(&read, Some("tags.site = 'north'")).await?;
     assert_ne!(scoped, made);
+    assert_eq!(owner.put(Kind::Policy, "reader", &document).await, None);
     assert_eq!(put(&read, None).await?, scoped, "a put keeps the scope");
     assert_eq!(put(&read, Some("")).await?, made);
     assert!(put(&[], None).await.is_err() && put(&[0], None).await.is_err());

@@ -1,6 +1,5 @@
 //! Finds the changes of a plan that the hub would refuse, or that would lock the caller out, before the first one is made.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drover_core::access::Permission;
@@ -10,7 +9,7 @@ use drover_core::document::{Object, Value};
 use drover_core::documents::text;
 use drover_core::ids::{Etag, LogTime};
 use drover_core::json::render_object;
-use drover_proto::admin::{CheckDefinitionRequest, CodecDraft, TryTypeRequest};
+use drover_proto::admin::{CheckDefinitionsRequest, CodecDraft, TryTypeRequest};
 use tonic::Code;
 
 use super::plan::{Plan, Step};
@@ -102,26 +101,16 @@ fn insert(all: &mut All, id: &Id, document: &Object) {
 
 /// Lets the hub check each step as it will when the step is sent. Returns the problems, and fails if a permission is missing.
 pub(super) async fn ask_hub(client: &Client, steps: &[Step]) -> Result<Vec<String>, Failure> {
-    let (mut problems, mut changed) = (Vec::new(), BTreeSet::new());
-    for step in steps {
-        let (kind, name) = step.id.clone();
-        // The hub does not know the earlier steps yet.
-        let skip_references = if matches!(kind, Kind::Codec | Kind::DeviceType) {
-            changed.contains(&Kind::Codec) || changed.contains(&Kind::DeviceType)
-        } else {
-            changed.contains(&Kind::LinkedHub)
-        };
-        changed.insert(kind);
-        let (kind, document) = (kind.name().to_owned(), step.document().unwrap_or_default());
-        match client.call(CheckDefinitionRequest { kind, name, document, skip_references }).await {
-            Ok(_) => {}
-            Err(status) if status.code() == Code::InvalidArgument => {
-                problems.push(step.blame(status.message()));
-            }
-            Err(status) => return Err(super::stopped(status.into(), step, 0, steps.len())),
-        }
-    }
-    Ok(problems)
+    let request = |step: &Step| CheckDefinitionsRequest {
+        kind: step.id.0.name().to_owned(),
+        name: step.id.1.clone(),
+        document: step.document().unwrap_or_default(),
+    };
+    let requests: Vec<_> = steps.iter().map(request).collect();
+    let checked = client.definitions().check_definitions(tokio_stream::iter(requests)).await?;
+    let answers = steps.iter().zip(checked.into_inner().problems);
+    let refused = answers.filter(|(_, problem)| !problem.is_empty());
+    Ok(refused.map(|(step, problem)| step.blame(&problem)).collect())
 }
 
 /// Lets the hub compile the changed codecs and types, and run their examples. Returns the problems.

@@ -17,6 +17,13 @@ use crate::users::local;
 
 /// A new policy gets random keys. A wrong key is left for the core to refuse.
 pub(super) fn policy(mut document: Object, known: Option<&Definition>) -> Object {
+    // A document without keys is only a part of a policy. It must not widen what the stored keys may do.
+    let is_partial = !document.contains_key("primaryKey") || !document.contains_key("secondaryKey");
+    if let Some(scope) = known.and_then(Definition::policy).and_then(|it| it.scope.as_ref())
+        && is_partial
+    {
+        document.entry("scope".to_owned()).or_insert_with(|| Value::Text(scope.text().to_owned()));
+    }
     let kept = known.and_then(Definition::policy).map(|it| (&it.primary, &it.secondary)).unzip();
     for (member, kept) in [("primaryKey", kept.0), ("secondaryKey", kept.1)] {
         let given = document.get(member).map_or(Some(""), Value::as_text);

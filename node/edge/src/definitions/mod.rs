@@ -13,4 +13,4 @@ mod provisioning;
 mod writer;
 
 pub use authority::verification_code;
-pub use writer::{References, Writer};
+pub use writer::{References, Rehearsal, Writer};

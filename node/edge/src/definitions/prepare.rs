@@ -69,16 +69,19 @@ impl Writer {
         (kind, name): (Kind, &str),
         document: Option<&Object>,
     ) -> Result<(), Problem> {
-        if !matches!(kind, Kind::DeviceType | Kind::Codec) || self.references == References::Skipped
-        {
+        if !matches!(kind, Kind::DeviceType | Kind::Codec) {
             return Ok(());
         }
         let (name, document) = (name.to_owned(), document.cloned());
         let change = Change { kind, name, if_match: Condition::Any, document };
-        let before = self.catalogs.current(&self.cluster);
+        let before =
+            self.rehearsed().catalog.unwrap_or_else(|| self.catalogs.current(&self.cluster));
         let after = changes::check(&before, &self.decoders, &change).await?;
         if self.references == References::Checked {
             changes::check_homes(&self.cluster, &before, &after, &change).await?;
+        }
+        if let Some(rehearsed) = &self.rehearsed {
+            rehearsed.lock().catalog = Some(Arc::new(after));
         }
         Ok(())
     }

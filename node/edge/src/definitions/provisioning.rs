@@ -16,7 +16,7 @@ use reqwest::Url;
 use serde_json::{Value, json};
 use x509_parser::prelude::{ASN1Time, FromDer as _, X509Certificate};
 
-use super::{References, Writer};
+use super::Writer;
 use crate::azure_error::timestamp;
 use crate::provisioning::allocation::Hubs;
 use crate::provisioning::tpm::PublicKey;
@@ -30,7 +30,7 @@ pub(super) fn prepare(
     known: Option<&Definition>,
 ) -> Result<Object, Problem> {
     let (hubs, now_s) = (Hubs::of(&writer.cluster, &writer.host_names)?, writer.cluster.now_s());
-    let draft = Draft { kind, name, hubs, references: writer.references, now_s };
+    let draft = Draft { kind, name, hubs, rehearsed_hubs: writer.rehearsed().linked_hubs, now_s };
     Ok(draft.prepare(document, known)?)
 }
 
@@ -38,7 +38,7 @@ struct Draft<'a> {
     kind: Kind,
     name: &'a str,
     hubs: Hubs<'a>,
-    references: References,
+    rehearsed_hubs: Vec<String>,
     now_s: u64,
 }
 
@@ -150,11 +150,13 @@ impl Draft<'_> {
 
     fn check_terms(&self, Terms { allocation, .. }: &Terms) -> Result<(), Invalid> {
         const FIELD: &str = "customAllocationDefinition";
-        if self.references != References::Skipped {
-            self.hubs
-                .candidates(allocation)
-                .map_err(|problem| Invalid::new("iotHubs", problem.message))?;
-        }
+        let mut stored = allocation.clone();
+        stored
+            .hubs
+            .retain(|hub| !self.rehearsed_hubs.iter().any(|it| it.eq_ignore_ascii_case(hub)));
+        self.hubs
+            .candidates(&stored)
+            .map_err(|problem| Invalid::new("iotHubs", problem.message))?;
         let Some(webhook) = &allocation.webhook else { return Ok(()) };
         Url::parse(webhook.url.expose()).map_err(|error| Invalid::new(FIELD, error))?;
         check_ca(FIELD, webhook.ca.as_deref())

@@ -8,7 +8,8 @@ use drover_core::access::Permission;
 use drover_core::change::Condition;
 use drover_core::definitions::{ABSENT, Change, Definition, Kind, WrittenBy};
 use drover_core::document::Object;
-use drover_types::{Catalogs, Decoders};
+use drover_types::{Catalog, Catalogs, Decoders};
+use parking_lot::Mutex;
 
 use crate::service::authorization::Caller;
 use crate::service::problem::Problem;
@@ -20,19 +21,57 @@ pub struct Writer {
     pub(super) host_names: Arc<[String]>,
     pub(super) https_port: Option<u16>,
     pub(super) references: References,
+    /// Only in a [`Rehearsal`].
+    pub(super) rehearsed: Option<Arc<Mutex<Rehearsed>>>,
     pub catalogs: Arc<Catalogs>,
     /// Not those of the devices, so that a draft cannot delay their messages.
     pub decoders: Arc<Decoders>,
 }
 
-/// How a change is checked against the stored types, codecs and linked hubs.
+/// How a change is checked against the stored types and codecs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum References {
     Checked,
     /// Checked, but a type may take or move topics that are in use.
     Forced,
-    /// Only for [`Writer::check`], if those definitions will change first.
-    Skipped,
+}
+
+/// Checks a series of changes, and makes none.
+#[derive(Debug)]
+pub struct Rehearsal(Writer);
+
+/// What the earlier changes of a rehearsal would have stored.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Rehearsed {
+    pub(super) catalog: Option<Arc<Catalog>>,
+    pub(super) linked_hubs: Vec<String>,
+}
+
+impl Rehearsal {
+    /// Makes this node's checks of a put, or of a deletion if there is no document. It leaves out the leader's checks against
+    /// other definitions.
+    pub async fn check(
+        &self,
+        caller: &Caller,
+        kind: Kind,
+        name: &str,
+        document: Option<Object>,
+    ) -> Result<(), Problem> {
+        let Self(writer) = self;
+        let Some(document) = document else {
+            return writer.check_deletion(caller, kind, name).await;
+        };
+        authorize(caller, kind)?;
+        let if_match = condition(kind, Condition::Any)?;
+        let known = writer.cluster.definition(kind, name).ok().filter(|_| if_match != ABSENT);
+        let document = Some(writer.prepare(caller, (kind, name), document, known).await?);
+        let change = Change { kind, name: name.to_owned(), if_match, document };
+        change.validate().map_err(Error::from)?;
+        if let (Kind::LinkedHub, Some(rehearsed)) = (kind, &writer.rehearsed) {
+            rehearsed.lock().linked_hubs.push(change.name);
+        }
+        Ok(())
+    }
 }
 
 impl Writer {
@@ -43,6 +82,7 @@ impl Writer {
             host_names: host_names.into(),
             https_port,
             references: References::Checked,
+            rehearsed: None,
             catalogs: Arc::default(),
             decoders: Arc::default(),
         }
@@ -50,6 +90,14 @@ impl Writer {
 
     pub fn with(&self, references: References) -> Self {
         Self { references, ..self.clone() }
+    }
+
+    pub fn rehearsal(&self) -> Rehearsal {
+        Rehearsal(Self { rehearsed: Some(Arc::default()), ..self.clone() })
+    }
+
+    pub(super) fn rehearsed(&self) -> Rehearsed {
+        self.rehearsed.as_ref().map(|rehearsed| rehearsed.lock().clone()).unwrap_or_default()
     }
 
     /// Creates or replaces a definition. Success: durable on a majority of the meta group, and seen at this node.
@@ -99,33 +147,22 @@ impl Writer {
         name: &str,
         if_match: Condition,
     ) -> Result<(), Problem> {
-        self.check(caller, kind, name, None).await?;
+        self.check_deletion(caller, kind, name).await?;
         Ok(self.cluster.delete_definition(kind, name, if_match).await?)
     }
 
-    /// Makes this node's checks of a put, or of a deletion if there is no document, and changes nothing. It leaves out the
-    /// leader's checks against other definitions.
-    pub async fn check(
-        &self,
-        caller: &Caller,
-        kind: Kind,
-        name: &str,
-        document: Option<Object>,
-    ) -> Result<(), Problem> {
+    async fn check_deletion(&self, caller: &Caller, kind: Kind, name: &str) -> Result<(), Problem> {
         authorize(caller, kind)?;
-        let Some(document) = document else {
-            // Back ends only cancel these. The hub deletes them later, and their number limits the results that shards keep.
-            if matches!(kind, Kind::Job | Kind::Transfer) {
-                caller.require(&[Permission::ClusterAdmin])?;
-            }
-            return self.check_catalog((kind, name), None).await;
-        };
-        let if_match = condition(kind, Condition::Any)?;
-        let known = self.cluster.definition(kind, name).ok().filter(|_| if_match != ABSENT);
-        let document = Some(self.prepare(caller, (kind, name), document, known).await?);
-        let change = Change { kind, name: name.to_owned(), if_match, document };
-        change.validate().map_err(Error::from)?;
-        Ok(())
+        if kind == Kind::Revocations {
+            let problem =
+                "revoked tokens would be valid again: the hub forgets each when it expires";
+            return Err(Invalid::new("kind", problem).into());
+        }
+        // Back ends only cancel these. The hub deletes them later, and their number limits the results that shards keep.
+        if matches!(kind, Kind::Job | Kind::Transfer) {
+            caller.require(&[Permission::ClusterAdmin])?;
+        }
+        self.check_catalog((kind, name), None).await
     }
 
     async fn write(
