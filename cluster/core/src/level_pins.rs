@@ -18,11 +18,12 @@ use crate::testing::object;
 use crate::twin;
 
 /// The code of apply, and of the parsers and decoders that it calls.
-const WITH_LIMITS: [&str; 12] = [
+const WITH_LIMITS: [&str; 13] = [
     "broker/relay.rs",
     "broker/retained.rs",
     "definitions",
     "document.rs",
+    "duration.rs",
     "firmware/report.rs",
     "ids.rs",
     "meta/cluster.rs",
@@ -113,7 +114,9 @@ fn limits() -> Vec<String> {
         for constant in code.split("const ").skip(1).filter_map(|rest| rest.lines().next()) {
             let Some((name, rest)) = constant.split_once(": ") else { continue };
             let Some((of_type, value)) = rest.split_once(" = ") else { continue };
-            if ["usize", "u32", "u64", "RangeInclusive<i64>", "Budget"].contains(&of_type) {
+            let is_number =
+                ["usize", "u32", "u64", "RangeInclusive<i64>", "Budget"].contains(&of_type);
+            if is_number || of_type.starts_with("[(char, u64)") {
                 lines.push(format!("limit {name} = {}", value.trim_end_matches(';')));
             }
         }

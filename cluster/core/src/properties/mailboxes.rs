@@ -28,7 +28,7 @@ proptest! {
         for (at, change) in log {
             let (applied, _) = replica.change(&Change::Device(id.clone(), change.clone()), at);
             let records = &replica.records[&id];
-            let device = records.device.as_ref().expect("nobody deletes it");
+            let device = records.device.as_ref().expect("no step deletes the device");
             let commands = records.commands.as_ref().expect("they are loaded");
             check_head(device, commands)?;
             if applied.outcome.is_ok() && applied.mailbox.is_some() {
