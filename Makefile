@@ -46,7 +46,8 @@ build: setup ## build the programs and the tests, with lints
 
 test: ## run the checks and the quick tests; needs no root, and no more system packages than `make run`
 	@.ci/stages npm-clients build check quick-suite
-	@$(LINTED) nextest list --workspace --profile extended --cargo-quiet --message-format oneline 2>/dev/null | .ci/left-out
+	@tests=$$(NEXTEST_LOG=warn $(LINTED) nextest list --workspace --profile extended --cargo-quiet --message-format oneline) && \
+		echo "$$tests" | .ci/left-out
 
 test-extended: ## run the other tests of CI: third-party servers, the browser, faults, planted mistakes
 	@.ci/stages clients build extended-suite
