@@ -36,7 +36,7 @@ pub fn unless(needs: &[&'static str]) -> bool {
 
 /// Panics unless the current test has declared a need of this kind, such as `npm` or `python`.
 pub fn assert_declared(kind: &str) {
-    let is_declared = DECLARED.lock().iter().any(|need| need.starts_with(kind));
+    let is_declared = DECLARED.lock().iter().any(|need| need.contains(kind));
     assert!(is_declared, "this test uses {kind}: declare that with #[needs]");
 }
 

@@ -12,8 +12,9 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// Limits each wait, because some SDKs wait without a time-out.
-const PATIENCE: Duration = Duration::from_mins(2);
+/// Limits the wait for a script, because some SDKs wait without a time-out. A script has up to hundreds of steps, so it gets
+/// longer than one step of a test.
+const PATIENCE: Duration = Duration::from_mins(4);
 
 /// Runs a program to its end and returns its output. If the program fails, the error has its output.
 pub async fn run(command: &mut Command) -> Result<String> {
@@ -159,7 +160,7 @@ impl Running {
             }
             bail!("the program ended before it said {wanted:?}")
         };
-        let heard = timeout(crate::PATIENCE, listen).await;
+        let heard = timeout(PATIENCE, listen).await;
         heard.with_context(|| format!("no {wanted:?} after {:?}", self.lines.last()))?
     }
 

@@ -247,7 +247,9 @@ impl Faults {
         let shard = draw.random_range(0..self.plan.shards);
         let shard = ShardId::new(shard, self.plan.shard_count()).expect("below the count");
         let group = observer.group_of(shard);
-        let table = Table::ALL[draw.random_range(0..Table::ALL.len())];
+        // Most blocks of a real disk hold messages, and many tables are empty in a short run.
+        let any = Table::ALL[draw.random_range(0..Table::ALL.len())];
+        let table = if draw.random_bool(LIKELY) { Table::Stream } else { any };
         let range = if table == Table::Log {
             log_record::entry_keys(group, 0..u64::MAX)
         } else if table == Table::Group && self.down.contains(&machine.number) {
