@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use crate::artifacts;
 use crate::clock::{Clock, SystemClock};
 use crate::raft::groups::Timing;
+use crate::raft::log_retention::LogRetention;
 use crate::storage::segments::seal::Sealing;
 
 /// What a node needs to start.
@@ -23,8 +24,7 @@ pub struct Config {
     /// The program's version, shown to operators.
     pub version: String,
     pub timing: Timing,
-    /// Log entries that are kept after they were applied, for followers that lag.
-    pub log_entries_kept: u64,
+    pub log_retention: LogRetention,
     pub limits: Limits,
     /// Failure domains: the zones of the nodes that the configuration names, this one's among them if it has one.
     pub zones: BTreeMap<NodeId, String>,
@@ -55,7 +55,7 @@ impl Config {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             timing: Timing { heartbeat_ms: 200, election_min_ms: 500, election_max_ms: 750 },
             // A follower that lags by more entries, some minutes of a busy shard, gets a snapshot.
-            log_entries_kept: 10_000,
+            log_retention: LogRetention::default(),
             limits: Limits::default(),
             zones: BTreeMap::new(),
             retention: Retention { age_ms_max: Some(400 * 24 * 3_600_000), bytes_max: None },

@@ -65,8 +65,8 @@ impl Cluster {
         peers: Peers,
         incoming: IncomingQueue,
     ) -> Result<Self, Error> {
-        let Config { node, timing, log_entries_kept, seed, .. } = config;
-        let groups = GroupsConfig { node, timing, log_entries_kept, seed };
+        let Config { node, timing, log_retention, seed, .. } = config;
+        let groups = GroupsConfig { node, timing, log_retention, seed };
         let groups =
             Groups::start(groups, Arc::clone(&storage), peers.clone()).await.map_err(|error| {
                 if let crate::raft::Error::Refused(refusal) = error {

@@ -19,6 +19,14 @@ groups:
           summary: "{{ $value }} groups have no leader at {{ $labels.instance }}: their devices cannot write"
           action: "Restart the unreachable nodes: drover cluster status --groups."
 
+      - alert: DroverReplicaBehind
+        expr: drover_raft_replica_lag_entries > 5000
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A follower of {{ $labels.instance }} does not catch up: the next failure may stop writes"
+          action: "drover cluster status --groups names it. Check its disk and network, and restart no other node."
+
       - alert: DroverGroupStopped
         expr: drover_raft_groups_stopped_total > 0
         labels: { severity: critical }

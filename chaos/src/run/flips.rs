@@ -159,7 +159,9 @@ fn problems(status: &ClusterStatus, node: usize) -> Vec<String> {
         .nodes
         .iter()
         .filter(|of| of.member.as_ref().is_some_and(|member| is_it(member.number)));
-    of_node.flat_map(|of| of.problems.clone()).collect()
+    let names_group =
+        |problem: &String| problem.starts_with("meta:") || problem.starts_with("shard ");
+    of_node.flat_map(|of| of.problems.clone()).filter(names_group).collect()
 }
 
 /// The numbers of the shards among these groups.

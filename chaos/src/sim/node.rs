@@ -146,7 +146,8 @@ impl Machine {
         let (seed, node) = (self.plan.seed, self.number);
         config.clock = Arc::new(WallClock { seed, node, ahead_ms, is_wrong });
         config.timing = self.plan.timing;
-        config.log_entries_kept = self.plan.log_entries_kept;
+        config.log_retention.entries = self.plan.log_entries_kept;
+        config.log_retention.outage_bytes = 200 * self.plan.log_entries_kept;
         config.retention = Retention { age_ms_max: None, bytes_max: None };
         // Small segments, so that a run of some seconds has many.
         config.sealing =

@@ -1,4 +1,4 @@
-//! Spreads leaders by load, and moves them away from nodes whose disk or CPU stalls.
+//! Spreads leaders by load, and moves them away from nodes whose disk or CPU stalls, or whose disk is full.
 //!
 //! The leader of the meta group regularly asks all members for the write load of their shards, the duration of their syncs and
 //! the delay of their timers. From that it orders the replicas of each shard anew (`core::leaders` plans it). The leader of a
@@ -66,7 +66,7 @@ async fn look(
         }
     }
     stalled.retain(|_, seen| now.duration_since(*seen) < STALL_REMEMBERED);
-    let loads = loads(&status, stalled.keys().copied().collect());
+    let loads = loads(&status, stalled.keys().copied().chain(full_disks(&status)).collect());
     let Some(meta) = cluster.meta() else { return Ok(()) };
     let placement = moves::preferences(&meta, Some(&loads));
     let limit = cluster.shared.config.limits.split_bytes_per_second;
@@ -95,6 +95,22 @@ fn stalling(mut waits: Vec<(u64, NodeId)>, ms_min: u64) -> Vec<(u64, NodeId)> {
     let limit = middle.saturating_mul(STALL_TIMES).max(ms_min);
     waits.retain(|(wait, _)| *wait >= limit);
     waits
+}
+
+/// The nodes with a full disk that no group needs for its majority. A follower goes on writing into its reserve, so a majority
+/// without room must not be given a leader that accepts writes.
+fn full_disks(status: &ClusterStatus) -> BTreeSet<NodeId> {
+    let has_room = |id: NodeId| {
+        status.nodes.iter().any(|it| it.node == id && it.reachable && !it.summary.is_disk_full)
+    };
+    let is_short = |group: &&ShardStatus| {
+        let with_room = group.replicas.iter().filter(|(node, ..)| has_room(*node));
+        with_room.count() * 2 <= group.replicas.len()
+    };
+    let needed = status.groups().filter(is_short).flat_map(|group| &group.replicas);
+    let needed: BTreeSet<_> = needed.map(|(node, ..)| *node).collect();
+    let full = status.nodes.iter().filter(|it| it.summary.is_disk_full).map(|it| it.node);
+    full.filter(|node| !needed.contains(node)).collect()
 }
 
 fn loads(status: &ClusterStatus, slow: BTreeSet<NodeId>) -> Loads {

@@ -40,6 +40,9 @@ use crate::shard::supervisor::NodeMsg;
 use crate::wire::record;
 use crate::wire::request::{MetaAnswer, Request};
 
+/// A node is not ready with a replica that is so many entries behind: some seconds of a busy group.
+const UNREADY_LAG: u64 = 5_000;
+
 /// Shards that one request asks at the same time.
 pub(super) const SHARDS_AT_ONCE: usize = 4;
 /// How long a node that stops waits for the last events of the audit log.
@@ -171,7 +174,8 @@ impl Cluster {
         })
     }
 
-    /// Whether this node can serve: it knows the cluster, and every group on it has a leader. The error says what is missing.
+    /// Whether this node can serve: it knows the cluster, and every group on it has a leader and has caught up. The error says
+    /// what is missing.
     pub fn ready(&self) -> Result<(), String> {
         if self.is_stopping() {
             return Err("this node is stopping".to_owned());
@@ -191,11 +195,18 @@ impl Cluster {
         let node = self.shared.config.node;
         let placed = meta.placement.iter().filter(|(_, nodes)| nodes.contains(&node));
         let replicas = self.shared.router.replicas();
+        let receiving = self.shared.peers.receiving();
         for shard in placed.flat_map(|(group, _)| meta.span(*group).shards()) {
             let replica =
                 replicas.get(&shard).ok_or_else(|| format!("shard {shard} is not started yet"))?;
             if replica.leadership.borrow().leader.is_none() {
                 return Err(format!("shard {shard} has no leader"));
+            }
+            if receiving.contains_key(&replica.group.id()) {
+                return Err(format!("shard {shard} is catching up: it receives a snapshot"));
+            }
+            if let lag @ UNREADY_LAG.. = replica.group.lag() {
+                return Err(format!("shard {shard} is catching up: it is {lag} entries behind"));
             }
             if self.shared.groups.is_cut_off(replica.group.id()) {
                 return Err(format!(

@@ -255,6 +255,14 @@ impl Group {
         }
     }
 
+    /// How many entries this replica has not applied, of those that the leader has reported as committed.
+    pub(crate) fn lag(&self) -> u64 {
+        let watched = self.inner.raft.metrics();
+        let now = watched.borrow_watched();
+        let index = |id: &Option<LogId>| id.as_ref().map_or(0, |id| id.index);
+        index(&now.cluster_committed).saturating_sub(index(&now.last_applied))
+    }
+
     /// On the leader: how long ago a quorum last confirmed its leadership. `None` elsewhere, before the first confirmation, and
     /// if this node is the only voter.
     pub(crate) fn quorum_silence(&self) -> Option<Duration> {

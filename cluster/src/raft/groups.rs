@@ -22,6 +22,7 @@ use super::endpoint::Endpoint;
 use super::fsync_latency::FsyncLatency;
 use super::group::{Group, Raft};
 use super::lease::{self, Users};
+use super::log_retention::LogRetention;
 use super::log_store::LogStore;
 use super::runtime::Runtime;
 use super::shard_group::ShardGroup;
@@ -82,8 +83,7 @@ impl Timing {
 pub struct GroupsConfig {
     pub node: NodeId,
     pub timing: Timing,
-    /// Log entries that are kept after they were applied, for followers that lag.
-    pub log_entries_kept: u64,
+    pub log_retention: LogRetention,
     /// Seed for openraft's random numbers. `None`: from the system.
     pub seed: Option<u64>,
 }
@@ -442,7 +442,8 @@ impl Groups {
         let (unsupported, mut span) = (Arc::clone(&view.unsupported), view.span.clone());
         let transport = Transport::new(replica, id, peers.clone());
         let followers = Arc::clone(&transport.followers);
-        let raft_config = Arc::new(raft_config(id, self.timing(id), config.log_entries_kept)?);
+        let raft_config = Arc::new(raft_config(id, self.timing(id), config.log_retention)?);
+        let log_size = log.size();
         let starting = Raft::new(replica, raft_config, transport, log, state);
         let started = match config.seed {
             // Every group has a sequence of its own.
@@ -460,6 +461,12 @@ impl Groups {
         };
         followers.watch(raft.server_metrics());
         let (group, stopped) = Group::new(id, replica, raft, view);
+        self.spawn(config.log_retention.run(
+            group.clone(),
+            log_size,
+            followers,
+            Arc::clone(storage),
+        ));
         let rate_limit = peers.snapshot_rate_limit();
         peers.replicas().register(id, Endpoint { group: group.clone(), storage: used, rate_limit });
         self.inner.running.send_modify(|running| {
@@ -548,9 +555,8 @@ fn meta_voters<'a>(this: NodeId, members: impl Iterator<Item = &'a NodeId>) -> V
     std::iter::once(this).chain(others).take(META_VOTERS_MAX).collect()
 }
 
-fn raft_config(group: GroupId, timing: Timing, log_entries_kept: u64) -> Result<Config, Error> {
+fn raft_config(group: GroupId, timing: Timing, kept: LogRetention) -> Result<Config, Error> {
     let Timing { heartbeat_ms, election_min_ms, election_max_ms } = timing;
-    let kept = log_entries_kept.max(1);
     let raft = Config {
         cluster_name: group.to_string(),
         heartbeat_interval: heartbeat_ms,
@@ -567,9 +573,9 @@ fn raft_config(group: GroupId, timing: Timing, log_entries_kept: u64) -> Result<
         allow_log_reversion: Some(false),
         max_payload_entries: APPEND_ENTRIES_MAX,
         api_channel_size: Some(INBOX_MAX),
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(kept),
-        max_in_snapshot_log_to_keep: kept,
-        purge_batch_size: (kept / 4).max(1),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(kept.entries.max(1)),
+        // `log_retention` purges the log.
+        max_in_snapshot_log_to_keep: u64::MAX,
         // As long as the entries are in the log, sending them is cheaper than a snapshot.
         replication_lag_threshold: u64::MAX / 2,
         install_snapshot_timeout: SNAPSHOT_TIMEOUT.as_millis() as u64,

@@ -8,6 +8,7 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -62,6 +63,21 @@ struct Log {
     /// Grows when the log is truncated: entries that were read or appended before may be gone.
     cuts: u64,
     tail: Tail,
+    size: LogSize,
+}
+
+/// An estimate of a log's size. It omits entries from before the start, and takes purged entries to be of average size.
+#[derive(Debug, Clone, Default)]
+pub(super) struct LogSize(Arc<AtomicU64>);
+
+impl LogSize {
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn set(&self, bytes: u64) {
+        self.0.store(bytes, Ordering::Relaxed);
+    }
 }
 
 impl Log {
@@ -80,6 +96,7 @@ impl Log {
         }
         self.indexes.end = id.index + 1;
         self.last = Some(id);
+        self.size.set(self.size.bytes() + value.len() as u64);
         self.tail.push(id.index, value);
     }
 }
@@ -92,6 +109,10 @@ impl LogStore {
         inner.check_fence(&log)?;
         inner.log = Mutex::new(log);
         Ok(Self { inner: Arc::new(inner) })
+    }
+
+    pub(super) fn size(&self) -> LogSize {
+        self.inner.lock().size.clone()
     }
 }
 
@@ -436,7 +457,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         log.last = log.last.max(log.purged);
         log.tail.purge(upto.index + 1);
         let start = log.indexes.start.max(upto.index + 1);
+        let entry_bytes = log.size.bytes() / (log.indexes.end - log.indexes.start).max(1);
         log.indexes = start..log.indexes.end.max(start);
+        log.size.set(entry_bytes * (log.indexes.end - start));
         Ok(())
     }
 }

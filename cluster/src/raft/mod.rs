@@ -16,6 +16,7 @@ mod incarnation;
 mod lease;
 mod load;
 pub mod log_record;
+pub mod log_retention;
 pub mod log_store;
 mod log_tail;
 pub mod messages;

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use drover_core::ids::ReplicaId;
@@ -44,12 +44,13 @@ type Request = AppendEntriesRequest<TypeConfig>;
 /// Whether the leader and the followers that pass a test are a quorum.
 type IsQuorum = Box<dyn Fn(&dyn Fn(ReplicaId) -> bool) -> bool + Send + Sync>;
 
-/// What the paces of one group share.
+/// What the senders to the followers of one group share.
 #[derive(Default)]
 pub(super) struct Followers {
     is_quorum: OnceLock<IsQuorum>,
     /// The last index that each prompt follower has acknowledged.
     prompt: Mutex<BTreeMap<ReplicaId, u64>>,
+    snapshots: Mutex<Vec<Weak<ReplicaId>>>,
 }
 
 impl fmt::Debug for Followers {
@@ -67,6 +68,18 @@ impl Followers {
             sets.iter().all(|voters| is_majority(voters, now.id, has))
         });
         self.is_quorum.set(is_quorum).ok();
+    }
+
+    /// The follower counts as receiving a snapshot until the result is dropped.
+    pub(super) fn begin_snapshot(&self, follower: ReplicaId) -> Arc<ReplicaId> {
+        let (in_flight, mut snapshots) = (Arc::new(follower), self.snapshots.lock());
+        snapshots.retain(|earlier| earlier.strong_count() > 0);
+        snapshots.push(Arc::downgrade(&in_flight));
+        in_flight
+    }
+
+    pub(super) fn receives_snapshot(&self, follower: ReplicaId) -> bool {
+        self.snapshots.lock().iter().filter_map(Weak::upgrade).any(|target| *target == follower)
     }
 
     /// Whether the leader has a quorum for this index with the other prompt followers.

@@ -244,6 +244,7 @@ impl Remote {
         let link = peers.link(self.target.node());
         let client = link.and_then(|link| link.client(Some(self.store)));
         let mut client = client.map_err(unreachable)?;
+        let _in_flight = self.transport.followers.begin_snapshot(self.target);
         let header = SnapshotHeader {
             hello: Some(peers.hello(self.target.node())),
             incarnation: self.target.incarnation().into(),

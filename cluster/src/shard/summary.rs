@@ -8,14 +8,17 @@ use drover_core::ids::{GroupId, NodeId};
 use crate::error::unreadable;
 use crate::raft::group::Group;
 use crate::shard::shared::Shared;
-use crate::storage::state;
+use crate::storage::{Usage, state};
 use crate::wire::request::{GroupSummary, NodeSummary, ShardSummary};
 
 /// The status that this node reports about itself.
 pub(crate) fn summary(shared: &Shared) -> NodeSummary {
     let problems = shared.groups.problems();
     let problems = problems.iter().map(|(group, problem)| format!("{group}: {problem}"));
-    let problems = problems.chain(shared.artifacts.problem());
+    let usage = shared.storage.usage().ok();
+    let is_disk_full = usage.is_some_and(Usage::is_full);
+    let full = is_disk_full.then(|| "its disk is full: make room".to_owned());
+    let problems = problems.chain(shared.artifacts.problem()).chain(full);
     let replicas = shared.router.replicas();
     let actors: usize = replicas.values().map(|replica| replica.group.held().actors()).sum();
     NodeSummary {
@@ -23,7 +26,8 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
         sessions: u32::try_from(shared.sessions.count()).unwrap_or(u32::MAX),
         actors: u32::try_from(actors).unwrap_or(u32::MAX),
         started: shared.started,
-        disk_free_bytes: shared.storage.usage().map_or(0, |usage| usage.free_bytes),
+        disk_free_bytes: usage.map_or(0, |usage| usage.free_bytes),
+        is_disk_full,
         problems: problems.chain(shared.clock.error_ms().map(clock_problem)).collect(),
         sync_ms: millis(shared.groups.sync_wait()),
         delay_ms: millis(shared.timer_delay.get()),

@@ -78,6 +78,27 @@ async fn a_node_whose_disk_stalls_leads_nothing_and_nothing_is_lost() {
     publishing.check(&nodes).await;
 }
 
+#[tokio::test]
+async fn other_nodes_lead_and_write_in_place_of_one_whose_disk_is_full() {
+    let nodes = start(3, quick).await;
+    let (cluster, full) = (&nodes[1].cluster, NodeId::new(1, 0));
+    let leads = async || leaders(cluster).await.values().any(|leader| *leader == full);
+    until("it leads a shard", &leads).await;
+    nodes[0].disk.set_free_bytes(0);
+    until("other nodes lead all shards", async || {
+        let Ok(status) = cluster.status().await else { return false };
+        status.shards.iter().all(|shard| shard.leader.is_some_and(|leader| leader != full))
+    })
+    .await;
+    for number in 0..16 {
+        create(&nodes[0].cluster, &id(&format!("pump-{number}"))).await;
+    }
+    let status = cluster.status().await.expect("a status");
+    assert_eq!(status.nodes[0].summary.problems, ["its disk is full: make room"]);
+    nodes[0].disk.set_free_bytes(u64::MAX);
+    until("it leads again", &leads).await;
+}
+
 /// Appends messages one by one until it is told to stop. Returns the number of stored messages, and the errors.
 pub(super) async fn publish(
     cluster: Cluster,

@@ -101,6 +101,9 @@ pub struct NodeSummary {
     /// The device actors in the shards that it leads.
     #[n(11)]
     pub actors: u32,
+    /// Its disk has less free space than the reserve, so the groups that it leads refuse writes.
+    #[n(12)]
+    pub is_disk_full: bool,
 }
 
 /// The state of a store that encrypts its secrets.

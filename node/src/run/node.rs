@@ -14,6 +14,7 @@ use drover_cluster::admission::{self, ConnectionLimiter};
 use drover_cluster::peers::tls::TlsNetwork;
 use drover_cluster::peers::{IncomingQueue, Peers, PeersConfig};
 use drover_cluster::raft::groups::Timing;
+use drover_cluster::raft::log_retention::LogRetention;
 use drover_cluster::storage::segments::seal::Sealing;
 use drover_cluster::{Cluster, config as cluster_config, storage};
 use drover_core::ids::{NodeId, StoreId};
@@ -426,7 +427,10 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
             election_min_ms: config.raft.election_min.as_millis(),
             election_max_ms: config.raft.election_max.as_millis(),
         },
-        log_entries_kept: config.raft.log_entries_kept,
+        log_retention: LogRetention {
+            entries: config.raft.log_entries_kept,
+            outage_bytes: config.raft.outage_log.bytes(),
+        },
         limits: cluster_config::Limits {
             deadline: limits.request_timeout.as_duration(),
             node_requests_max: limits.requests as usize,

@@ -18,6 +18,7 @@ mod broker_positions;
 mod broker_sessions;
 mod budgets;
 mod campaigns;
+mod catch_up;
 mod certificates;
 mod cli;
 mod clock;

@@ -22,6 +22,7 @@ use crate::peers::tls::{CONNECTIONS, TlsIdentity, TlsNetwork, certificate_name};
 use crate::peers::{IncomingQueue, Peers, PeersConfig};
 use crate::raft::group::Group;
 use crate::raft::groups::{Groups, GroupsConfig, Timing};
+use crate::raft::log_retention::LogRetention;
 use crate::storage::simulated::{Behaviour, SimulatedDisk};
 use crate::wire::batch::encode_batch;
 use crate::wire::record;
@@ -174,7 +175,7 @@ impl Cluster {
             let config = GroupsConfig {
                 node: id,
                 timing: Timing::default(),
-                log_entries_kept: ENTRIES_KEPT,
+                log_retention: LogRetention { entries: ENTRIES_KEPT, outage_bytes: 0 },
                 seed: None,
             };
             let groups = Groups::start(config, storage, peers).await;

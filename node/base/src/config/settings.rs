@@ -370,8 +370,10 @@ settings! {
         /// Maximum time that a follower waits for a heartbeat. This is also the lease of a leader. With the defaults, a
         /// failover takes about a second.
         election_max: Span = Span::milliseconds(750),
-        /// Applied log entries that are kept for followers that lag. A follower that lacks more gets a snapshot.
+        /// Applied log entries that every replica keeps. The leader also keeps what a running follower lacks, as far as its disk allows.
         log_entries_kept: u64 = 10_000,
+        /// The size up to which a leader keeps the log of a group for a node that is down. After a longer outage, the node gets a snapshot.
+        outage_log: ByteSize = ByteSize::kib(256 * 1024),
         /// Bytes per second that this node sends in snapshots, all together: for moves of replicas, for followers that
         /// fell behind, for backups. 0: no limit.
         snapshot_rate: ByteSize = ByteSize::kib(16 * 1024),
