@@ -15,7 +15,7 @@ existingSecret: ""
 existingKeySecret: ""
 # A Secret of type kubernetes.io/tls with the certificate for devices. If empty, the cluster's CA signs one.
 tlsSecret: ""
-# More variables, such as {name: DROVER_RETENTION__AGE, value: 30days}.
+# More variables, such as {name: DROVER_RETENTION__AGE, value: 30d}.
 env: []
 
 # The longest time for which a pod hands over leaders and devices before it stops.

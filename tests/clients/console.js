@@ -179,6 +179,8 @@ const scenarios = {
     // Each button saves the draft, and decides for which devices it is on.
     for (const [limit, button, said] of [
       [91, 'Canary on 10 %', 'Enabled for 10 % of devices.'],
+      [89, 'Disable', 'Saved as disabled.'],
+      [90, 'Enable', 'Enabled for 10 % of devices.'],
       [92, 'Enable for all', 'Enabled.'],
       [93, 'Save and apply', 'Enabled.'],
       [94, 'Disable', 'Saved as disabled.'],

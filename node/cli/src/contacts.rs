@@ -86,8 +86,10 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     match command {
         Command::Put(put) => {
-            let document = put.document()?.to_string();
-            let contact = definitions::put(client, KIND, put.name, document, String::new()).await?;
+            let document = put.document()?;
+            let contact =
+                definitions::put_keeping_switch(client, KIND, put.name, document, String::new())
+                    .await?;
             list(&[(contact, Vec::new())], out)
         }
         Command::Common(Common::Get { name }) => {

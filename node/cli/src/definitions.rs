@@ -7,6 +7,7 @@ use drover_proto::admin::{
     ListDefinitionsRequest, PutDefinitionRequest,
 };
 use serde_json::Value;
+use tonic::Code;
 
 use super::Failure;
 use super::client::Client;
@@ -118,6 +119,34 @@ pub(super) async fn switch(
     is_enabled: bool,
 ) -> Result<Definition, Failure> {
     change(client, kind, name, &[("enabled", is_enabled.into())]).await
+}
+
+/// Like [`put`], but a disabled definition stays disabled: its keys may have leaked, or its receiver may be under repair.
+pub(super) async fn put_keeping_switch(
+    client: &Client,
+    kind: &str,
+    name: String,
+    mut given: Value,
+    if_match: String,
+) -> Result<Definition, Failure> {
+    let stored = match get(&client.for_list(Form::People), kind, &name).await {
+        Ok(stored) => document(&stored),
+        // The put then creates it, or says which permission it needs.
+        Err(Failure::Call(status))
+            if matches!(status.code(), Code::NotFound | Code::PermissionDenied) =>
+        {
+            Value::Null
+        }
+        Err(failure) => return Err(failure),
+    };
+    for (member, off) in
+        [("enabled", Value::Bool(false)), ("provisioningStatus", "disabled".into())]
+    {
+        if stored[member] == off && given[member].is_null() {
+            given[member] = off;
+        }
+    }
+    put(client, kind, name, given.to_string(), if_match).await
 }
 
 pub(super) fn document(definition: &Definition) -> Value {

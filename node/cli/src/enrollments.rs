@@ -189,8 +189,8 @@ async fn put(client: &Client, put: Put) -> Result<Definition, Failure> {
             .map_err(|error| Failure::Usage(format!("--document: {error}")))?,
         None => json!({ "attestation": attestation(&put)? }),
     };
-    let document = with_terms(with_allocation(document, &put)?, put)?.to_string();
-    definitions::put(client, &kind, name, document, if_match).await
+    let document = with_terms(with_allocation(document, &put)?, put)?;
+    definitions::put_keeping_switch(client, &kind, name, document, if_match).await
 }
 
 async fn set_status(client: &Client, named: &Named, status: &str) -> Result<Definition, Failure> {

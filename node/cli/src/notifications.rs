@@ -69,8 +69,10 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     match command {
         Command::Put(put) => {
-            let document = put.document().to_string();
-            let stored = definitions::put(client, KIND, put.name, document, String::new()).await?;
+            let document = put.document();
+            let stored =
+                definitions::put_keeping_switch(client, KIND, put.name, document, String::new())
+                    .await?;
             warn_of_rules(client, &put.rules).await;
             list(&[stored], out)
         }

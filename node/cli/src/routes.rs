@@ -49,8 +49,9 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     match command {
         Command::Put(put) => {
-            let (document, if_match) = (put.document()?.to_string(), put.if_match);
-            let route = definitions::put(client, KIND, put.name, document, if_match).await?;
+            let (document, if_match) = (put.document()?, put.if_match);
+            let route =
+                definitions::put_keeping_switch(client, KIND, put.name, document, if_match).await?;
             show(&route, &[], out)?;
             // The route is in place, so a failure to list the others is not one of this command.
             let all = definitions::all(client, KIND).await.unwrap_or_default();

@@ -33,9 +33,10 @@ pub(super) enum Command {
     /// Enable a rule for all or some of its devices.
     Enable {
         name: String,
-        /// For this share of the devices, such as 10%. They stay the same when the share grows.
-        #[arg(long, value_name = "SHARE", default_value = "100%", value_parser = percent)]
-        canary: u32,
+        /// For this share of the devices, such as 10%. They stay the same when the share grows. Without it, a disabled rule
+        /// gets its former share, and an enabled one all devices.
+        #[arg(long, value_name = "SHARE", value_parser = percent)]
+        canary: Option<u32>,
     },
     /// Disable a rule and clear its alarms.
     Disable { name: String },
@@ -203,7 +204,7 @@ impl Put {
             self.canary.map(u64::from).or(canary(&was)).filter(|share| *share < 100)
         {
             document.set("canary", json!(share));
-            if let Some(stable) = was_on.and_then(stable) {
+            if let Some(stable) = was_on.or(canary(&was).and(former)).and_then(stable) {
                 document.set("stable", stable);
             }
         }
@@ -248,7 +249,7 @@ pub(super) async fn call(
             definitions::delete(client, KIND, name, if_match).await
         }
         Command::Enable { name, canary } => switch(client, &name, true, canary, out).await,
-        Command::Disable { name } => switch(client, &name, false, 100, out).await,
+        Command::Disable { name } => switch(client, &name, false, None, out).await,
         Command::Test(test) => backtest::test(test, client, out).await,
         Command::Canary(canary) => backtest::canary(canary, client, out).await,
         Command::Rollback { name } => roll_back(client, &name, out).await,
@@ -279,14 +280,18 @@ async fn switch(
     client: &Client,
     name: &str,
     is_enabled: bool,
-    canary: u32,
+    canary: Option<u32>,
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
     let rule = definitions::get(client, KIND, name).await?;
     let mut document = Printed::document(&rule.document);
     document.set("enabled", json!(is_enabled));
-    document.set("canary", json!(canary));
-    if is_enabled && canary == 100 {
+    let is_promotion = is_enabled && definitions::document(&rule)["enabled"] != false;
+    let canary = canary.or(is_promotion.then_some(100));
+    if let Some(canary) = canary {
+        document.set("canary", json!(canary));
+    }
+    if canary == Some(100) {
         document.take("stable");
     }
     replace(client, rule, &document, out).await

@@ -289,6 +289,36 @@ async fn apply_checks_each_file_as_if_the_earlier_ones_were_stored() -> Result<(
 }
 
 #[tokio::test]
+async fn only_enable_undoes_a_disable_and_it_changes_nothing_else() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let owner = owner(&nodes).await?;
+    let run = async |line: &str| nodes.drover(0, &line.split(' ').collect::<Vec<_>>()).await;
+    let documents = async |kind| {
+        anyhow::Ok(owner.list(kind).await?.into_iter().map(|it| it.document).collect::<Vec<_>>())
+    };
+    for (kind, command, options) in [
+        (Kind::Route, "routes", " --to https://localhost:1/"),
+        (Kind::Route, "contacts", " --type slack --url https://localhost:1/"),
+        (Kind::Notification, "notifications", " --to contacts"),
+        (Kind::Enrollment, "enrollments", ""),
+    ] {
+        let put = format!("{command} put {command}{options}");
+        run(&put).await?;
+        run(&format!("{command} disable {command}")).await?;
+        let disabled = documents(kind).await?;
+        run(&put).await?;
+        assert_eq!(documents(kind).await?, disabled);
+    }
+    run("rules put warm --when t>3 --enable").await?;
+    run("rules put warm --when t>9 --canary 10%").await?;
+    let canary = documents(Kind::Rule).await?;
+    run("rules disable warm").await?;
+    run("rules enable warm").await?;
+    assert_eq!(documents(Kind::Rule).await?, canary);
+    Ok(())
+}
+
+#[tokio::test]
 async fn not_even_an_administrator_takes_back_the_revocations_of_tokens() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let refusal = owner(&nodes).await?.delete(Kind::Revocations, "console").await;

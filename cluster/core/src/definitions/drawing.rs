@@ -41,6 +41,10 @@ impl Definition {
     }
 }
 
+fn is_svg(text: &str) -> bool {
+    text.trim_start_matches('\u{feff}').trim_start().starts_with('<') && text.contains("<svg")
+}
+
 impl Define for Drawing {
     const PROPERTIES: Properties = Properties {
         read: &[Permission::ServiceRead, Permission::ClusterAdmin],
@@ -55,7 +59,7 @@ impl Define for Drawing {
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let (key, bytes) = match (members.text("svg")?, members.text("base64")?) {
-            (Some(svg), None) if svg.contains("<svg") => ("svg", svg.len()),
+            (Some(svg), None) if is_svg(svg) => ("svg", svg.len()),
             (Some(_), None) => return Err(violation("svg", "give the text of an SVG file")),
             (None, Some(encoded)) => ("base64", decoded_bytes(encoded)?),
             _ => return Err(violation("", "give the image in either svg or base64")),
@@ -117,6 +121,7 @@ mod tests {
             (object("{}"), ""),
             (object("{svg:<svg/>,base64:AAAA}"), ""),
             (object("{svg:<html/>}"), "svg"),
+            (object("{svg:quoted<svg/>}"), "svg"),
             (object("{base64:%}"), "base64"),
             (object("{svg:<svg/>,url:x}"), "url"),
             (encoded(b"%PDF-1.7", 20), "base64"),

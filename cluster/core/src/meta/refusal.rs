@@ -44,7 +44,7 @@ refusals! {
             => NotFound, "DEFINITION_NOT_FOUND", "there is no {kind} {name}";
         DefinitionAlreadyExists { kind: String, name: String, current: Etag }
             => AlreadyExists, "DEFINITION_ALREADY_EXISTS",
-            "there is a {kind} {name} already, with the etag {current}";
+            "the {kind} {name} exists already, with the etag {current}";
         DefinitionChanged { current: Etag }
             => Conflict, "ETAG_MISMATCH",
             "the etag does not match, the current one is {current}: read the current state, then repeat the change";

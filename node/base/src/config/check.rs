@@ -27,13 +27,13 @@ impl Config {
         problems.extend(self.map.problem());
         problems.extend(self.command_problems());
         if !(60_000..=Span::days(1).as_millis()).contains(&self.uploads.time.as_millis()) {
-            problems.push("uploads.time must be between 1min and 1day".to_owned());
+            problems.push("uploads.time must be between 1m and 1d".to_owned());
         }
         if !(600_000..=Span::days(30).as_millis()).contains(&self.firmware.grace.as_millis()) {
-            problems.push("firmware.grace must be between 10min and 30days".to_owned());
+            problems.push("firmware.grace must be between 10m and 30d".to_owned());
         }
         if !(1_000..=1_800_000).contains(&self.amqp.idle_timeout.as_millis()) {
-            problems.push("amqp.idle_timeout must be between 1s and 30min".to_owned());
+            problems.push("amqp.idle_timeout must be between 1s and 30m".to_owned());
         }
         if !(512..=16_384).contains(&self.tls.record_bytes) {
             problems.push("tls.record_bytes must be between 512 and 16384".to_owned());
@@ -60,9 +60,8 @@ impl Config {
         problems.extend(self.key_file_problem());
         let span = self.storage.segment_span.as_millis();
         if span == 0 || !Span::days(1).as_millis().is_multiple_of(span) {
-            problems.push(
-                "storage.segment_span does not divide a day: write 1h, 15min or 1day".to_owned(),
-            );
+            problems
+                .push("storage.segment_span does not divide a day: write 1h, 15m or 1d".to_owned());
         }
         let is_named = |c: char| c.is_ascii_alphanumeric() || "/_+-".contains(c);
         if self.node.time_zone.is_empty() || !self.node.time_zone.chars().all(is_named) {

@@ -195,7 +195,7 @@ settings! {
 
     amqp: Amqp {
         /// A connection is closed when its client has been silent, or has read nothing, for this long. The default is that
-        /// of Azure IoT Hub. 1s to 30min.
+        /// of Azure IoT Hub. 1s to 30m.
         idle_timeout: Span = Span::seconds(240),
     }
 
@@ -270,7 +270,7 @@ settings! {
         bytes: ByteSize = ByteSize::gib(1),
         /// Quota of one device in the store, for its files and unfinished uploads together. 0: no quota.
         device_bytes: ByteSize = ByteSize::gib(10),
-        /// Maximum time for one upload, measured from its first request. 1min to 1day.
+        /// Maximum time for one upload, measured from its first request. 1m to 1d.
         time: Span = Span::seconds(3_600),
     }
 
@@ -280,7 +280,7 @@ settings! {
         /// nodes need the same value. If empty, each node keeps all images in its data folder.
         url: String = String::new(),
         /// How long the bytes of a deleted image or of an interrupted upload are kept. With a bucket, also how long a
-        /// node keeps its copy after the last download. 10min to 30days.
+        /// node keeps its copy after the last download. 10m to 30d.
         grace: Span = Span::seconds(3_600),
     }
 

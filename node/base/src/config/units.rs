@@ -54,7 +54,7 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// A length of time in whole milliseconds: `"100ms"`, `"10s"`, `"7days"`.
+/// A length of time in whole milliseconds: `"100ms"`, `"10s"`, `"7d"`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(u64);
 
@@ -85,7 +85,7 @@ impl FromStr for Span {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let problem = |reason: &dyn fmt::Display| {
-            format!("{text:?} is not a time ({reason}): write it as 100ms, 10s, 15min or 7days")
+            format!("{text:?} is not a time ({reason}): write it as 100ms, 10s, 15m or 7d")
         };
         let duration = humantime::parse_duration(text).map_err(|reason| problem(&reason))?;
         // The node adds and multiplies these.
@@ -97,7 +97,11 @@ impl FromStr for Span {
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        humantime::format_duration(self.as_duration()).fmt(f)
+        if self.0.is_multiple_of(1_000) {
+            f.write_str(&drover_core::duration::text(self.0 / 1_000))
+        } else {
+            write!(f, "{}ms", self.0)
+        }
     }
 }
 

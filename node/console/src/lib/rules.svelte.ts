@@ -238,7 +238,7 @@ class Rules {
 
   /** `present`: the version that is replaced. */
   async put(draft: Draft, isOn: boolean, share: number, present: Rule | undefined): Promise<Rule> {
-    const stable = !present?.isOn ? undefined : present.share < 100 ? present.stable : present;
+    const stable = present && present.share < 100 ? present.stable : present?.isOn ? present : undefined;
     const made = await hub.definitions.putDefinition({
       kind: 'rule',
       name: draft.name.trim(),

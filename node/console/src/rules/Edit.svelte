@@ -178,7 +178,7 @@
   {#snippet actions()}
     {#if name}<a class="btn bare" href="/versions/rule/{encodeURIComponent(name)}">Versions</a>{/if}
     {#if present?.isOn}
-      <Act needs="service-connect" press={() => put(false, 100)} {off}>Disable</Act>
+      <Act needs="service-connect" press={() => put(false, present.share)} {off}>Disable</Act>
       {#if present.share < 100}<Act needs="service-connect" go press={() => put(true, 100)} {off}>Enable for all</Act>
       {:else if isChanged}<Act needs="service-connect" press={() => put(true, 10)} {off}>Canary on 10 %</Act>{/if}
       {#if isChanged}<Act
@@ -188,9 +188,10 @@
           {off}>Save and apply</Act
         >{/if}
     {:else if !name || present}
-      {#if isChanged || !name}<Act needs="service-connect" press={() => put(false, 100)} {off}>Save disabled</Act>{/if}
+      {@const share = present?.share ?? 100}
+      {#if isChanged || !name}<Act needs="service-connect" press={() => put(false, share)} {off}>Save disabled</Act>{/if}
       <Act needs="service-connect" press={() => put(true, 10)} {off}>Canary on 10 %</Act>
-      <Act needs="service-connect" go press={() => put(true, 100)} {off}>Enable</Act>
+      <Act needs="service-connect" go press={() => put(true, share)} {off}>Enable</Act>
     {/if}
   {/snippet}
 </Head>

@@ -111,7 +111,7 @@ fn problem(refusal: impl Into<Refusal>) -> Problem {
         ("DEFINITION_NOT_FOUND", _) => JOB_NOT_FOUND,
         ("DEFINITION_ALREADY_EXISTS", _) => Code(409_104, "JobAlreadyExists"),
         ("TOO_MANY_JOBS", _) => Code(403_003, "JobQuotaExceeded"),
-        ("INVALID_DEFINITION", Some((path, problem))) => {
+        ("INVALID_DEFINITION" | "INVALID_ARGUMENT", Some((path, problem))) => {
             let name = match path {
                 "devices" => "queryCondition",
                 "start" => "startTime",

@@ -251,7 +251,9 @@ impl<'a> Caller<'a> {
         https.token = Some(self.admin.token().context("a token")?.to_owned());
         let request = format!("{method} /{path}/{name}?api-version=2021-04-12");
         let answer = https.ask(&request, &[], body.to_string().as_bytes()).await?;
-        Ok(vec![("REST", (answer.status >= 400).then_some(String::from_utf8(answer.body)?))])
+        let text = String::from_utf8(answer.body)?;
+        assert!(!text.contains("start: "), "REST uses Azure's names of fields: {text}");
+        Ok(vec![("REST", (answer.status >= 400).then(|| text.replace("startTime: ", "start: ")))])
     }
 }
 
