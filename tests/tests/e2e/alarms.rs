@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use anyhow::Result;
 use drover_chaos::receiver::Receiver;
 use drover_tests::nodes::Nodes;
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 
 use crate::rules::{alarms, run, send_until, trucks};
 
@@ -56,6 +56,7 @@ async fn an_alarm_is_escalated_by_time_and_deescalated_by_a_reading_or_a_person(
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_site_that_is_down_is_one_alarm_also_when_each_node_is_killed() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;

@@ -47,7 +47,7 @@ async fn the_sdks_for_python_read_events_and_send_commands_over_each_transport()
     run(&start(1, &[]).await?, 1, "back_end.py").await
 }
 
-#[needs("npm")]
+#[needs("npm", "time")]
 #[tokio::test]
 async fn events_read_alike_fresh_and_sealed_until_retention_removes_them() -> Result<()> {
     let mut nodes = start(1, &[]).await?;
@@ -74,7 +74,7 @@ async fn restart_with(nodes: &mut Nodes, settings: &[(&str, &str)]) -> Result<()
     Ok(())
 }
 
-#[needs("npm")]
+#[needs("npm", "time")]
 #[tokio::test]
 async fn limits_epochs_and_routes_of_readers_hold_at_every_node() -> Result<()> {
     let nodes = start(5, &[]).await?;
@@ -134,7 +134,7 @@ async fn the_device_sdk_for_node_does_its_whole_job_over_amqp() -> Result<()> {
     devices.says("done").await.map(drop)
 }
 
-#[needs("npm")]
+#[needs("npm", "time")]
 #[tokio::test]
 async fn devices_on_one_connection_stay_apart_and_have_one_session_each() -> Result<()> {
     let limits =
@@ -152,7 +152,7 @@ async fn qpid_proton_logs_in_with_a_user_and_a_password() -> Result<()> {
     programs::run(debians.args(ours.as_std().get_args()).envs(environment)).await.map(drop)
 }
 
-#[needs("npm")]
+#[needs("npm", "time")]
 #[tokio::test]
 async fn bad_amqp_gets_its_condition_within_bounded_memory_and_others_go_on() -> Result<()> {
     let settings = [

@@ -101,6 +101,7 @@ async fn images_stop_before_they_fill_the_disk() -> Result<()> {
     Device::connect(nodes.mqtt(0), "pump", &key).await?.send("unaffected").await
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn images_in_a_bucket_are_backed_up_and_restored_into_a_cluster_without_one() -> Result<()> {
     let places = tempfile::tempdir()?;

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 use drover_base::clock::unix_ms;
 use drover_chaos::http::metric;
 use drover_tests::nodes::Nodes;
-use drover_tests::until;
+use drover_tests::{needs, until};
 use serde_json::{Value, json};
 
 use crate::rules::{run, send_until, trucks};
@@ -39,6 +39,7 @@ async fn tested(nodes: &Nodes, when: &str, since: &str) -> Result<(Value, Vec<Va
     Ok((test["messages"].clone(), test["alarms"].as_array().context("alarms")?.clone()))
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_test_decides_the_same_before_and_after_messages_are_sealed() -> Result<()> {
     let mut nodes = Nodes::start(1).await?;

@@ -243,6 +243,7 @@ async fn serves_nobody(nodes: &Nodes, before: &Before, folder: &Path) -> Result<
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_restore_that_was_broken_off_serves_nobody_and_the_same_command_goes_on() -> Result<()> {
     let folder = tempfile::tempdir()?;
@@ -298,6 +299,7 @@ async fn a_restore_that_was_broken_off_serves_nobody_and_the_same_command_goes_o
     is_as_before(&nodes, &before).await
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_backup_that_is_interrupted_says_how_far_it_was_and_is_none() -> Result<()> {
     let folder = tempfile::tempdir()?;

@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use drover_core::ids::{DeviceId, ShardCount, ShardId};
 use drover_tests::clients::broker::{Kind, Publish, create_device, create_user};
+use drover_tests::needs;
 use drover_tests::nodes::{Layout, Nodes};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -98,6 +99,7 @@ async fn a_session_that_is_ahead_of_its_restored_stream_gets_all_new_messages() 
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn groups_never_go_back_and_a_client_beyond_its_budget_leaves_room_for_others() -> Result<()>
 {

@@ -8,7 +8,7 @@ use drover_chaos::http::metric;
 use drover_core::documents::{iso_time, parse_time};
 use drover_core::firmware::state::{State, Status};
 use drover_tests::nodes::Nodes;
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 use serde_json::{Value, json};
 
 use self::pumps::{Hub, NEW, OLD, assert_no_offer, next_offered, update};
@@ -211,6 +211,7 @@ async fn offers_keep_to_the_rate_and_to_the_window_in_the_zone_of_each_device() 
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_campaign_grows_beyond_its_approved_size_only_with_a_new_approval() -> Result<()> {
     let hub = Hub::start(1).await?;
@@ -268,6 +269,7 @@ async fn a_wrong_plan_is_refused_and_no_caller_writes_the_state() -> Result<()> 
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_campaign_outlives_its_leader_and_its_cluster() -> Result<()> {
     let mut hub = Hub::start(3).await?;

@@ -1,10 +1,9 @@
 //! Tests a node that returns while devices go on publishing.
 
 use anyhow::{Context as _, Result};
-use drover_needs::needs;
 use drover_tests::clients::Device;
 use drover_tests::nodes::{Layout, Nodes};
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 
 use crate::firmware_devices::metric;
 

@@ -75,6 +75,7 @@ async fn rejected_events_are_listed_survive_a_restart_and_are_replayed() -> Resu
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_dead_letter_is_replayed_after_its_route_has_changed_its_source() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -93,6 +94,7 @@ async fn a_dead_letter_is_replayed_after_its_route_has_changed_its_source() -> R
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_receiver_that_rejects_everything_misses_nothing() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -107,6 +109,7 @@ async fn a_receiver_that_rejects_everything_misses_nothing() -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn an_event_that_makes_the_receiver_fail_stops_no_other() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -117,6 +120,7 @@ async fn an_event_that_makes_the_receiver_fail_stops_no_other() -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn other_devices_do_not_wait_until_each_rejected_event_was_tried() -> Result<()> {
     let nodes = Nodes::start(1).await?;

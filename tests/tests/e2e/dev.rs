@@ -144,6 +144,7 @@ async fn fresh_deletes_a_hub_only_when_it_has_stopped() -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn the_demo_reports_its_twin_on_three_nodes_and_data_survives_a_restart() -> Result<()> {
     let folder = TempDir::new()?;
@@ -176,6 +177,7 @@ async fn the_demo_reports_its_twin_on_three_nodes_and_data_survives_a_restart() 
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn the_gate_stops_the_harmful_firmware_of_the_demo_and_its_devices_roll_back() -> Result<()> {
     let folder = TempDir::new()?;

@@ -102,6 +102,7 @@ fn fill_up(filler: &Path) -> Result<()> {
     Ok(file.set_len(length.saturating_sub(2 * BLOCK as u64))?)
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_flipped_bit_in_the_log_is_noticed_and_the_others_serve() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;
@@ -135,6 +136,7 @@ async fn so_does_a_flipped_bit_in_a_segment() -> Result<()> {
     flip_a_stored_bit(Nodes::start_with(3, &soon).await?, true).await
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_backup_that_finds_a_flipped_bit_stops_that_replica() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;

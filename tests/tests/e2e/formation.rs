@@ -13,7 +13,7 @@ use drover_proto::admin::CreateJoinTokenRequest;
 use drover_proto::admin::members_client::MembersClient;
 use drover_tests::clients::{Device, HOST, Login};
 use drover_tests::nodes::program;
-use drover_tests::{programs, until, until_ok};
+use drover_tests::{needs, programs, until, until_ok};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
@@ -261,6 +261,7 @@ async fn a_single_node_that_lost_its_disk_founds_nothing_and_a_backup_restores_i
     node.serves(&ca).await.map(drop)
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_founder_that_lost_its_disk_waits_for_the_others_and_joins_them() -> Result<()> {
     let ([mut first, mut second, mut third], ca) = cluster().await?;
@@ -279,6 +280,7 @@ async fn a_founder_that_lost_its_disk_waits_for_the_others_and_joins_them() -> R
     first.serves(&ca).await.map(drop)
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn two_empty_nodes_do_not_outvote_the_one_with_data() -> Result<()> {
     let ([mut first, mut second, mut third], ca) = cluster().await?;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use drover_proto::admin::{ClusterStatus, Message};
 use drover_tests::clients::{Admin, Device};
 use drover_tests::nodes::{Layout, Nodes};
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -83,6 +83,7 @@ fn groups(status: &ClusterStatus) -> Vec<Range<u32>> {
     runs.filter_map(|run| Some(run.first()?.shard?..run.last()?.shard? + 1)).collect()
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn splits_under_load_cost_no_message_offset_or_connection_and_a_restore_keeps_the_groups()
 -> Result<()> {

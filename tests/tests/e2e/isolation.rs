@@ -14,7 +14,7 @@ use drover_core::ids::{DeviceId, ShardCount, ShardId};
 use drover_tests::clients::{Device, Login};
 use drover_tests::nodes::Nodes;
 use drover_tests::websocket::WebSocket;
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 use tokio::time::timeout;
 
 /// This process needs files for the other ends of the connections.
@@ -30,6 +30,7 @@ async fn until_too_many(crowds: [&Crowd; 2]) {
     until("strangers to be too many", closed, |closed| !closed.contains(&0)).await;
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn strangers_at_the_ports_of_operators_leave_the_store_its_files() -> Result<()> {
     process::raise_file_limit(OWN_FILES).await?;
@@ -171,6 +172,7 @@ pub(crate) async fn neighbour(nodes: &Nodes, device: &str) -> Result<(String, u3
     unreachable!("there are endless numbers")
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_device_that_fills_its_shard_keeps_the_telemetry_of_others() -> Result<()> {
     let settings = [("retention.bytes", "48MiB"), ("limits.device_bytes_per_second", "0")];

@@ -102,6 +102,7 @@ async fn the_node_sdk_runs_jobs_and_configurations() -> Result<()> {
     with_sdk("jobs.js").await
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_job_patches_each_twin_once_although_a_leader_is_killed() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;
@@ -129,6 +130,7 @@ async fn a_job_patches_each_twin_once_although_a_leader_is_killed() -> Result<()
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_job_does_not_repeat_a_call_that_a_killed_leader_has_made() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;
@@ -164,6 +166,7 @@ async fn a_job_that_is_cancelled_or_out_of_time_leaves_the_other_devices_alone()
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_job_waits_for_its_start_across_a_restart() -> Result<()> {
     let mut nodes = Nodes::start(1).await?;
@@ -180,6 +183,7 @@ async fn a_job_waits_for_its_start_across_a_restart() -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_configuration_reaches_each_twin_once_although_a_leader_is_killed() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;

@@ -16,7 +16,7 @@ use drover_proto::admin::{
 };
 use drover_tests::clients::{Admin, Device};
 use drover_tests::nodes::{Nodes, join_credential, program};
-use drover_tests::{programs, until, until_ok};
+use drover_tests::{needs, programs, until, until_ok};
 use tokio::process::Command;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
@@ -113,6 +113,7 @@ async fn token(nodes: &Nodes, ttl_seconds: u32) -> Result<String> {
     Ok(made.into_inner().token)
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_move_shows_how_much_of_a_snapshot_is_copied() -> Result<()> {
     let settings = [("raft.log_entries_kept", "10"), ("raft.snapshot_rate", "128KiB")];

@@ -5,7 +5,7 @@ use drover_chaos::http::metric;
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
 use drover_tests::programs::checkout;
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 
 const MESSAGES: u32 = 20;
 
@@ -130,6 +130,7 @@ async fn leaderless(nodes: &Nodes) -> Option<f64> {
     metric(&nodes.get(0, "/metrics").await.ok()?, "drover_raft_leaderless_groups")
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_group_that_has_lost_its_leader_is_counted() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;

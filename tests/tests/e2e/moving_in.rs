@@ -8,7 +8,7 @@ use drover_tests::clients::Device;
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs::Beside;
 use drover_tests::service_sdks::connect;
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -61,6 +61,7 @@ async fn import(nodes: &Nodes, text: &str) -> Result<String> {
     nodes.drover(0, &["import", "azure", path.to_str().context("a path")?]).await
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn an_import_that_breaks_off_is_completed_by_its_repeat() -> Result<()> {
     let mut nodes = Nodes::start(1).await?;
@@ -118,6 +119,7 @@ async fn a_newer_export_changes_what_differs_and_leaves_devices_connected() -> R
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn an_import_job_whose_node_is_killed_is_completed_by_another() -> Result<()> {
     let (folder, url) = folder()?;

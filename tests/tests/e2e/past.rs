@@ -5,7 +5,7 @@ use drover_chaos::receiver::Receiver;
 use drover_proto::admin::{BulkCreateDevicesRequest, CreateDeviceRequest};
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
-use drover_tests::until;
+use drover_tests::{needs, until};
 use serde_json::{Value, json};
 
 use crate::archive::SEALED_SOON;
@@ -135,6 +135,7 @@ async fn a_query_of_the_past_gives_the_rows_that_it_gave_then() -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_quiet_hub_has_a_past_as_far_back_as_its_retention() -> Result<()> {
     let nodes = Nodes::start_with(1, &[("retention.age", "10s")]).await?;

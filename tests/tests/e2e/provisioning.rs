@@ -266,7 +266,7 @@ async fn a_webhook_chooses_the_hub_or_the_registration_fails() -> Result<()> {
     scenario("webhook", &[&Nodes::start(1).await?, &Nodes::start(1).await?]).await
 }
 
-#[needs("npm")]
+#[needs("npm", "time")]
 #[tokio::test]
 async fn devices_move_between_hubs_as_their_enrollment_says() -> Result<()> {
     let (mut home, east, west) =

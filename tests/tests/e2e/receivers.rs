@@ -261,6 +261,7 @@ async fn a_route_back_into_the_hub_sends_nothing_and_says_why() -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_receiver_that_never_answers_is_named_and_the_hub_goes_on() -> Result<()> {
     let nodes = Nodes::start(1).await?;

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use drover_proto::admin::{CreateJoinTokenRequest, GetStatusRequest, ShardStatus};
 use drover_tests::clients::Device;
 use drover_tests::nodes::{Nodes, program};
-use drover_tests::{programs, until};
+use drover_tests::{needs, programs, until};
 use tokio::process::Command;
 
 /// With this many devices, each of a few shards has at least one.
@@ -127,6 +127,7 @@ async fn device_of_each_shard(
     Ok(devices)
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn shards_that_the_last_node_has_not_begin_empty_when_that_is_accepted_and_the_others_keep_theirs()
 -> Result<()> {

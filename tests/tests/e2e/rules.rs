@@ -112,6 +112,7 @@ async fn a_reading_raises_an_alarm_and_sends_a_command_and_both_end_with_it() ->
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn each_cause_has_its_alarm_and_its_command_once_when_leaders_are_killed() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;
@@ -238,6 +239,7 @@ async fn a_rule_that_makes_no_sense_is_refused_with_the_reason() -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_rule_that_commands_everything_is_bounded_by_its_budget_and_by_the_switch() -> Result<()>
 {

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result};
 use drover_base::clock::unix_ms;
 use drover_tests::clients::Device;
 use drover_tests::nodes::{Nodes, program};
-use drover_tests::until;
+use drover_tests::{needs, until};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -30,6 +30,7 @@ async fn tested(nodes: &Nodes, id: &str, when: &str) -> Result<Value> {
     Ok(serde_json::from_str(&nodes.drover(0, &test).await?.replace(id, "the device"))?)
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_day_has_the_same_chart_and_alarms_however_it_arrives_and_sends_no_late_command()
 -> Result<()> {

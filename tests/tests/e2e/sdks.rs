@@ -217,7 +217,7 @@ async fn the_client_for_python_takes_tokens_and_receives_without_handlers() -> R
     device.says("refused").await.map(drop)
 }
 
-#[needs("npm")]
+#[needs("npm", "time")]
 #[tokio::test]
 async fn the_client_for_node_takes_tokens_over_https() -> Result<()> {
     let nodes = Nodes::start(1).await?;

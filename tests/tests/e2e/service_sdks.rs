@@ -45,7 +45,7 @@ async fn the_service_sdk_for_node_does_its_whole_job() -> Result<()> {
     programs::run(script(&nodes, 0, "service.js")?.arg(url)).await.map(drop)
 }
 
-#[needs("npm")]
+#[needs("npm", "time")]
 #[tokio::test]
 async fn each_error_of_a_back_end_is_an_exception_of_its_sdk() -> Result<()> {
     let nodes = Nodes::start_with(1, &[("uploads.url", "")]).await?;

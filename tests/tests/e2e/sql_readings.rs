@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use drover_chaos::http::metric;
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 use serde_json::{Value, json};
 
 use crate::archive::SEALED_SOON;
@@ -130,6 +130,7 @@ async fn restart(nodes: &mut Nodes, key: &str, value: &str) -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn late_and_imported_readings_are_found_by_their_time_and_their_hours_outlive_them()
 -> Result<()> {
@@ -179,6 +180,7 @@ async fn late_and_imported_readings_are_found_by_their_time_and_their_hours_outl
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_new_device_has_no_rows_and_no_back_test_of_the_former_one_with_its_id() -> Result<()> {
     let nodes = Nodes::start_with(1, &SEALED_SOON).await?;

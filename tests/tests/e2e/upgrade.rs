@@ -13,7 +13,7 @@ use drover_core::level::FeatureLevel;
 use drover_proto::admin::{ClusterStatus, NodeStatus, RenameClusterRequest};
 use drover_tests::clients::Device;
 use drover_tests::nodes::{Build, Nodes};
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -249,6 +249,7 @@ async fn a_build_that_is_too_old_refuses_to_start_and_says_what_to_do() -> Resul
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_level_that_is_held_lets_every_node_go_back_to_the_build_before() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;

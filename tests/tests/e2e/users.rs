@@ -130,6 +130,7 @@ async fn each_role_may_do_more_than_the_last_and_keys_need_a_right_of_their_own(
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_session_ends_at_every_node_with_its_streams_and_one_administrator_stays() -> Result<()> {
     let nodes = Nodes::start(3).await?;

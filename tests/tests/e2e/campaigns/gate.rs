@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use drover_core::firmware::state::{State, Status};
-use drover_tests::until;
+use drover_tests::{needs, until};
 use serde_json::json;
 
 use super::STOPPED;
@@ -94,6 +94,7 @@ async fn one_odd_device_is_shown_and_a_reading_that_gets_worse_in_all_stops_it()
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_good_version_passes_although_all_devices_reconnect() -> Result<()> {
     let hub = Hub::start(1).await?;
