@@ -461,12 +461,8 @@ impl Groups {
         };
         followers.watch(raft.server_metrics());
         let (group, stopped) = Group::new(id, replica, raft, view);
-        self.spawn(config.log_retention.run(
-            group.clone(),
-            log_size,
-            followers,
-            Arc::clone(storage),
-        ));
+        let retention = config.log_retention;
+        self.spawn(retention.run(group.clone(), log_size, followers, Arc::clone(storage)));
         let rate_limit = peers.snapshot_rate_limit();
         peers.replicas().register(id, Endpoint { group: group.clone(), storage: used, rate_limit });
         self.inner.running.send_modify(|running| {
@@ -604,7 +600,7 @@ mod tests {
 
     #[test]
     fn the_default_timers_are_valid() {
-        assert!(raft_config(GroupId::Meta, Timing::default(), 1000).is_ok());
+        assert!(raft_config(GroupId::Meta, Timing::default(), LogRetention::default()).is_ok());
     }
 
     #[test]
@@ -612,6 +608,6 @@ mod tests {
         let of = |count| Timing::default().of_groups(count);
         assert_eq!(of(128), Timing::default());
         assert_eq!(of(129).heartbeat_ms, 500);
-        assert!(raft_config(GroupId::Meta, of(4096), 1000).is_ok());
+        assert!(raft_config(GroupId::Meta, of(4096), LogRetention::default()).is_ok());
     }
 }

@@ -46,7 +46,7 @@ async fn snapshot_bytes_after_an_outage(outage_log: &str) -> Result<u64> {
         let shard = status.shards.iter().find(|it| it.shard.is_some()).context("a shard")?;
         shard.replicas.iter().find(|it| it.node == 3).and_then(|it| it.lag).context("no answer")
     };
-    until("the follower to catch up", lag, |lag| lag.as_ref().is_ok_and(|lag| *lag < 10)).await;
+    until("the follower to catch up", lag, |lag| lag.as_ref().is_ok_and(|lag| *lag < 10)).await?;
     Ok(metric(&nodes, 0, SNAPSHOT_BYTES).await + metric(&nodes, 1, SNAPSHOT_BYTES).await)
 }
 

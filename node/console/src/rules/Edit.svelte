@@ -189,7 +189,8 @@
         >{/if}
     {:else if !name || present}
       {@const share = present?.share ?? 100}
-      {#if isChanged || !name}<Act needs="service-connect" press={() => put(false, share)} {off}>Save disabled</Act>{/if}
+      {#if isChanged || !name}<Act needs="service-connect" press={() => put(false, share)} {off}>Save disabled</Act
+        >{/if}
       <Act needs="service-connect" press={() => put(true, 10)} {off}>Canary on 10 %</Act>
       <Act needs="service-connect" go press={() => put(true, share)} {off}>Enable</Act>
     {/if}
