@@ -7,10 +7,8 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use tokio::process::{Child, Command};
-
-use crate::command;
 
 /// Linux counts CPU time in hundredths of a second for every program (`getconf CLK_TCK`).
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -53,7 +51,10 @@ impl Process {
     /// Sends a signal by name, such as STOP or CONT.
     pub async fn signal(&self, name: &str) -> anyhow::Result<()> {
         let pid = self.child.id().with_context(|| format!("{} has ended", self.name))?;
-        command::run(&format!("kill -{name} {pid}")).await.map(drop)
+        // A bare Debian has `kill` only in its shell.
+        let sent = Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]).status().await?;
+        ensure!(sent.success(), "{} did not get the signal {name}", self.name);
+        Ok(())
     }
 
     /// Whether SIGSTOP has stopped the process.

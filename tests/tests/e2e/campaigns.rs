@@ -117,6 +117,7 @@ async fn failures_stop_a_campaign_and_each_device_returns_to_its_own_version() -
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_retry_is_a_new_action_and_a_closed_one_stays_closed() -> Result<()> {
     let hub = Hub::start(1).await?;
@@ -156,6 +157,7 @@ async fn a_retry_is_a_new_action_and_a_closed_one_stays_closed() -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_second_campaign_waits_until_a_device_has_stopped_its_cancelled_update() -> Result<()> {
     let hub = Hub::start(1).await?;
@@ -182,6 +184,7 @@ async fn a_second_campaign_waits_until_a_device_has_stopped_its_cancelled_update
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn offers_keep_to_the_rate_and_to_the_window_in_the_zone_of_each_device() -> Result<()> {
     let hub = Hub::start(1).await?;

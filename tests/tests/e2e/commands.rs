@@ -7,7 +7,7 @@ use drover_proto::admin::{
 };
 use drover_tests::clients::{Admin, Device, Received};
 use drover_tests::nodes::{Nodes, program};
-use drover_tests::{programs, until, until_ok};
+use drover_tests::{needs, programs, until, until_ok};
 use serde_json::Value;
 use tokio::process::Command;
 use tonic::Code;
@@ -257,6 +257,7 @@ async fn one_call_sends_to_many_devices_and_answers_for_each() -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn one_call_to_many_devices_outlives_a_node() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;

@@ -298,7 +298,7 @@ async fn only_enable_undoes_a_disable_and_it_changes_nothing_else() -> Result<()
     };
     for (kind, command, options) in [
         (Kind::Route, "routes", " --to https://localhost:1/"),
-        (Kind::Route, "contacts", " --type slack --url https://localhost:1/"),
+        (Kind::Route, "contacts", " --type slack --url https://localhost:1/hook"),
         (Kind::Notification, "notifications", " --to contacts"),
         (Kind::Enrollment, "enrollments", ""),
     ] {

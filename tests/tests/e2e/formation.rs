@@ -316,6 +316,7 @@ async fn a_node_drains_before_it_stops_and_returns_by_itself() -> Result<()> {
     first.serves(&ca).await.map(drop)
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn wrong_settings_and_an_interrupted_founding_still_end_in_one_cluster() -> Result<()> {
     let [mut first, mut second] = listed();

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use drover_tests::clients::{Admin, Device};
 use drover_tests::nodes::Nodes;
-use drover_tests::{until, until_ok};
+use drover_tests::{needs, until, until_ok};
 
 /// The numbers and zones of all members. Fails until each shard has `copies` replicas and no move is running.
 async fn settled(admin: &Admin, copies: usize) -> Result<Vec<(u32, String)>> {
@@ -18,6 +18,7 @@ async fn settled(admin: &Admin, copies: usize) -> Result<Vec<(u32, String)>> {
     Ok(members.map(|member| (member.number, member.zone)).collect())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_node_whose_folder_was_emptied_ends_and_takes_its_place_again_by_a_token() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;

@@ -192,6 +192,7 @@ async fn a_path_may_have_any_case_and_a_slash_at_its_end() -> Result<()> {
 }
 
 /// Each node serves the device, whichever leads its shard.
+#[needs("time")]
 #[tokio::test]
 async fn a_kept_connection_stores_each_message_once_and_in_order() -> Result<()> {
     let nodes = Nodes::start(3).await?;

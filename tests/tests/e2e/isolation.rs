@@ -79,6 +79,7 @@ async fn calls_that_ask_for_no_credential_hold_little_memory() -> Result<()> {
     }
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn silent_connections_do_not_shut_operators_out() -> Result<()> {
     let nodes = Nodes::start(1).await?;

@@ -4,7 +4,7 @@ use anyhow::Result;
 use drover_chaos::process;
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
-use drover_tests::until_ok;
+use drover_tests::{needs, until_ok};
 use tokio::net::TcpStream;
 
 /// The node's limit on open files: enough for its store and some dozens of devices.
@@ -14,6 +14,7 @@ const STRANGERS: usize = 900;
 /// This process needs files for the other ends of the connections.
 const OWN_FILES: u32 = 524_288;
 
+#[needs("time")]
 #[tokio::test]
 async fn whoever_finds_no_file_left_is_turned_away_and_everybody_else_is_served() -> Result<()> {
     process::raise_file_limit(OWN_FILES).await?;

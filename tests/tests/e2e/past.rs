@@ -82,6 +82,7 @@ async fn a_device_is_shown_as_it_was_and_its_twin_comes_back() -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_query_of_the_past_gives_the_rows_that_it_gave_then() -> Result<()> {
     let nodes = Nodes::start_with(3, &SEALED_SOON).await?;

@@ -6,7 +6,7 @@ use anyhow::Result;
 use drover_tests::certificates::Authority;
 use drover_tests::clients::Device;
 use drover_tests::nodes::{Nodes, program};
-use drover_tests::{PATIENCE, programs, until};
+use drover_tests::{PATIENCE, needs, programs, until};
 use tokio::net::TcpListener;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -45,6 +45,7 @@ async fn a_value_may_start_with_a_hyphen_but_a_mistyped_option_is_no_value() -> 
     Ok(())
 }
 
+#[needs("openssl")]
 #[tokio::test]
 async fn a_self_signed_server_certificate_works_or_the_error_says_what_to_do() -> Result<()> {
     let nodes = Nodes::start(1).await?;
@@ -79,6 +80,7 @@ async fn a_self_signed_server_certificate_works_or_the_error_says_what_to_do() -
     Ok(())
 }
 
+#[needs("mosquitto_pub", "openssl")]
 #[tokio::test]
 async fn a_version_1_certificate_is_refused_with_advice() -> Result<()> {
     let mut nodes = Nodes::start(1).await?;

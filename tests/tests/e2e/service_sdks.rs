@@ -52,7 +52,7 @@ async fn each_error_of_a_back_end_is_an_exception_of_its_sdk() -> Result<()> {
     programs::run(script(&nodes, 0, "service_errors.js")?.arg("backEnd")).await.map(drop)
 }
 
-#[needs("npm")]
+#[needs("npm", "time")]
 #[tokio::test]
 async fn each_error_of_a_device_over_https_is_an_exception_of_its_sdk() -> Result<()> {
     let limits = [("limits.device_messages_per_second", "1"), ("limits.device_burst", "1")];
@@ -60,14 +60,14 @@ async fn each_error_of_a_device_over_https_is_an_exception_of_its_sdk() -> Resul
     programs::run(script(&nodes, 0, "service_errors.js")?.arg("device")).await.map(drop)
 }
 
-#[needs("npm")]
+#[needs("npm", "time")]
 #[tokio::test]
 async fn a_full_node_tells_the_sdk_to_try_again() -> Result<()> {
     let nodes = Nodes::start_with(1, &[("limits.requests", "8")]).await?;
     programs::run(script(&nodes, 0, "service_errors.js")?.arg("busy")).await.map(drop)
 }
 
-#[needs("npm")]
+#[needs("npm", "time")]
 #[tokio::test]
 async fn a_hub_without_a_majority_tells_the_sdk_to_try_again() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;

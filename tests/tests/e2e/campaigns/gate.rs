@@ -59,6 +59,7 @@ async fn a_version_that_makes_devices_reconnect_is_stopped_and_rolled_back() -> 
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn one_odd_device_is_shown_and_a_reading_that_gets_worse_in_all_stops_it() -> Result<()> {
     let hub = Hub::start(1).await?;
