@@ -398,6 +398,7 @@ impl ShardState {
         if leadership.serving {
             self.context.begin_term(leadership.term);
             if !was.serving || was.term != leadership.term {
+                self.actors.begin_term();
                 for device in self.addresses.devices() {
                     self.actors.keep(device);
                 }

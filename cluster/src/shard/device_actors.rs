@@ -28,6 +28,8 @@ const CROWDED_IDLE: Duration = Duration::from_secs(2);
 /// The shards of a group together start this many pending actors after each pause: 10,000 a second.
 pub(crate) const BATCH: u32 = 256;
 const BATCH_PAUSE: Duration = Duration::from_millis(25);
+/// A new leader first serves the messages that have waited for its election.
+const AFTER_ELECTION: Duration = Duration::from_secs(2);
 
 pub(super) struct DeviceActors {
     context: Arc<DeviceContext>,
@@ -38,6 +40,7 @@ pub(super) struct DeviceActors {
     /// Connected devices whose actors have not been started yet.
     pending: BTreeSet<DeviceId>,
     is_batch_scheduled: bool,
+    elected: Instant,
     swept: Instant,
 }
 
@@ -55,8 +58,13 @@ impl DeviceActors {
             disconnected: BTreeMap::new(),
             pending: BTreeSet::new(),
             is_batch_scheduled: false,
+            elected: Instant::now(),
             swept: Instant::now(),
         }
+    }
+
+    pub(super) fn begin_term(&mut self) {
+        self.elected = Instant::now();
     }
 
     /// The device is connected: keeps its actor, or starts one soon.
@@ -170,7 +178,8 @@ impl DeviceActors {
 
     fn schedule_batch(&mut self) {
         if !std::mem::replace(&mut self.is_batch_scheduled, true) {
-            self.context.owner.send_after(BATCH_PAUSE, || ShardMsg::StartActors);
+            let pause = AFTER_ELECTION.saturating_sub(self.elected.elapsed()).max(BATCH_PAUSE);
+            self.context.owner.send_after(pause, || ShardMsg::StartActors);
         }
     }
 }
