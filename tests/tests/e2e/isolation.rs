@@ -2,6 +2,7 @@
 //! others in its shard.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -15,6 +16,7 @@ use drover_tests::clients::{Device, Login};
 use drover_tests::nodes::Nodes;
 use drover_tests::websocket::WebSocket;
 use drover_tests::{needs, until, until_ok};
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
 /// This process needs files for the other ends of the connections.
@@ -23,6 +25,15 @@ const OWN_FILES: u32 = 524_288;
 const ELSEWHERE: Option<IpAddr> = Some(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 99)));
 /// Less than any time-out after which the node would free a permit by itself.
 const AT_ONCE: Duration = Duration::from_secs(8);
+
+/// A crowd on another thread. On the test's own it would delay the first byte of the real client, which then counts as silent.
+fn crowd(count: usize, address: SocketAddr, source: Option<IpAddr>, words: &'static [u8]) -> Crowd {
+    static APART: LazyLock<Runtime> = LazyLock::new(|| {
+        Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a thread")
+    });
+    let _entered = APART.enter();
+    Crowd::gather(count, address, source, words)
+}
 
 /// Waits until the node has closed some connections of each crowd.
 async fn until_too_many(crowds: [&Crowd; 2]) {
@@ -79,12 +90,12 @@ async fn calls_that_ask_for_no_credential_hold_little_memory() -> Result<()> {
     }
 }
 
-#[needs("time")]
+#[needs("cores")]
 #[tokio::test]
 async fn silent_connections_do_not_shut_operators_out() -> Result<()> {
     let nodes = Nodes::start(1).await?;
-    let silent = Crowd::gather(300, nodes.grpc(0), None, b"");
-    let shaking = Crowd::gather(300, nodes.grpc(0), ELSEWHERE, HALF_HANDSHAKE);
+    let silent = crowd(300, nodes.grpc(0), None, b"");
+    let shaking = crowd(300, nodes.grpc(0), ELSEWHERE, HALF_HANDSHAKE);
     until_too_many([&silent, &shaking]).await;
     for number in 0..10 {
         let operator = nodes.admin(0)?;
@@ -93,12 +104,13 @@ async fn silent_connections_do_not_shut_operators_out() -> Result<()> {
     Ok(())
 }
 
+#[needs("cores")]
 #[tokio::test]
 async fn one_address_cannot_take_all_places_for_logins() -> Result<()> {
     let nodes = Nodes::start_with(1, &[("limits.handshakes", "64")]).await?;
     let key = nodes.admin(0)?.create_device("pump").await?;
-    let silent = Crowd::gather(100, nodes.mqtt(0), None, b"");
-    let shaking = Crowd::gather(200, nodes.mqtts(0), ELSEWHERE, HALF_HANDSHAKE);
+    let silent = crowd(100, nodes.mqtt(0), None, b"");
+    let shaking = crowd(200, nodes.mqtts(0), ELSEWHERE, HALF_HANDSHAKE);
     until_too_many([&silent, &shaking]).await;
     for _ in 0..10 {
         let mut pump = timeout(AT_ONCE, Device::connect(nodes.mqtt(0), "pump", &key)).await??;
