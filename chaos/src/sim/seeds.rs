@@ -66,9 +66,10 @@ impl Runner {
 
     /// Runs one seed in a new process.
     pub async fn one(&self, seed: u64) -> anyhow::Result<Verdict> {
-        // Virtual time does not pass while a seed waits, so tests on real time get the CPU first.
+        // Virtual time does not pass while a seed waits, so tests on real time get the CPU first. At the lowest priority a
+        // busy machine would leave it 1 % of a core, which is too little for its time-out.
         let mut command = Command::new("nice");
-        command.args(["-n", "19"]).arg(&self.program);
+        command.args(["-n", "10"]).arg(&self.program);
         command.args(["sim", "--json", "--seed", &seed.to_string()]);
         if let Some(mutant) = self.mutant {
             command.args(["--mutant", mutant.name()]);
