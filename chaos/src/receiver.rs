@@ -138,7 +138,7 @@ impl Request {
         }
         let path = line.split(' ').nth(1).context("no request line")?;
         let path = path.trim_start_matches('/').to_owned();
-        let (mut length, mut key) = (None, String::new());
+        let (mut length, mut key) = (line.starts_with("GET ").then_some(0), String::new());
         loop {
             line.clear();
             if stream.read_line(&mut line).await? == 0 {

@@ -41,6 +41,8 @@ pub struct Config {
     /// Threads of low priority, for work that can wait. `None`: it runs on the cluster's own.
     pub background: Option<Handle>,
     pub commands: CommandSettings,
+    /// How long the hub's own trouble must last to raise an alarm, at least a second. `None`: it raises none.
+    pub alarm_delay: Option<Duration>,
     pub artifacts: artifacts::Settings,
     /// Seed for random numbers. `None`: from the system.
     pub seed: Option<u64>,
@@ -65,6 +67,7 @@ impl Config {
             sealing: Sealing::default(),
             background: None,
             commands: CommandSettings::default(),
+            alarm_delay: None,
             artifacts: artifacts::Settings::default(),
             seed: None,
             clock: Arc::new(SystemClock),

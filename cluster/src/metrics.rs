@@ -18,7 +18,19 @@ crate::declare_metrics! {
     /// Failures after which the store answers nothing more.
     const STORAGE_FAILURES: Counter = "drover_storage_failures_total";
     /// Free space of the disk that holds the data folder.
-    const STORAGE_FREE_BYTES: Measured = "drover_storage_free_bytes";
+    pub(crate) const STORAGE_FREE_BYTES: Measured = "drover_storage_free_bytes";
+    /// Size of the disk that holds the data folder.
+    pub(crate) const STORAGE_DISK_BYTES: Measured = "drover_storage_disk_bytes";
+    /// Size of RocksDB's table files.
+    pub(crate) const STORAGE_TABLE_BYTES: Measured = "drover_storage_table_bytes";
+    /// Memory for data that is not in a table file yet.
+    pub(crate) const STORAGE_MEMTABLE_BYTES: Measured = "drover_storage_memtable_bytes";
+    /// Estimate of the bytes that compaction has yet to rewrite.
+    pub(crate) const STORAGE_COMPACTION_PENDING_BYTES: Measured = "drover_storage_compaction_pending_bytes";
+    /// Compactions in progress.
+    pub(crate) const STORAGE_COMPACTIONS_RUNNING: Measured = "drover_storage_compactions_running";
+    /// 1 while RocksDB slows down or stops writes, until compaction has caught up.
+    pub(crate) const STORAGE_WRITE_STALLED: Measured = "drover_storage_write_stalled";
     /// Messages that were put into segments.
     const SEALED_MESSAGES: Counter = "drover_storage_sealed_messages_total";
     /// Size of the segments that were written.
@@ -149,8 +161,8 @@ pub(crate) fn commands_delivered(count: usize) {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "exact up to 2^53 bytes, which is 8192 TiB")]
-pub(crate) fn disk_free(bytes: u64) {
-    gauge!(STORAGE_FREE_BYTES).set(bytes as f64);
+pub(crate) fn set(name: &'static str, value: u64) {
+    gauge!(name).set(value as f64);
 }
 
 pub(crate) fn sealed(messages: u64, file_bytes: u64) {

@@ -17,8 +17,8 @@ use crate::artifacts::Artifacts;
 use crate::clock::{Clock, ClusterClock};
 use crate::config::Config;
 use crate::controllers::{
-    announce, dispatch, drain, heartbeat, leader_balance, replica_moves, scrub, seal, splits,
-    upgrade, zones,
+    announce, dispatch, drain, full_disks, heartbeat, leader_balance, replica_moves, scrub, seal,
+    splits, upgrade, zones,
 };
 use crate::error::Error;
 use crate::features;
@@ -142,6 +142,7 @@ fn start_tasks(cluster: &Cluster) {
     cluster.spawn(seal::run(shared()));
     cluster.spawn(scrub::run(shared()));
     cluster.spawn(drain::run(shared()));
+    cluster.spawn(full_disks::run(shared()));
     cluster.spawn(Arc::clone(&cluster.shared.artifacts).maintain());
     cluster.spawn(Arc::clone(&cluster.shared.artifacts).scrub_daily());
     cluster.spawn(replica_moves::run(cluster.detached()));

@@ -117,6 +117,9 @@ refusals! {
     pub enum Refusal {
         DeviceNotFound { device: DeviceId }
             => NotFound, "DEVICE_NOT_FOUND", "there is no device {device}: create it first";
+        ReservedId { device: DeviceId }
+            => Invalid, "RESERVED_ID",
+            "the hub uses the id {device} for its own alarms: choose another id";
         DeviceAlreadyExists { device: DeviceId }
             => AlreadyExists, "DEVICE_ALREADY_EXISTS",
             "a device with the id {device} is registered already: choose another id or update it";

@@ -84,7 +84,8 @@ pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
             // The meta group has no sessions: this is a heartbeat.
             Incoming::Announce { group: GroupId::Meta, from, reply, .. } => {
                 let wanted = shared.liveness.wanted(from);
-                let answer = HeartbeatAnswer { wanted, clock: Some(shared.clock.wall()) };
+                let disk = shared.peers.disks().spaces.lock().get(&shared.config.node).copied();
+                let answer = HeartbeatAnswer { wanted, clock: Some(shared.clock.wall()), disk };
                 drop(reply.send(record::encode(&answer)));
             }
             Incoming::Artifact { request, reply, .. } => {

@@ -97,8 +97,8 @@ fn stalling(mut waits: Vec<(u64, NodeId)>, ms_min: u64) -> Vec<(u64, NodeId)> {
     waits
 }
 
-/// The nodes with a full disk that no group needs for its majority. A follower goes on writing into its reserve, so a majority
-/// without room must not be given a leader that accepts writes.
+/// The nodes with a full disk that no group needs for its majority. Without a majority that has room, another leader
+/// would refuse writes too.
 fn full_disks(status: &ClusterStatus) -> BTreeSet<NodeId> {
     let has_room = |id: NodeId| {
         status.nodes.iter().any(|it| it.node == id && it.reachable && !it.summary.is_disk_full)

@@ -6,6 +6,7 @@
 pub(crate) mod announce;
 pub(crate) mod dispatch;
 pub(crate) mod drain;
+pub(crate) mod full_disks;
 pub(crate) mod heartbeat;
 pub(crate) mod leader_balance;
 pub(crate) mod replica_moves;

@@ -8,6 +8,7 @@ pub mod broker;
 mod campaigns;
 pub mod configurations;
 pub mod event_hubs;
+mod health;
 pub mod jobs;
 pub mod notifications;
 mod routes;
@@ -27,6 +28,7 @@ use crate::wire::request::Failure;
 
 /// Starts the tasks of features. Two wait for their sinks: see [`Cluster::follow_routes`] and [`Cluster::notify_contacts`].
 pub(crate) fn start(cluster: &Cluster) {
+    health::start(cluster);
     rules::start(cluster);
     jobs::start(cluster);
     broker::start(cluster);

@@ -42,6 +42,8 @@ use crate::wire::request::{MetaAnswer, Request};
 
 /// A node is not ready with a replica that is so many entries behind: some seconds of a busy group.
 const UNREADY_LAG: u64 = 5_000;
+/// For a drain, a replica has caught up if it gets committed entries within this time.
+const CATCH_UP_MAX: Duration = Duration::from_millis(500);
 
 /// Shards that one request asks at the same time.
 pub(super) const SHARDS_AT_ONCE: usize = 4;
@@ -174,7 +176,19 @@ impl Cluster {
         })
     }
 
-    /// Whether this node can serve: it knows the cluster, and every group on it has a leader and has caught up. The error says
+    /// The same with `NodeStatus::awaited`. It takes half a second longer while a drained node seems to be needed.
+    pub fn status_of_drains(&self) -> BoxFuture<'_, Result<ClusterStatus, Error>> {
+        Box::pin(async move {
+            let earlier = self.status().await?.with_awaited(None);
+            if earlier.nodes.iter().all(|node| node.awaited.is_none()) {
+                return Ok(earlier);
+            }
+            tokio::time::sleep(CATCH_UP_MAX).await;
+            Ok(self.status().await?.with_awaited(Some(&earlier)))
+        })
+    }
+
+    /// Whether this node can serve: it knows the cluster, has room, and every group on it has a leader and has caught up. The error says
     /// what is missing.
     pub fn ready(&self) -> Result<(), String> {
         if self.is_stopping() {
@@ -191,6 +205,9 @@ impl Cluster {
         let meta = self.meta().ok_or_else(|| Error::NotInitialized.to_string())?;
         if meta.restoring.is_some() {
             return Err(Error::Restoring.to_string());
+        }
+        if self.shared.disk_space().is_some_and(|space| space.is_below_reserves(1)) {
+            return Err("its disk is full: make room".to_owned());
         }
         let node = self.shared.config.node;
         let placed = meta.placement.iter().filter(|(_, nodes)| nodes.contains(&node));

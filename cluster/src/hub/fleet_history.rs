@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use drover_core::alarm::Alarm;
+use drover_core::alarm::{Alarm, hub};
 use drover_core::change::Refusal;
 use drover_core::document::Object;
 use drover_core::event::Event;
@@ -90,7 +90,7 @@ impl Cluster {
         Ok(past)
     }
 
-    /// The alarms that were open, if this is the name of a group.
+    /// The alarms that were open, if this is the name of a group or of the hub.
     async fn common_alarms(&self, group: &DeviceId, at: LogTime) -> Result<Vec<Alarm>, Error> {
         let mut last = BTreeMap::new();
         let take = |_, event| {
@@ -100,7 +100,8 @@ impl Cluster {
         };
         let (times, alarms) = (LogTime::default()..at.next(), Sources::of(Source::Alarms));
         self.each_event(group, times, alarms, take).await?;
-        Ok(last.into_values().filter(|alarm| alarm.is_open() && alarm.common().is_some()).collect())
+        let is_own = |alarm: &Alarm| alarm.common().is_some() || group.as_str() == hub::ID;
+        Ok(last.into_values().filter(|alarm| alarm.is_open() && is_own(alarm)).collect())
     }
 
     async fn open_alarms(&self) -> Result<OpenAlarms, Error> {

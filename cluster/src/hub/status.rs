@@ -35,6 +35,7 @@ pub(crate) async fn cluster(shared: &Shared) -> Result<ClusterStatus, Error> {
     let status = |(node, summary): (_, Option<NodeSummary>)| NodeStatus {
         node,
         reachable: summary.is_some(),
+        awaited: None,
         summary: summary.unwrap_or_default(),
     };
     let nodes = summaries.into_iter().map(status).collect();
@@ -131,6 +132,22 @@ impl ClusterStatus {
         self.shards.iter().filter(|row| row.shard == row.group)
     }
 
+    /// Whether the shard's leader has answered. Only then its row has the progress of the replicas.
+    pub(crate) fn is_led(&self, shard: &ShardStatus) -> bool {
+        self.nodes.iter().any(|node| Some(node.node) == shard.leader && node.reachable)
+    }
+
+    /// Sets [`NodeStatus::awaited`]. Without an earlier status, any lag counts.
+    pub(super) fn with_awaited(mut self, earlier: Option<&Self>) -> Self {
+        let earlier = earlier.map_or(&self.shards, |it| &it.shards);
+        let departures = &self.meta.membership.departures;
+        for node in self.nodes.iter_mut().filter(|it| departures.contains_key(&it.node)) {
+            let mut shards = self.shards.iter().zip(earlier);
+            node.awaited = shards.find_map(|(shard, earlier)| shard.awaited(node.node, earlier));
+        }
+        self
+    }
+
     /// How many artifacts of a node have too few copies without it. The other nodes fetch them by themselves.
     pub fn artifacts_left(&self, node: NodeId) -> usize {
         let stays =
@@ -149,6 +166,8 @@ impl ClusterStatus {
 pub struct NodeStatus {
     pub node: NodeId,
     pub reachable: bool,
+    /// For a drained node: another one that is down or behind, so that a group has no majority without this one.
+    pub awaited: Option<NodeId>,
     /// Empty if the node is not reachable.
     pub summary: NodeSummary,
 }
@@ -182,6 +201,28 @@ pub struct ShardStatus {
     pub occupancy: Option<Occupancy>,
 }
 
+impl ShardStatus {
+    /// Whether the node's replica runs, and has all that was committed in an earlier status.
+    pub(crate) fn has_caught_up(&self, node: NodeId, earlier: &Self) -> bool {
+        // After a split, the earlier index is that of another log.
+        let index = earlier.committed_index.min(self.committed_index);
+        self.replicas.iter().any(|(host, matched, problem)| {
+            let has_all = *matched >= Some(index) || self.leader == Some(node);
+            *host == node && problem.is_empty() && has_all
+        })
+    }
+
+    /// A group of two has no majority without the drained node, so only its other replica is awaited.
+    fn awaited(&self, drained: NodeId, earlier: &Self) -> Option<NodeId> {
+        let hosts = || self.replicas.iter().map(|(node, ..)| *node);
+        let others = hosts().filter(|node| *node != drained);
+        let (current, behind): (Vec<_>, Vec<_>) =
+            others.partition(|node| self.has_caught_up(*node, earlier));
+        let is_needed = hosts().any(|it| it == drained) && current.len() * 2 <= self.replicas.len();
+        behind.first().copied().filter(|_| is_needed)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use drover_core::ids::ShardCount;
@@ -208,6 +249,25 @@ mod tests {
             load: 7,
             shards: shards.map(summary).collect(),
         }
+    }
+
+    #[test]
+    fn a_drained_node_is_needed_until_the_others_are_a_majority_that_has_caught_up() {
+        let node = |number| NodeId::new(number, 0);
+        let at = |committed_index| ShardStatus { committed_index, ..ShardStatus::default() };
+        let with = |hosts: &[u32], matched: Option<u64>, problem: &str| {
+            let mut replicas: Vec<_> =
+                hosts.iter().map(|it| (node(*it), Some(200), String::new())).collect();
+            replicas[1] = (node(2), matched, problem.to_owned());
+            let now = ShardStatus { leader: Some(node(1)), replicas, ..at(200) };
+            now.awaited(node(5), &at(100)).map(NodeId::number)
+        };
+        assert_eq!(with(&[1, 2, 5], Some(100), ""), None);
+        assert_eq!(with(&[1, 2, 5], Some(99), ""), Some(2));
+        assert_eq!(with(&[1, 2, 5], None, ""), Some(2));
+        assert_eq!(with(&[1, 2, 5], Some(200), "unreachable"), Some(2));
+        assert_eq!(with(&[1, 2, 3, 4, 5], None, ""), None, "three of five are enough");
+        assert_eq!(with(&[1, 2], None, ""), None, "it has no replica");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! To add one, implement [`LeaderTask`](supervisor::LeaderTask) in the folder of its feature, and list it in the feature's `start`.
 
 mod device_shares;
+mod growth_cap;
 mod retention;
 mod source_limits;
 pub(crate) mod supervisor;

@@ -19,6 +19,7 @@ use crate::config::CommandSettings;
 use crate::hub::cluster::Cluster;
 use crate::hub::status;
 use crate::leader_tasks::device_shares::DeviceShares;
+use crate::leader_tasks::growth_cap::{self, GrowthCap};
 use crate::leader_tasks::source_limits;
 use crate::shard::leader::ShardLeader;
 use crate::shard::shared::Shared;
@@ -56,11 +57,12 @@ impl LeaderTask for EnforceRetention {
         let turn = Arc::clone(&self.turn);
         Box::pin(async move {
             let (mut meter, mut device_shares, mut source_shares) = Default::default();
+            let mut cap = GrowthCap::default();
             loop {
                 let turn = turn.lock().await;
                 let results = [
                     retain_feedback(&leader).await,
-                    retain(&leader, &mut meter, &mut device_shares).await,
+                    retain(&leader, &mut meter, &mut cap, &mut device_shares).await,
                     source_limits::retain(&leader, &mut meter, &mut source_shares).await,
                 ];
                 drop(turn);
@@ -77,12 +79,13 @@ impl LeaderTask for EnforceRetention {
 async fn retain(
     leader: &ShardLeader,
     meter: &mut Meter,
+    cap: &mut GrowthCap,
     device_shares: &mut Option<DeviceShares>,
 ) -> Result<(), storage::Error> {
     let ShardLeader { shared, shard, .. } = leader;
     let (mut chunks, pooled) = (CHUNKS_AT_FIRST, pooled(shared, *shard).await);
     for _ in 0..STEPS_MAX {
-        let planned = plan(shared, *shard, pooled, meter, device_shares, chunks);
+        let planned = plan(shared, *shard, pooled, meter, cap, device_shares, chunks);
         let Some(cut) = planned.await? else { break };
         if let Err(error) = leader.commit(cut.change.clone()).await {
             debug!(%shard, %error, "old messages cannot be deleted yet");
@@ -125,23 +128,28 @@ async fn plan(
     shard: ShardId,
     pooled_bytes_max: Option<u64>,
     meter: &mut Meter,
+    cap: &mut GrowthCap,
     device_shares: &mut Option<DeviceShares>,
     chunks: usize,
 ) -> Result<Option<Cut>, storage::Error> {
     let storage = &*shared.storage;
     let Retention { age_ms_max, bytes_max } = shared.retention();
-    let policy = Retention { age_ms_max, bytes_max: pooled_bytes_max.or(bytes_max) };
     let Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day } =
         at_length(|| meter.measure(storage, shard, shared.clock.now()))?;
+    cap.review(shared, shard, stored_bytes);
+    let limits = pooled_bytes_max.or(bytes_max).into_iter().chain(cap.enforced_bytes());
+    let policy = Retention { age_ms_max, bytes_max: limits.min() };
+    let expected = cap.bytes().or_else(|| growth_cap::expected(shared, shard, stored_bytes));
     let item_bytes = stream.bytes;
     let occupancy = Occupancy {
         stored_bytes,
         bytes_per_day,
-        bytes_max,
+        bytes_max: bytes_max.map(|max| max.min(expected.unwrap_or(max))),
         age_ms_max,
         unsealed_bytes,
         item_bytes,
-        pooled_bytes_max,
+        pooled_bytes_max: pooled_bytes_max.map(|max| max.min(cap.bytes().unwrap_or(max))),
+        is_capped: cap.bytes().is_some(),
     };
     shared.occupancy.lock().insert(shard, occupancy);
     let mut heavy = BTreeSet::new();

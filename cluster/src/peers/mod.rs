@@ -4,6 +4,7 @@
 //! up the first kind, `serve` answers on the second, `network` and `tls` carry the bytes. This layer does not know Raft: it
 //! hands Raft's messages to the `replicas` that are registered.
 
+pub(crate) mod disks;
 mod frames;
 mod interest;
 mod last_contact;
@@ -150,6 +151,7 @@ impl Peers {
             cluster_id: Mutex::new(config.cluster_id),
             members: Mutex::new(Members::default()),
             replicas: Replicas::default(),
+            disks: disks::Disks::default(),
             incoming,
             losses: broadcast::channel(LOSSES_MAX).0,
             disowned: watch::channel(false).0,
@@ -390,6 +392,10 @@ impl Peers {
         Arc::clone(&self.shared.snapshot_rate_limit)
     }
 
+    pub(crate) fn disks(&self) -> &disks::Disks {
+        &self.shared.disks
+    }
+
     /// Groups that are receiving a snapshot, with the bytes of keys and values received so far.
     pub fn receiving(&self) -> BTreeMap<GroupId, u64> {
         self.shared.replicas.receiving()
@@ -476,6 +482,7 @@ pub(crate) struct PeerContext {
     cluster_id: Mutex<Option<String>>,
     members: Mutex<Members>,
     replicas: Replicas,
+    disks: disks::Disks,
     losses: broadcast::Sender<NodeId>,
     disowned: watch::Sender<bool>,
     emptied: watch::Sender<Option<String>>,

@@ -337,8 +337,8 @@ impl Groups {
         &self.inner.peers
     }
 
-    pub(crate) fn disk_usage(&self) -> Result<storage::Usage, storage::Error> {
-        self.inner.storage.usage()
+    pub(super) fn store(&self) -> &dyn Storage {
+        &*self.inner.storage
     }
 
     /// Runs a task until the node stops.

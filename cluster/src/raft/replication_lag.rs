@@ -1,4 +1,4 @@
-//! Metrics that are measured every few seconds: replication lag, groups without a leader, and free disk space.
+//! Metrics that are measured every few seconds: replication lag, groups without a leader, and the size of the store.
 //!
 //! A leader knows what each replica has acknowledged in its term. Replicas that have acknowledged nothing are counted separately,
 //! because their lag is unknown.
@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::group::Progress;
 use super::groups::Groups;
 use crate::metrics::{self, Lag};
+use crate::storage::Storage;
 
 /// The same interval as for folding histograms. An idle cluster must not notice it.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -26,12 +27,23 @@ fn add(lag: &mut Lag, progress: &Progress) {
 pub(crate) async fn run(groups: Groups) {
     loop {
         metrics::raft_lag(measure(&groups));
-        // If the disk cannot answer, the next write fails and reports it.
-        if let Ok(usage) = groups.disk_usage() {
-            metrics::disk_free(usage.free_bytes);
-        }
+        measure_store(groups.store());
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+fn measure_store(store: &dyn Storage) {
+    // If the disk cannot answer, the next write fails and reports it.
+    if let Ok(usage) = store.usage() {
+        metrics::set(metrics::STORAGE_FREE_BYTES, usage.free_bytes);
+        metrics::set(metrics::STORAGE_DISK_BYTES, usage.total_bytes);
+    }
+    let now = store.statistics();
+    metrics::set(metrics::STORAGE_TABLE_BYTES, now.table_bytes);
+    metrics::set(metrics::STORAGE_MEMTABLE_BYTES, now.memtable_bytes);
+    metrics::set(metrics::STORAGE_COMPACTION_PENDING_BYTES, now.compaction_pending_bytes);
+    metrics::set(metrics::STORAGE_COMPACTIONS_RUNNING, now.compactions_running);
+    metrics::set(metrics::STORAGE_WRITE_STALLED, now.is_stalled.into());
 }
 
 fn measure(groups: &Groups) -> Lag {

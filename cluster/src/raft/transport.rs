@@ -202,6 +202,13 @@ impl Remote {
         }
     }
 
+    /// A follower with a full disk gets heartbeats, but no data: see `controllers::full_disks`.
+    fn check_room(&self) -> Result<(), Unreachable<TypeConfig>> {
+        let Transport { peers, group, .. } = &self.transport;
+        let is_paused = peers.disks().is_paused(*group, self.target.node());
+        if is_paused { Err(Unreachable::from_string("its disk is full")) } else { Ok(()) }
+    }
+
     /// Whether appends may arrive late: nodes act on what the meta group has committed, but followers of a shard do not.
     fn may_learn_later(&self) -> bool {
         self.transport.group != GroupId::Meta
@@ -240,6 +247,7 @@ impl Remote {
             let problem = Invalid { problem: "a received snapshot cannot be sent on" };
             return Err(StreamingError::Network(NetworkError::new(&problem)));
         };
+        self.check_room().map_err(StreamingError::Unreachable)?;
         let unreachable = |error| StreamingError::Unreachable(Unreachable::new(&error));
         let link = peers.link(self.target.node());
         let client = link.and_then(|link| link.client(Some(self.store)));
@@ -356,6 +364,12 @@ where
     }
 
     fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) {
+        if !request.entries.is_empty()
+            && let Err(full) = self.remote.check_room()
+        {
+            (self.broken, self.requests) = (Some(RPCError::Unreachable(full)), None);
+            return;
+        }
         let (prev, last) = (request.prev_log_id, pace::end(&request));
         let Transport { peers, group, .. } = &self.remote.transport;
         let (node, to) = (self.remote.target.node(), self.remote.addressee());

@@ -1,6 +1,6 @@
 //! Reads of alarms.
 
-use drover_core::alarm::Alarms;
+use drover_core::alarm::{Alarms, hub};
 use drover_core::ids::DeviceId;
 use minicbor::{Decode, Encode};
 
@@ -18,7 +18,7 @@ impl Read for GetAlarms {
     fn run(&self, view: &ShardView<'_>) -> Result<Alarms, ReadError> {
         let alarms = rules::alarms(view.store, view.shard, &self.0)?;
         // A group has alarms, but it is not a device.
-        if alarms.is_empty() {
+        if alarms.is_empty() && self.0.as_str() != hub::ID {
             view.device(&self.0)?;
         }
         Ok(alarms)

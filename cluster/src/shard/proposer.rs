@@ -130,15 +130,16 @@ impl Proposer {
         }
     }
 
-    /// If the disk is full, refuses changes that need room, before the store fails. Changes that free room are accepted.
+    /// If a disk that the group needs is full, refuses changes that need room, before the store fails. Changes that free room are accepted.
     fn refuse_if_full(&self, proposals: Vec<Proposal>) -> Vec<Proposal> {
-        let Some(free_bytes) = self.full() else { return proposals };
+        let own = self.full().map(|free_bytes| (self.shared.config.node, free_bytes));
+        let full = own.or_else(|| self.shared.peers.disks().needed(self.group.id()));
+        let Some((node, free_bytes)) = full else { return proposals };
         let (kept, refused): (Vec<_>, Vec<_>) =
             proposals.into_iter().partition(|proposal| proposal.frees);
         for proposal in refused {
             metrics::refused("disk_full");
-            let node = self.shared.config.node.to_string();
-            proposal.reply.fail(Failure::DiskFull { node, free_bytes });
+            proposal.reply.fail(Failure::DiskFull { node: node.to_string(), free_bytes });
         }
         kept
     }

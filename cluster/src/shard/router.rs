@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_core::alarm::hub;
 use drover_core::change::{Change, DeviceChange};
 use drover_core::ids::{DeviceId, GroupId, NodeId, ShardId};
 use futures::future::BoxFuture;
@@ -412,7 +413,9 @@ impl Entry {
                 let facts = change.facts();
                 // A session has one request in flight (decision 4). So its messages need no actor to keep their order or to limit them.
                 let is_direct = facts.epoch.is_some() && has_only_messages(change);
-                ((!is_direct).then(|| device.clone()), facts.connects, facts.frees_room)
+                // The alarm about a full disk must be raised, sent and acknowledged on that disk.
+                let frees = facts.frees_room || facts.alarms && device.as_str() == hub::ID;
+                ((!is_direct).then(|| device.clone()), facts.connects, frees)
             }
             Change::Stream(change) | Change::AuditedStream(change, _) => {
                 (None, false, change.facts().frees_room)

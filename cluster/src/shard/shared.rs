@@ -34,6 +34,7 @@ use crate::shard::states::States;
 use crate::shard::wakeups::Wakeups;
 use crate::storage::Storage;
 use crate::timer_delay::TimerDelay;
+use crate::wire::delivery::DiskSpace;
 use crate::wire::request::{Failure, Occupancy, Response};
 
 /// A shard may keep this much, unless the shards of the node would then have more than the second, or than half of the disk.
@@ -103,6 +104,11 @@ impl Shared {
             Some((disk / 100 * percent / shards).max(least))
         };
         Retention { bytes_max: retention.bytes_max.or_else(share), ..retention }
+    }
+
+    pub(crate) fn disk_space(&self) -> Option<DiskSpace> {
+        let usage = self.storage.usage().ok()?;
+        Some(DiskSpace { free_bytes: usage.free_bytes, reserve_bytes: usage.reserve_bytes })
     }
 
     /// The sum of the ends of this node's streams. It falls when a replica leaves.

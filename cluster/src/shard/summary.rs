@@ -18,7 +18,8 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
     let usage = shared.storage.usage().ok();
     let is_disk_full = usage.is_some_and(Usage::is_full);
     let full = is_disk_full.then(|| "its disk is full: make room".to_owned());
-    let problems = problems.chain(shared.artifacts.problem()).chain(full);
+    let (stopped_replica, firmware_problem) = (problems.clone().next(), shared.artifacts.problem());
+    let problems = problems.chain(firmware_problem.clone()).chain(full);
     let replicas = shared.router.replicas();
     let actors: usize = replicas.values().map(|replica| replica.group.held().actors()).sum();
     NodeSummary {
@@ -28,6 +29,9 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
         started: shared.started,
         disk_free_bytes: usage.map_or(0, |usage| usage.free_bytes),
         is_disk_full,
+        is_disk_low: usage.is_some_and(Usage::is_low),
+        stopped_replica,
+        firmware_problem,
         problems: problems.chain(shared.clock.error_ms().map(clock_problem)).collect(),
         sync_ms: millis(shared.groups.sync_wait()),
         delay_ms: millis(shared.timer_delay.get()),

@@ -33,7 +33,7 @@ use super::tuning::{self, Settings};
 use super::usage::FreeSpace;
 use super::{
     Batch, Error, Export, Fence, Import, OnDurable, OnFailure, Order, ReadAhead, Record, ScanLimit,
-    Storage, Table, Usage, Write, export, import, scrub,
+    Statistics, Storage, Table, Usage, Write, export, import, scrub,
 };
 use crate::wire::request::Encryption;
 
@@ -178,6 +178,23 @@ impl Storage for RocksStorage {
 
     fn usage(&self) -> Result<Usage, Error> {
         self.free_space.usage()
+    }
+
+    fn statistics(&self) -> Statistics {
+        let db = &self.database.db;
+        let of_store = |name: &str| db.property_int_value(name).ok().flatten().unwrap_or(0);
+        let of_tables = |name: &str| -> u64 {
+            let of = |table| db.property_int_value_cf(self.database.family(table), name).ok()?;
+            Table::ALL.into_iter().filter_map(of).sum()
+        };
+        Statistics {
+            table_bytes: of_tables("rocksdb.total-sst-files-size"),
+            memtable_bytes: of_tables("rocksdb.size-all-mem-tables"),
+            compaction_pending_bytes: of_tables("rocksdb.estimate-pending-compaction-bytes"),
+            compactions_running: of_store("rocksdb.num-running-compactions"),
+            is_stalled: of_store("rocksdb.is-write-stopped") > 0
+                || of_store("rocksdb.actual-delayed-write-rate") > 0,
+        }
     }
 
     fn scrub(&self, range: Range<Vec<u8>>, done: OnDurable) {

@@ -223,6 +223,22 @@ impl Usage {
     pub fn is_full(self) -> bool {
         self.free_bytes < self.reserve_bytes
     }
+
+    /// Whether a person should make room. History stops growing at two reserves.
+    pub fn is_low(self) -> bool {
+        self.free_bytes < self.reserve_bytes.saturating_mul(3).max(self.total_bytes / 20)
+    }
+}
+
+/// The size of a store's tables, and the state of their compaction.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Statistics {
+    pub table_bytes: u64,
+    pub memtable_bytes: u64,
+    pub compaction_pending_bytes: u64,
+    pub compactions_running: u64,
+    /// Writes are slowed down or stopped until compaction has caught up.
+    pub is_stalled: bool,
 }
 
 pub trait Storage: fmt::Debug + Send + Sync + 'static {
@@ -257,6 +273,10 @@ pub trait Storage: fmt::Debug + Send + Sync + 'static {
     fn import(&self, span: Span) -> Result<Box<dyn Import>, Error>;
 
     fn usage(&self) -> Result<Usage, Error>;
+
+    fn statistics(&self) -> Statistics {
+        Statistics::default()
+    }
 
     /// Calls `done` when the store's files no longer contain the records of this range that were deleted or replaced before. That
     /// may take minutes. The default is for a store that keeps none.

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use drover_core::ids::GroupId;
+
 use super::members::Publishing;
 use super::members::connect;
 use super::*;
@@ -97,6 +99,32 @@ async fn other_nodes_lead_and_write_in_place_of_one_whose_disk_is_full() {
     assert_eq!(status.nodes[0].summary.problems, ["its disk is full: make room"]);
     nodes[0].disk.set_free_bytes(u64::MAX);
     until("it leads again", &leads).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_follower_gets_no_entries_until_it_is_needed_and_then_writes_are_refused() {
+    let (_pipes, nodes) = start_whole(3, |_| {}).await;
+    sleep(PATIENCE).await;
+    let group = |node: &Node| {
+        node.cluster.shared.groups.get(GroupId::Shard(ShardId::FIRST)).expect("a replica")
+    };
+    let mut nodes: Vec<_> = nodes.iter().collect();
+    nodes.sort_by_key(|node| group(node).leadership().borrow().serving);
+    let (full, other, cluster, pump) = (nodes[0], nodes[1], &nodes[2].cluster, id("pump"));
+    create(cluster, &pump).await;
+    full.disk.set_free_bytes(0);
+    sleep(Duration::from_secs(5)).await;
+    let before = group(full).progress();
+    let write = async || cluster.ask(&pump, UpdateTwin::merge(Some(Object::new()), None)).await;
+    write().await.expect("two nodes have room");
+    sleep(PATIENCE).await;
+    assert_eq!(group(full).progress(), before, "no entry, and no election");
+
+    other.cluster.stop(1_000).await;
+    until("a refusal", async || matches!(write().await, Err(Error::DiskFull { .. }))).await;
+    cluster.twin(&pump).await.expect("reads continue");
+    full.disk.set_free_bytes(u64::MAX);
+    until("a write", async || write().await.is_ok()).await;
 }
 
 /// Appends messages one by one until it is told to stop. Returns the number of stored messages, and the errors.

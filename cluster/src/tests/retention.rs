@@ -52,6 +52,31 @@ fn stored(node: &Node, shard: ShardId) -> Vec<Record> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn history_stops_growing_on_a_short_disk_but_never_shrinks() {
+    let (_pipes, nodes) = start_whole(1, |_| {}).await;
+    let (Node { cluster, disk, .. }, camera) = (&nodes[0], id("camera"));
+    create(cluster, &camera).await;
+    let (session, _queue) = open(cluster, &camera).await;
+    // Sets the free space, adds 20 kB, waits, and returns the kilobytes of the stream. The reserve is one byte.
+    let size_with = async |free_bytes, seconds| {
+        disk.set_free_bytes(free_bytes);
+        sleep(2 * cluster.shared.config.limits.retention_interval).await;
+        for _ in 0..20 {
+            session.append(vec![message(&"x".repeat(1_000))]).await.expect("stored");
+        }
+        sleep(Duration::from_secs(seconds)).await;
+        let stream = state::stream(&*cluster.shared.storage, shard(cluster, &camera));
+        stream.expect("readable").bytes / 1_000
+    };
+    size_with(u64::MAX, 0).await;
+    assert!(size_with(1, 30).await >= 40, "a short shortage deletes nothing");
+    let before = size_with(u64::MAX, 0).await;
+    let capped = size_with(1, 310).await;
+    assert!(before >= 60 && (before..before + 3).contains(&capped), "{before}, {capped}");
+    assert!(size_with(u64::MAX, 20).await >= capped + 20);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_split_deletes_nothing_while_the_disk_has_room() {
     const DISK_BYTES: u64 = 400_000;
     let (_pipes, nodes) = start_whole(1, |config| config.disk_percent = Some(50)).await;

@@ -72,4 +72,21 @@ pub struct HeartbeatAnswer {
     /// The wall clock of the answering node.
     #[n(1)]
     pub clock: Option<LogTime>,
+    #[n(2)]
+    pub disk: Option<DiskSpace>,
+}
+
+/// The free space of a node's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct DiskSpace {
+    #[n(0)]
+    pub free_bytes: u64,
+    #[n(1)]
+    pub reserve_bytes: u64,
+}
+
+impl DiskSpace {
+    pub(crate) fn is_below_reserves(self, count: u64) -> bool {
+        self.free_bytes < self.reserve_bytes.saturating_mul(count)
+    }
 }

@@ -104,6 +104,14 @@ pub struct NodeSummary {
     /// Its disk has less free space than the reserve, so the groups that it leads refuse writes.
     #[n(12)]
     pub is_disk_full: bool,
+    #[n(13)]
+    pub is_disk_low: bool,
+    /// The first group whose replica has stopped, and why.
+    #[n(14)]
+    pub stopped_replica: Option<String>,
+    /// Why a missing or damaged file of firmware cannot be replaced.
+    #[n(15)]
+    pub firmware_problem: Option<String>,
 }
 
 /// The state of a store that encrypts its secrets.
@@ -186,6 +194,9 @@ pub struct Occupancy {
     /// The limit that counts if the shards of the group use each other's room: `bytes_max`, and what the others leave free.
     #[n(6)]
     pub pooled_bytes_max: Option<u64>,
+    /// The shard may not grow, because its disks are short of space.
+    #[n(7)]
+    pub is_capped: bool,
 }
 
 impl Occupancy {

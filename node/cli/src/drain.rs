@@ -72,13 +72,13 @@ async fn until_drained(
     keep_replicas: bool,
     seen: &RefCell<String>,
 ) -> Result<(), Failure> {
-    let (mut failed, mut blocked, mut earlier) = (0, 0, None);
+    let (mut failed, mut blocked) = (0, 0);
     loop {
         match client.cluster_status().await {
             Ok(status) => {
                 failed = 0;
                 let left = Left::of(&status, number, keep_replicas);
-                let awaited = awaited(&status, earlier.as_ref().unwrap_or(&status), number);
+                let awaited = node(&status, number).and_then(|node| node.awaited_node);
                 seen.replace(match awaited {
                     _ if !left.is_nothing() => left.describe(number),
                     Some(other) => format!(
@@ -87,7 +87,6 @@ async fn until_drained(
                     None => return Ok(()),
                 });
                 let obstacle = left.obstacle(&status, number);
-                earlier = Some(status);
                 blocked = if obstacle.is_some() { blocked + 1 } else { 0 };
                 if let Some(obstacle) = obstacle.filter(|_| blocked >= OBSTACLE_LOOKS) {
                     let left = left.describe(number);
@@ -101,21 +100,6 @@ async fn until_drained(
         }
         sleep(LOOK_INTERVAL).await;
     }
-}
-
-/// A node that is down or behind, so that a group would have no majority without the drained one. A replica has caught up if it
-/// has all that was committed in an `earlier` status. A group of two has no such majority, so only its other replica is awaited.
-fn awaited(status: &ClusterStatus, earlier: &ClusterStatus, number: u32) -> Option<u32> {
-    let mut held = status.shards.iter().zip(&earlier.shards).filter(|(it, _)| hosts(it, number));
-    held.find_map(|(shard, earlier)| {
-        let others = shard.replicas.iter().filter(|replica| replica.node != number);
-        let (current, behind): (Vec<_>, Vec<_>) = others.partition(|replica| {
-            let has_all = replica.matched_index >= Some(earlier.committed_index);
-            replica.problem.is_empty() && (has_all || shard.leader == Some(replica.node))
-        });
-        let has_majority = current.len() * 2 > shard.replicas.len();
-        behind.first().filter(|_| !has_majority).map(|replica| replica.node)
-    })
 }
 
 /// Replicas, leaders and sessions that a drained node still has.
@@ -249,27 +233,6 @@ mod tests {
         let mut storing = status(4, &[1, 2, 3]);
         storing.nodes[3].artifacts_left = 1;
         assert!(!Left::of(&storing, 4, false).is_nothing(), "an image has too few copies");
-    }
-
-    #[test]
-    fn a_drained_node_is_needed_until_the_others_are_a_majority_that_has_caught_up() {
-        let at = |hosts: &[u32], committed, matched| {
-            let mut status = status(5, hosts);
-            status.shards[0].committed_index = committed;
-            for replica in &mut status.shards[0].replicas[1..] {
-                replica.matched_index = if replica.node == 2 { matched } else { Some(committed) };
-            }
-            status
-        };
-        let with = |hosts, matched| awaited(&at(hosts, 200, matched), &at(hosts, 100, None), 5);
-        assert_eq!(with(&[1, 2, 5], Some(100)), None);
-        assert_eq!(with(&[1, 2, 5], Some(99)), Some(2));
-        assert_eq!(with(&[1, 2, 5], None), Some(2));
-        assert_eq!(with(&[1, 2, 3, 4, 5], None), None, "three of five are enough");
-        assert_eq!(with(&[1, 2, 3], None), None, "it has no replica");
-        let mut idle = at(&[1, 2, 5], 100, Some(100));
-        idle.shards[0].replicas[1].problem = "unreachable".to_owned();
-        assert_eq!(awaited(&idle, &idle, 5), Some(2));
     }
 
     #[test]

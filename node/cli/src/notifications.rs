@@ -46,7 +46,7 @@ pub(super) struct Put {
     /// The lowest severity to report: low, medium, high or critical [default: low].
     #[arg(long, value_name = "SEVERITY")]
     severity: Option<String>,
-    /// Report only the alarms of this rule. Can be repeated.
+    /// Report only the alarms of this rule. @hub means the hub's own alarms. Can be repeated.
     #[arg(long = "rule", value_name = "RULE")]
     rules: Vec<String>,
     /// Report only the alarms of these devices, such as "tags.site = 'north'".
@@ -98,7 +98,8 @@ async fn warn_of_rules(client: &Client, named: &[String]) {
         return;
     }
     let Ok(rules) = definitions::all(client, "rule").await else { return };
-    for name in named.iter().filter(|name| !rules.iter().any(|rule| rule.name == **name)) {
+    let named = named.iter().filter(|name| !name.starts_with(drover_core::alarm::hub::ID));
+    for name in named.filter(|name| !rules.iter().any(|rule| rule.name == **name)) {
         eprintln!("warning: there is no rule {name}: `drover rules list` shows the names");
     }
 }

@@ -50,7 +50,7 @@ impl ClusterMethods for Service {
     }
 
     async fn get_status(&self, _: Request<GetStatusRequest>) -> Reply<ClusterStatus> {
-        let status = self.cluster.status().await.map_err(status::of)?;
+        let status = self.cluster.status_of_drains().await.map_err(status::of)?;
         Ok(Response::new(cluster::status(&status)))
     }
 

@@ -50,7 +50,7 @@ impl Latest {
         {
             return Some(Arc::clone(status));
         }
-        let status = Arc::new(cluster::status(&self.cluster.status().await.ok()?));
+        let status = Arc::new(cluster::status(&self.cluster.status_of_drains().await.ok()?));
         *asked = Some((Instant::now(), Arc::clone(&status)));
         Some(status)
     }

@@ -2,6 +2,7 @@
 
 mod cloud_event;
 mod contacts;
+pub mod heartbeat;
 mod kafka;
 mod mqtt;
 mod postgres;

@@ -27,13 +27,18 @@ pub(super) async fn before_stop(config: &Config, cluster: &Cluster) {
 
 async fn drain(node: NodeId, cluster: &Cluster) -> Result<(), Error> {
     cluster.drain_for_restart(node).await?;
+    let mut logged = None;
     loop {
-        let status = cluster.status().await?;
+        let status = cluster.status_of_drains().await?;
         let mut replicated = status.shards.iter().filter(|shard| shard.replicas.len() > 1);
         let leads = replicated.any(|shard| shard.leader == Some(node));
-        if !leads
-            && status.nodes.iter().all(|other| other.node != node || other.summary.sessions == 0)
-        {
+        let own = status.nodes.iter().find(|it| it.node == node);
+        let awaited = own.and_then(|own| own.awaited);
+        if let Some(other) = awaited.filter(|_| awaited != logged) {
+            warn!(%other, "this node is needed for a majority until another one has caught up");
+            logged = awaited;
+        }
+        if !leads && awaited.is_none() && own.is_none_or(|own| own.summary.sessions == 0) {
             return Ok(());
         }
         sleep(PAUSE).await;

@@ -225,7 +225,7 @@ fn serve_mqtt(
     }
 }
 
-/// Starts what calls other systems: routes, notifications, and the downlinks for The Things Stack.
+/// Starts what calls other systems: routes, notifications, the heartbeat, and the downlinks for The Things Stack.
 fn start_sinks(
     cluster: &Cluster,
     config: &Config,
@@ -237,6 +237,8 @@ fn start_sinks(
     cluster.follow_routes(hub, drover_sinks::sinks(hub));
     let console = drover_edge::origin::https_url(hub, other_ports(config).https.unwrap_or(443));
     cluster.notify_contacts(drover_sinks::messengers(hub, console));
+    let heartbeat = drover_sinks::heartbeat::run(cluster.clone(), config.monitoring.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(heartbeat));
     let pushing = drover_sinks::ttn::push_downlinks(cluster.clone(), mqtt.authenticator());
     let stop = stop.clone();
     tokio::spawn(async move { stop.run_until_cancelled(pushing).await });
@@ -452,6 +454,7 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
             ..cluster_config::Limits::default()
         },
         zones: zones(config),
+        alarm_delay: Some(config.monitoring.alarm_delay.as_duration()).filter(|it| !it.is_zero()),
         commands: command_config(&config.commands),
         retention: Retention {
             age_ms_max: Some(config.retention.age.as_millis()),

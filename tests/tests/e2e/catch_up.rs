@@ -17,6 +17,7 @@ async fn outage(outage_log: &str, snapshot_rate: &str) -> Result<(Nodes, Device)
         ("raft.log_entries_kept", "10"),
         ("raft.snapshot_rate", snapshot_rate),
         ("raft.outage_log", outage_log),
+        ("stop.drain", "5s"),
     ];
     let mut nodes = Nodes::start_in(3, Layout { shards: 1, groups: 1 }, &settings).await?;
     let key = nodes.admin(0)?.create_device("meter").await?;
@@ -62,12 +63,19 @@ async fn one_snapshot_is_enough_although_it_takes_longer_than_the_kept_entries_l
 #[needs("time")]
 #[tokio::test]
 async fn a_node_that_is_behind_is_not_ready_and_holds_up_the_drain_of_another() -> Result<()> {
-    let (nodes, _device) = outage("0", "4KiB").await?;
+    let (mut nodes, _device) = outage("0", "4KiB").await?;
     let readiness = async || format!("{:?}", nodes.get(2, "/readyz").await);
     until("the reason", readiness, |answer| answer.contains("is catching up")).await;
     let drain = ["cluster", "drain", "2", "--keep-replicas", "--wait", "--wait-timeout", "3s"];
     let refusal = async || nodes.drover(0, &drain).await.expect_err("it is needed").to_string();
     until("the reason", refusal, |text| text.contains("until node 3 has caught up")).await;
+    nodes.drover(1, &["cluster", "undrain", "2"]).await?;
+    nodes.stop(1)?;
+    let log = nodes.log(1);
+    assert!(
+        log.contains("is needed for a majority") && !log.contains("drained this node"),
+        "{log}"
+    );
     Ok(())
 }
 

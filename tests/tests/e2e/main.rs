@@ -44,6 +44,7 @@ mod founders;
 mod gateways;
 mod generic_clients;
 mod groups;
+mod health;
 mod history;
 mod https;
 mod images;

@@ -121,7 +121,9 @@ async fn each_documented_metric_is_there_before_anything_has_happened() -> Resul
         let left = metric(&page, &name);
         assert!(left.is_some_and(|left| left > 86_400.0), "{certificate}: {left:?}");
     }
-    assert!(metric(&page, "drover_storage_free_bytes").is_some_and(|free| free > 0.0));
+    for name in ["free", "disk", "memtable"].map(|it| format!("drover_storage_{it}_bytes")) {
+        assert!(metric(&page, &name).is_some_and(|bytes| bytes > 0.0), "{name}");
+    }
     assert_eq!(metric(&page, "drover_storage_failures_total"), Some(0.0));
     Ok(())
 }

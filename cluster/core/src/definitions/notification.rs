@@ -11,7 +11,7 @@ use super::{
 };
 use crate::access::Permission;
 use crate::alarm::notices::Call;
-use crate::alarm::{Alarm, Severity};
+use crate::alarm::{Alarm, Severity, hub};
 use crate::document::{Object, Value, Violation};
 use crate::ids::LogTime;
 use crate::meta::MetaRefusal;
@@ -110,9 +110,13 @@ impl Notification {
         self.steps.iter().flat_map(|step| &step.contacts)
     }
 
-    /// Whether it is for the alarms of this rule.
+    /// Whether it is for the alarms of this rule. `@hub` names all alarms of the hub, and `@hub:CHECK` those of one check.
     pub fn reports(&self, rule: &str) -> bool {
-        self.rules.is_empty() || self.rules.iter().any(|name| name == rule)
+        let names_it = |name: &String| match hub::check_of(rule) {
+            None => name == rule,
+            Some(check) => name == hub::ID || name.split_once(':') == Some((hub::ID, check)),
+        };
+        self.rules.is_empty() || self.rules.iter().any(names_it)
     }
 
     /// Whether its condition holds for one of these devices. A condition that is over its budget holds, so that no alarm is lost.
@@ -243,6 +247,18 @@ mod tests {
         fn handle(&mut self, handling: &Handling, number: u64) {
             self.alarm.handle(handling, "ann", second(number)).expect("it is open");
         }
+    }
+
+    #[test]
+    fn the_alarms_of_the_hub_are_chosen_together_or_by_their_check() {
+        let reported = |name: &str| {
+            let document = parse_object(NIGHT.replace("warm", name).as_bytes()).expect("JSON");
+            let it = Notification::read(&document).expect("valid");
+            ["node-down", "node-down:3", "disk-low:3"].map(|rule| it.reports(rule))
+        };
+        assert_eq!(reported("node-down"), [true, false, false]);
+        assert_eq!(reported("@hub"), [false, true, true]);
+        assert_eq!(reported("@hub:node-down"), [false, true, false]);
     }
 
     #[test]

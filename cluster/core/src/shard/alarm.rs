@@ -4,6 +4,7 @@
 //! person clears it. A rule that has raised an alarm does nothing more until its condition has ended, even if a person has cleared
 //! the alarm before.
 
+pub mod hub;
 pub mod notices;
 
 use std::collections::BTreeMap;

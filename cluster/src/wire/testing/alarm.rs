@@ -12,7 +12,7 @@ use drover_core::document::Value;
 use drover_core::event::Event;
 use drover_core::ids::{Etag, LogTime, Offset};
 use drover_core::operations::{
-    Decide, Gather, HandleAlarm, Notify, Raise, RecordTold, Recorded, Verdict,
+    Decide, Gather, HandleAlarm, Notify, Raise, RecordTold, Recorded, Trouble, Verdict,
 };
 use drover_core::query::baseline::extremes::Tuning;
 use drover_core::query::baseline::{Baseline, FACTOR, Finding, Peak};
@@ -174,6 +174,9 @@ fn decide() -> impl Strategy<Value = Decide> {
         Just(Verdict::Deescalate),
         Just(Verdict::Release),
         late_verdict().boxed(),
+        (severity(), ".{0,3}", ".{0,3}").prop_map(|(severity, text, advice)| {
+            Verdict::Report(Box::new(Trouble { severity, text, advice }))
+        }),
         (severity(), ".{0,3}", ".{0,3}", common()).prop_map(|(severity, text, advice, common)| {
             Verdict::Gather(Box::new(Gather { severity, text, advice, common }))
         }),

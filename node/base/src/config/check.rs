@@ -3,7 +3,7 @@
 use drover_core::ids::ShardCount;
 use drover_core::message::Source;
 
-use super::{Cluster, Config, Span, Sql};
+use super::{Cluster, Config, Monitoring, Span, Sql};
 
 /// The longest list of members. The meta group and the status pages are designed for this many.
 const PEERS_MAX: usize = 64;
@@ -11,6 +11,26 @@ const PEERS_MAX: usize = 64;
 /// A throttled connection is closed after half a minute. At this rate, a request of twice the largest message still
 /// gets through in that time.
 const DEVICE_BYTES_PER_SECOND_MIN: u64 = 32 * 1024;
+
+impl Monitoring {
+    fn problem(&self) -> Option<String> {
+        let is_web = |url: url::Url| matches!(url.scheme(), "http" | "https");
+        let problem = if !matches!(self.alarm_delay.as_millis(), 0 | 1_000..=3_600_000) {
+            "monitoring.alarm_delay must be between 1s and 1h, or 0s for no alarms"
+        } else if !(1_000..=86_400_000).contains(&self.heartbeat_interval.as_millis()) {
+            "monitoring.heartbeat_interval must be between 1s and 1d"
+        } else if self.heartbeat_url.is_empty() {
+            return None;
+        } else if !self.heartbeat_url.parse().is_ok_and(is_web) {
+            "monitoring.heartbeat_url must be an https:// or http:// URL"
+        } else if self.alarm_delay.as_millis() == 0 {
+            "monitoring.heartbeat_url needs the hub's alarms: set monitoring.alarm_delay"
+        } else {
+            return None;
+        };
+        Some(problem.to_owned())
+    }
+}
 
 impl Config {
     fn key_file_problem(&self) -> Option<String> {
@@ -24,7 +44,7 @@ impl Config {
         let mut problems = self.limit_problems();
         problems.extend(self.sql_problems());
         problems.extend(self.acme.problem(self.listen.https));
-        problems.extend(self.map.problem());
+        problems.extend(self.map.problem().into_iter().chain(self.monitoring.problem()));
         problems.extend(self.command_problems());
         if !(60_000..=Span::days(1).as_millis()).contains(&self.uploads.time.as_millis()) {
             problems.push("uploads.time must be between 1m and 1d".to_owned());

@@ -391,6 +391,18 @@ settings! {
         filter: String = "info,openraft=off,rumqttd=off".to_owned(),
     }
 
+    /// The hub's [own alarms and its heartbeat](../operate/monitoring.md). All nodes need the same values.
+    monitoring: Monitoring {
+        /// How long a problem of the hub must last to raise an alarm, and how long it must be over to clear it. The
+        /// default outlasts a restart. 1s to 1h, or `0s` for no such alarms.
+        alarm_delay: Span = Span::seconds(120),
+        /// URL that gets a GET request regularly while the hub can raise and send alarms. If empty, there is no
+        /// heartbeat.
+        heartbeat_url: String = String::new(),
+        /// Time between two heartbeats. Each waits for the hub's next check, for up to ten seconds. 1s to 1d.
+        heartbeat_interval: Span = Span::seconds(60),
+    }
+
     stop: Stop {
         /// Longest time for which the node drains itself after SIGTERM, before `stop.deadline` begins. It ends the
         /// drain after its next start. `0s`: no drain.

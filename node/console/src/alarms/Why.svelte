@@ -2,7 +2,7 @@
 <script lang="ts">
   import { untrack } from 'svelte';
 
-  import { keyOf, SEVERITIES, stateOf, step, title, type Alarm, type Step } from '../lib/alarm';
+  import { HUB, keyOf, SEVERITIES, stateOf, step, title, type Alarm, type Step } from '../lib/alarm';
   import { limits, reasonOf } from '../lib/condition';
   import { nameOf, type Tags } from '../lib/fleet';
   import { hub } from '../lib/hub.svelte';
@@ -103,6 +103,7 @@
     (history.value ?? []).filter(({ at, kind }) => kind === 'raiseAlarm' && at < alarm.raised).length,
   );
   const isCommon = $derived(Boolean(rule?.groupBy && alarm.deviceId.startsWith('@')) || alarm.deviceCount > 0);
+  const hubPage = $derived(alarm.deviceId === HUB && (alarm.rule.startsWith('route-') ? '/routes' : '/cluster'));
   const advice = $derived(alarm.advice.split(/\n+/).filter(Boolean));
   const place = $derived(
     Object.entries(tags ?? {}).find(([tag]) => /^(area|site|building|location|line)$/i.test(tag))?.[1],
@@ -133,7 +134,7 @@
     <h2 class="grow">{short(title(alarm), 160)}</h2>
   </div>
   <p class="mid where">
-    <a class="mono" href={isCommon ? undefined : device(alarm.deviceId)}
+    <a class="mono" href={isCommon ? undefined : hubPage || device(alarm.deviceId)}
       >{short(alarm.deviceId, 60)}{alarm.moduleId && `/${alarm.moduleId}`}</a
     >
     &nbsp;{short([nameOf(tags), display(place)].filter(Boolean).join(', '), 120)}
@@ -211,11 +212,13 @@
       </ol>{:else}<p>{advice[0]}</p>{/if}
   {/if}
   <Told {alarm} />
-  <h3>
-    Action taken by the {#if rule && !session.scope}<a href="/rules/{encodeURIComponent(alarm.rule)}">rule</a
-      >{:else}rule{/if}
-  </h3>
-  <p>{did}</p>
+  {#if !hubPage}
+    <h3>
+      Action taken by the {#if rule && !session.scope}<a href="/rules/{encodeURIComponent(alarm.rule)}">rule</a
+        >{:else}rule{/if}
+    </h3>
+    <p>{did}</p>
+  {/if}
   <Handle {alarm} />
 </aside>
 

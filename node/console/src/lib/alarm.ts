@@ -9,6 +9,9 @@ import type { Mark } from './plot';
 import { capital } from './text';
 import { MINUTE } from './time.svelte';
 
+/** Stands in the place of a device in the hub's alarms about itself. */
+export const HUB = '@hub';
+
 /** 1 is critical. */
 export type Severity = 1 | 2 | 3 | 4;
 export const SEVERITIES: Record<Severity, string> = { 1: 'critical', 2: 'high', 3: 'medium', 4: 'low' };

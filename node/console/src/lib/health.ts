@@ -9,6 +9,9 @@ export interface Health {
   isWell: boolean;
 }
 
+/** A replica that lacks more entries is behind. */
+const LAG_MAX = 1_000;
+
 const names = (numbers: number[]): string => `${numbers.length === 1 ? 'Node' : 'Nodes'} ${list(numbers.map(String))}`;
 export const number = (node: NodeStatus): number => node.member?.number ?? 0;
 
@@ -62,6 +65,13 @@ export function health(status: ClusterStatus): Health {
       isWell: false,
     };
   }
+  const needed = status.nodes.find(({ reachable, awaitedNode }) => reachable && awaitedNode);
+  if (needed)
+    return {
+      answer: `Do not stop node ${number(needed)} yet.`,
+      detail: `It is needed for a majority until node ${needed.awaitedNode} ${silent.includes(needed.awaitedNode ?? 0) ? 'is back' : 'has caught up'}.`,
+      isWell: false,
+    };
   if (silent.length) {
     const answer = `${names(silent)} ${verb(silent.length, 'is', 'are')} unreachable. Every shard has a leader.`;
     return { answer, detail: tolerance(status), isWell: false };
@@ -82,7 +92,10 @@ function tolerance(status: ClusterStatus): string {
   const survives = (fails: (node: number) => boolean) =>
     status.shards.every(
       ({ replicas }) =>
-        replicas.filter(({ node, problem }) => isUp.get(node) && !problem && !fails(node)).length > replicas.length / 2,
+        replicas.filter(
+          ({ node, problem, lag }) => isUp.get(node) && !problem && Number(lag ?? 0) <= LAG_MAX && !fails(node),
+        ).length >
+        replicas.length / 2,
     );
   const zonesOf = new Set(zones.values());
   if (status.nodes.length === 1) return 'A single node has no redundancy.';
@@ -104,7 +117,7 @@ function activity(status: ClusterStatus): string {
     .map(number);
   const behind = groupsOf(status).flatMap((row) =>
     row.replicas
-      .filter(({ lag }) => Number(lag ?? 0) > 1_000)
+      .filter(({ lag }) => Number(lag ?? 0) > LAG_MAX)
       .map(({ node, lag }) => `Node ${node} is ${count(lag ?? 0)} entries behind in ${groupName(row, status)}.`),
   );
   const said = [

@@ -1,5 +1,5 @@
 // What a device measures now, as far as it concerns an alarm.
-import type { Alarm } from './alarm';
+import { HUB, type Alarm } from './alarm';
 import { namesIn } from './condition';
 import { Newest } from './newest.svelte';
 import { numeral, written, type Meaning } from './readings';
@@ -16,7 +16,9 @@ export class Measured {
 
   constructor(alarm: () => Pick<Alarm, 'deviceId' | 'moduleId'>, rule: () => Rule | undefined) {
     this.#rule = rule;
-    this.#newest = new Newest(() => ({ device: alarm().deviceId, module: alarm().moduleId }));
+    this.#newest = new Newest(() =>
+      alarm().deviceId === HUB ? undefined : { device: alarm().deviceId, module: alarm().moduleId },
+    );
     $effect(() => this.#newest.follow());
   }
 

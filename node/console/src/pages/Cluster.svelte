@@ -129,7 +129,13 @@
               <tr>
                 <td><b>Node {id}</b></td>
                 <td class:mid={node.reachable && !isLeaving(node.state)}
-                  >{!node.reachable ? 'unreachable' : isLeaving(node.state) ? 'draining' : 'active'}</td
+                  >{!node.reachable
+                    ? 'unreachable'
+                    : node.awaitedNode
+                      ? `draining, waits for node ${node.awaitedNode}`
+                      : isLeaving(node.state)
+                        ? 'draining'
+                        : 'active'}</td
                 >
                 <td class="mid">{node.version}</td>
                 <td class="num mid"

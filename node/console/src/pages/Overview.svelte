@@ -1,7 +1,7 @@
 <!-- For whoever looks after the plant: what needs somebody, then every device, then what is watched. -->
 <script lang="ts">
   import Urgent from '../alarms/Urgent.svelte';
-  import { byRule, title as alarmTitle } from '../lib/alarm';
+  import { byRule, HUB, title as alarmTitle } from '../lib/alarm';
   import { Open } from '../lib/alarms.svelte';
   import { squares } from '../lib/census';
   import { Devices } from '../lib/devices.svelte';
@@ -58,6 +58,8 @@
     if (cluster && !cluster.isWell) return cluster.answer;
     const [worst] = alarms.waiting,
       when = range.isLive ? '' : ` at ${time(range.at)}`;
+    if (worst?.deviceId === HUB)
+      return `${short(alarmTitle(worst), 80)}, since ${time(worst.raised)}. Not acknowledged${when}.`;
     if (worst)
       return `${short(alarmTitle(worst), 80)} at ${short(names.get(worst.deviceId) || worst.deviceId, 60)}, since ${time(worst.raised)}. Not acknowledged${when}.`;
     if (!fleet || !alarms.isRead) return view.error || alarms.error ? 'The fleet could not be loaded.' : '';

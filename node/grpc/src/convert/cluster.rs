@@ -230,6 +230,7 @@ fn node_status(node: &NodeStatus, status: &ClusterStatus) -> admin::NodeStatus {
             zone: member.map(|member| member.zone.clone()).unwrap_or_default(),
         }),
         reachable: node.reachable,
+        awaited_node: node.awaited.map(NodeId::number),
         version: node.summary.version.clone(),
         replicas: status.shards.iter().filter(hosts).count() as u32,
         leaders: status.shards.iter().filter(leads).count() as u32,

@@ -67,6 +67,20 @@ pub enum Verdict {
     /// Like `Clear`, but the condition may still hold. The text says why the rule does not watch the device any more.
     #[n(10)]
     Withdraw(#[n(0)] String),
+    /// Raises an alarm of the [hub itself](crate::alarm::hub). If it is active already, replaces its text without an event.
+    #[n(160)]
+    Report(#[n(0)] Box<Trouble>),
+}
+
+/// The content of an alarm of the hub itself.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Trouble {
+    #[n(0)]
+    pub severity: Severity,
+    #[n(1)]
+    pub text: String,
+    #[n(2)]
+    pub advice: String,
 }
 
 /// Alarms that have ended before the hub learnt of them.
@@ -149,6 +163,8 @@ impl Operation for Decide {
         let known = subject.alarm(&self.rule).cloned();
         let changed = if let Verdict::Gather(gather) = &self.verdict {
             self.gather(gather, known, subject.at)
+        } else if let Verdict::Report(trouble) = &self.verdict {
+            Some(self.report(trouble, known, subject.at))
         } else {
             subject.check_known(&self.rule)?;
             // The alarm of a former rule with this name says nothing about this one.
@@ -195,11 +211,20 @@ impl Decide {
             Verdict::Release
             | Verdict::Raise(_)
             | Verdict::Gather(_)
+            | Verdict::Report(_)
             | Verdict::RaiseLate(..)
             | Verdict::Act(_)
             | Verdict::Record(_) => return None,
         };
         Some((step, alarm))
+    }
+
+    fn report(&self, it: &Trouble, known: Option<Alarm>, at: LogTime) -> (Option<Step>, Alarm) {
+        let Trouble { severity, text, advice } = it.clone();
+        let active = known.filter(|known| known.is_active);
+        let step = active.is_none().then_some(Step::Raised);
+        let alarm = active.unwrap_or_else(|| Alarm::new(&self.rule, self.origin, severity, at));
+        (step, Alarm { text, advice, ..alarm })
     }
 
     fn gather(&self, gather: &Gather, known: Option<Alarm>, at: LogTime) -> Changed {

@@ -20,7 +20,7 @@ mod supplement;
 mod telemetry;
 mod uploads;
 
-pub use alarms::{Decide, Gather, HandleAlarm, Raise, Recorded, Verdict};
+pub use alarms::{Decide, Gather, HandleAlarm, Raise, Recorded, Trouble, Verdict};
 pub use commands::{
     CancelCommand, FetchCommand, PurgeCommands, RunCommandTimers, SettleCommand, SettleFetched,
 };

@@ -61,7 +61,8 @@ impl Operation for Box<RecordTold> {
     type Answer = ();
 
     fn facts(&self) -> Facts<'_> {
-        Facts { alarms: true, ..Facts::NONE }
+        // The contact's next message waits for it, and may be about the full disk.
+        Facts { alarms: true, frees_room: true, ..Facts::NONE }
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use minicbor::{Decode, Encode};
 
 use super::{Facts, Mail, Operation};
+use crate::alarm::hub;
 use crate::device::{Authentication, Condition, Device, DeviceSpec, Revoked, Status, check_etag};
 use crate::event::Event;
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, SessionEpoch};
@@ -80,6 +81,9 @@ impl Operation for Create {
         let Subject { id, at, .. } = *subject;
         if subject.device().is_ok() {
             return Err(already_exists(id));
+        }
+        if id.as_str() == hub::ID {
+            return Err(Refusal::ReservedId { device: id.clone() });
         }
         let module = module::name(id);
         let status = match module {

@@ -1,0 +1,97 @@
+//! The checks that need only the status of the cluster. Each adds a finding for each of its subjects in every round.
+
+use drover_core::alarm::Severity;
+use drover_core::alarm::hub::{Check, Finding, Findings};
+use drover_core::ids::NodeId;
+
+use crate::hub::status::ClusterStatus;
+use crate::wire::request::NodeSummary;
+
+const NODE_DOWN: Check = Check {
+    name: "node-down",
+    severity: Severity::High,
+    advice: "Start the node, or repair its network. If it is lost, remove it and join another one.",
+};
+const NODE_BEHIND: Check = Check {
+    name: "node-behind",
+    severity: Severity::Medium,
+    advice: "Check the node's disk and network. Stop no other node until it has caught up.",
+};
+const REPLICA_STOPPED: Check = Check {
+    name: "replica-stopped",
+    severity: Severity::High,
+    advice: "Check the node's log and disk. Then run `drover cluster rebuild`.",
+};
+const DISK_LOW: Check = Check {
+    name: "disk-low",
+    severity: Severity::Medium,
+    advice: "Free space, enlarge the disk, or lower retention.disk_percent.",
+};
+const DISK_FULL: Check = Check {
+    name: "disk-full",
+    severity: Severity::Critical,
+    advice: "Free space or enlarge the disk. Writes need a majority of nodes with room.",
+};
+const HISTORY_CAPPED: Check = Check {
+    name: "history-capped",
+    severity: Severity::High,
+    advice: "Free space or enlarge the disks, until three times storage.reserve is free.",
+};
+const FIRMWARE_DAMAGED: Check = Check {
+    name: "firmware-damaged",
+    severity: Severity::Medium,
+    advice: "Check the node's disk. If no node has a good copy, upload the image again.",
+};
+
+/// `earlier`: the status of the last round.
+pub(super) fn check(status: &ClusterStatus, earlier: &ClusterStatus, findings: &mut Findings) {
+    for node in &status.nodes {
+        let number = node.node.number().to_string();
+        let text = |problem: String| format!("Node {number} {problem}");
+        findings.add(NODE_DOWN, &number, (!node.reachable).then(|| text("is down".to_owned())));
+        findings.add(NODE_BEHIND, &number, lag(status, earlier, node.node));
+        for (check, problem) in reported(&node.summary) {
+            let finding = if node.reachable { problem.map(text).into() } else { Finding::Unknown };
+            findings.add(check, &number, finding);
+        }
+    }
+    findings.add(HISTORY_CAPPED, "hub", capped(status));
+}
+
+/// The checks of a node's own report. Each text continues "Node 3 …".
+fn reported(node: &NodeSummary) -> Vec<(Check, Option<String>)> {
+    let (stopped, firmware) = (node.stopped_replica.as_ref(), node.firmware_problem.as_ref());
+    let low = || format!("has only {} MiB of free disk space", node.disk_free_bytes >> 20);
+    vec![
+        (REPLICA_STOPPED, stopped.map(|it| format!("has stopped its replica of {it}"))),
+        (DISK_LOW, node.is_disk_low.then(low)),
+        (DISK_FULL, node.is_disk_full.then(|| "has a full disk".to_owned())),
+        (FIRMWARE_DAMAGED, firmware.map(|it| format!("reports that {it}"))),
+    ]
+}
+
+/// A replica that is stopped or unreachable has another alarm.
+fn lag(status: &ClusterStatus, earlier: &ClusterStatus, node: NodeId) -> Finding {
+    let mut finding = Finding::Fine;
+    for (shard, earlier) in status.shards.iter().zip(&earlier.shards) {
+        let Some((.., problem)) = shard.replicas.iter().find(|it| it.0 == node) else { continue };
+        if !problem.is_empty() || !status.is_led(shard) {
+            finding = Finding::Unknown;
+        } else if !shard.has_caught_up(node, earlier) {
+            return Finding::Problem(format!("Node {} is behind the others", node.number()));
+        }
+    }
+    finding
+}
+
+fn capped(status: &ClusterStatus) -> Finding {
+    let all = || status.shards.iter().filter(|it| it.shard.is_some()).map(|it| it.occupancy);
+    if all().flatten().any(|it| it.is_capped) {
+        let text = "History has no room to grow: new messages displace the oldest ones";
+        Finding::Problem(text.to_owned())
+    } else if all().any(|it| it.is_none()) {
+        Finding::Unknown
+    } else {
+        Finding::Fine
+    }
+}
