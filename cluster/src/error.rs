@@ -58,7 +58,7 @@ pub enum Error {
         "node {node} does not answer at {address} ({problem}): start it, or make the cluster without it and let it join later"
     )]
     FounderAbsent { node: NodeId, address: String, problem: String },
-    #[error("the cluster is being restored from a backup: try again when the restore is complete")]
+    #[error("the cluster is being restored: try again when the restore is complete")]
     Restoring,
     /// Records of a backup could not be restored.
     #[error("{group} was not restored: {problem}")]

@@ -11,6 +11,7 @@ const { drover, launch, person, say, signIn } = require('./console/person');
 const scenarios = {
   ...require('./console/any-device'),
   ...require('./console/audit'),
+  ...require('./console/held'),
   ...require('./console/bench'),
   ...require('./console/boards'),
   ...require('./console/data'),

@@ -56,6 +56,8 @@ impl Nodes {
         let program = self.program.clone();
         let nodes = Self { program, layout, setups, processes, admin, folder };
         nodes.until_led(READY_TIMEOUT).await?;
+        let serves = async || nodes.admin.feedback(0).await.map(drop);
+        until_ok("the shards are renumbered", READY_TIMEOUT, serves).await?;
         Ok(nodes)
     }
 }

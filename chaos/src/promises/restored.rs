@@ -3,7 +3,8 @@
 //!
 //! A backup may contain some of what was sent while it was made. Such messages count as unanswered here, and the checks of the
 //! other promises do the rest. Each restored stream must be the beginning of the original one, offset for offset. Mailboxes are
-//! not checked. After that, the stream may go on with events of the restored cluster.
+//! not checked. After that, the stream may go on with events of the restored cluster. Their offsets, and the versions of twins, must
+//! be beyond all that the original cluster has issued.
 
 use std::collections::BTreeMap;
 
@@ -40,6 +41,8 @@ pub fn check(
     streams: &Streams,
     twins: &BTreeMap<String, FinalTwin>,
 ) -> Restored {
+    let (streams, mut reused) = copied_streams(original, streams);
+    let (streams, twins) = (&streams, &copied_twins(histories, twins, &mut reused));
     let histories: Vec<DeviceHistory> =
         histories.iter().map(|history| as_of(history, taken)).collect();
     let telemetry = p1_telemetry::check(&histories, streams);
@@ -51,8 +54,45 @@ pub fn check(
     Restored {
         messages: telemetry.stored,
         owed: telemetry.acknowledged + patches.acknowledged,
-        violations: broken.chain(other_beginnings(original, streams)).collect(),
+        violations: broken.chain(other_beginnings(original, streams)).chain(reused).collect(),
     }
+}
+
+/// The streams up to their jumps, and the items after those that do not belong there.
+fn copied_streams(original: &Streams, streams: &Streams) -> (Streams, Vec<Violation>) {
+    let (mut copied, mut violations) = (streams.clone(), Vec::new());
+    for (shard, stream) in &mut copied {
+        let end = original.get(shard).map_or(0, Vec::len) as u64;
+        // The restored cluster has a life of its own: commands in its mailboxes expire, for example.
+        let is_new =
+            |copy: &mut Result<StoredCopy, _>| copy.as_ref().is_ok_and(|it| it.offset >= end);
+        for new in
+            stream.extract_if(.., is_new).flatten().filter(|it| !it.device.starts_with(GUEST))
+        {
+            let seen = format!("{new:?} is a message after the end of the original");
+            violations.push(Violation::new(INVARIANT, format!("shard {shard}"), seen));
+        }
+    }
+    (copied, violations)
+}
+
+/// The twins with versions that fit their last patches. A version that has not jumped is a violation.
+fn copied_twins(
+    histories: &[DeviceHistory],
+    twins: &BTreeMap<String, FinalTwin>,
+    violations: &mut Vec<Violation>,
+) -> BTreeMap<String, FinalTwin> {
+    let mut copied = twins.clone();
+    for DeviceHistory { device, patches, .. } in histories {
+        let Some(twin) = copied.get_mut(device) else { continue };
+        if patches.iter().any(|patch| patch.acked_version > Some(twin.version)) {
+            let seen = format!("the versions after {} will be issued again", twin.version);
+            violations.push(Violation::new(INVARIANT, device, seen));
+        }
+        let kept = patches.iter().filter(|patch| patch.number <= twin.last);
+        twin.version = kept.filter_map(|patch| patch.acked_version).max().unwrap_or(1);
+    }
+    copied
 }
 
 /// A device's history, reduced to what the backup must or may contain.
@@ -78,13 +118,6 @@ fn other_beginnings(original: &Streams, streams: &Streams) -> Vec<Violation> {
         let first = original.get(shard).unwrap_or(&nothing);
         let differs = |at: &usize| first.get(*at) != stream.get(*at);
         let at = (0..stream.len()).find(differs)?;
-        // The restored cluster has a life of its own: commands in its mailboxes expire, for example.
-        let is_event = |copy: &Result<StoredCopy, _>| {
-            copy.as_ref().is_ok_and(|copy| copy.device.starts_with(GUEST))
-        };
-        if stream[at..].iter().all(is_event) {
-            return None;
-        }
         let seen = format!("{:?} stands where there was {:?}", stream.get(at), first.get(at));
         Some(Violation::new(INVARIANT, format!("shard {shard} place {at}"), seen))
     });
@@ -136,7 +169,7 @@ mod tests {
         for number in 1..=patches {
             slots[number as usize] = number;
         }
-        FinalTwin { version: patches + 1, last: patches, slots }
+        FinalTwin { version: 1_000, last: patches, slots }
     }
 
     fn broken(sequences: &[u64], patches: u64) -> Vec<String> {
@@ -191,14 +224,22 @@ mod tests {
     fn events_of_the_restored_cluster_may_follow_and_messages_may_not() {
         let twins = BTreeMap::from([("d".to_owned(), twin(2))]);
         let mut restored = stream(&[0, 1]);
-        let end = restored[&0].len() as u64;
-        restored.entry(0).or_default().push(Ok(StoredCopy::foreign(end, "commands")));
+        restored.entry(0).or_default().push(Ok(StoredCopy::foreign(1_000, "commands")));
         let check =
             |restored: &Streams| check(&[history()], &stream(&[0, 1, 2]), TAKEN, restored, &twins);
         assert!(check(&restored).violations.is_empty());
         let late = stream(&[0, 1, 2]).remove(&0).and_then(|mut all| all.pop());
         restored.entry(0).or_default().extend(late);
         assert!(!check(&restored).violations.is_empty());
+    }
+
+    #[test]
+    fn a_reused_offset_or_version_is_found() {
+        let twins = BTreeMap::from([("d".to_owned(), FinalTwin { version: 3, ..twin(2) })]);
+        let mut restored = stream(&[0, 1]);
+        restored.entry(0).or_default().push(Ok(StoredCopy::foreign(2, "commands")));
+        let found = check(&[history()], &stream(&[0, 1, 2]), TAKEN, &restored, &twins).violations;
+        assert!(found[0].seen.contains("stands where") && found[1].seen.contains("issued again"));
     }
 
     #[test]

@@ -24,6 +24,7 @@ pub mod past;
 pub mod query;
 pub mod readings;
 pub mod refusal;
+pub mod restore;
 pub mod rules;
 pub mod secret;
 pub mod shard;

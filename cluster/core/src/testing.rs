@@ -213,6 +213,8 @@ pub(crate) fn cluster(nodes: u32) -> Meta {
         membership: Membership::default(),
         levels: Levels::default(),
         restoring: None,
+        restore: None,
+        etag_base: None,
         version: 1,
     }
 }

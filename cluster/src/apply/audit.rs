@@ -2,6 +2,7 @@
 
 use drover_core::audit::{Head, Pending};
 use drover_core::ids::{Offset, ShardId};
+use drover_core::restore::Restore;
 use tokio::sync::watch;
 
 use crate::storage::{Error, Storage, Write, audit};
@@ -33,6 +34,11 @@ impl AuditLog {
             audit::append(entry, pending.former.as_deref(), writes);
             self.is_changed = true;
         }
+    }
+
+    pub(super) fn renumber(&mut self, restore: Restore) {
+        self.head.renumber(restore);
+        self.is_changed = true;
     }
 
     /// Call [`Self::stored`] once this is written.

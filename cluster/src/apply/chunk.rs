@@ -84,6 +84,13 @@ impl ChunkBuilder {
         event_bytes
     }
 
+    /// Covers offsets that a restore has skipped, so that chunks leave no holes.
+    pub(crate) fn skip(&mut self, count: u64) {
+        if count > 0 {
+            self.chunk.runs.push(record::Run { removed: count, ..record::Run::default() });
+        }
+    }
+
     /// Adds the writes that store the chunk, and returns it. `None`: it is empty.
     pub(crate) fn finish(self, shard: ShardId, writes: &mut Vec<Write>) -> Option<record::Chunk> {
         if self.chunk.runs.is_empty() {

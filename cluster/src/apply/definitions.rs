@@ -138,11 +138,29 @@ impl Definitions {
         writes: &mut Vec<Write>,
     ) -> Result<Result<Etag, MetaRefusal>, Error> {
         let applied = definitions::apply(&self.shared.by_name.read(), change, guard, etag, at);
-        let changed = match applied.map_err(Error::newer)? {
-            Ok(changed) => changed,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        let (table, stored) = (Table::Group, keys::definition(change.kind.name(), &change.name));
+        Ok(applied.map_err(Error::newer)?.map(|changed| {
+            self.store((change.kind, change.name.clone()), changed, etag, writes);
+            etag
+        }))
+    }
+
+    /// Stores a definition of a backup as it was. Returns the newest etag.
+    pub(crate) fn restore(&self, definition: &Definition, writes: &mut Vec<Write>) -> Etag {
+        let newest = definition.etag.max(*self.shared.newest.borrow());
+        let key = (definition.kind, definition.name.clone());
+        self.store(key, Some(definition.clone()), newest, writes);
+        newest
+    }
+
+    fn store(
+        &self,
+        key: (Kind, String),
+        changed: Option<Definition>,
+        newest: Etag,
+        writes: &mut Vec<Write>,
+    ) {
+        let kind = key.0;
+        let (table, stored) = (Table::Group, keys::definition(kind.name(), &key.1));
         writes.push(match &changed {
             Some(definition) => {
                 let value = record::encode(definition);
@@ -150,7 +168,6 @@ impl Definitions {
             }
             None => Write::Delete { table, key: stored },
         });
-        let key = (change.kind, change.name.clone());
         let mut all = self.shared.by_name.write();
         let mut reserved = self.shared.reserved.write();
         if let Some(former) = all.get(&key).and_then(|former| reservation(former)) {
@@ -162,16 +179,15 @@ impl Definitions {
             Some(definition) => all.insert(key, Arc::new(definition)),
             None => all.remove(&key),
         };
-        if Trust::rests_on(change.kind) {
+        if Trust::rests_on(kind) {
             self.shared.trust.send_replace(Arc::new(Trust::of(&all)));
         }
         drop(all);
-        if change.kind == Kind::DeviceType {
+        if kind == Kind::DeviceType {
             self.note_layouts();
         }
         self.shared.version.fetch_add(1, Ordering::Release);
-        self.shared.newest.send_replace(etag);
-        Ok(Ok(etag))
+        self.shared.newest.send_replace(newest);
     }
 }
 

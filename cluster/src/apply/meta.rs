@@ -62,8 +62,10 @@ impl MetaState {
         });
     }
 
-    /// `etag`: for a definition that the entry changes. No definition may have had it.
-    pub(crate) fn apply(&mut self, entry: &MetaEntry, etag: Etag) -> Result<Response, Error> {
+    /// `index`: a place in the log. It makes the etag of a definition that the entry changes, so no definition has had that.
+    pub(crate) fn apply(&mut self, entry: &MetaEntry, index: u64) -> Result<Response, Error> {
+        let base = self.meta.as_ref().and_then(|meta| meta.etag_base).unwrap_or(0);
+        let etag = Etag::new(base.saturating_add(index));
         let Some(audited) = &entry.audit else { return self.change(entry, etag) };
         if let MetaChange::Define(change, _) = &entry.change
             && self.definitions.get(change.kind, &change.name).map(|it| it.etag) != audited.replaces
@@ -86,8 +88,9 @@ impl MetaState {
         if let MetaChange::Define(change, guard) = &entry.change {
             return self.define(change, guard, etag, entry.at).map(Response::Defined);
         }
-        if let MetaChange::RestoreDefinition(change) = &entry.change {
-            return self.define(change, &Guard::default(), etag, entry.at).map(Response::Defined);
+        if let MetaChange::RestoreDefinition(definition) = &entry.change {
+            let newest = self.definitions.restore(definition, &mut self.writes);
+            return Ok(Response::Defined(Ok(newest)));
         }
         let answer = meta::apply(&mut self.meta, &entry.change, entry.at);
         // A refusal changes nothing.

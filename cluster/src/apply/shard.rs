@@ -172,7 +172,9 @@ impl ShardState {
         if let Some(job) = change.facts().job {
             transaction.job = jobs::progress(&*self.storage, &self.writes, self.shard, job)?;
         }
+        let next = self.stream.next;
         let outcome = change.apply(&mut self.stream, &mut transaction);
+        chunk.skip(self.stream.jumps().skipped(next..self.stream.next));
         let (mut outcomes, mut effects) = (Vec::new(), Vec::new());
         if outcome.is_ok() {
             for (id, change) in &transaction.follows {
@@ -215,6 +217,7 @@ impl ShardState {
             }
             ShardWrite::ExpireRetained(topic, now) => broker::expire(&mut self.ledger, topic, now)?,
             ShardWrite::Audit(pending) => self.audit.append(pending, writes),
+            ShardWrite::RenumberAudit(restore) => self.audit.renumber(restore),
             ShardWrite::TrimAudit(trim) => storage::audit::trim(shard, trim, writes),
             ShardWrite::Share(save) => writes.push(shared_subscriptions::write(shard, save)),
             ShardWrite::Hint(hash, device) => {

@@ -11,6 +11,7 @@ pub mod event_hubs;
 mod health;
 pub mod jobs;
 pub mod notifications;
+pub mod restores;
 mod routes;
 pub mod rules;
 
@@ -30,6 +31,7 @@ use crate::wire::request::Failure;
 pub(crate) fn start(cluster: &Cluster) {
     health::start(cluster);
     rules::start(cluster);
+    restores::start(cluster);
     jobs::start(cluster);
     broker::start(cluster);
     campaigns::start(cluster);
@@ -101,6 +103,7 @@ reads! {
     74 => broker::reads::ListClients,
     75 => broker::reads::ListChildren,
     76 => broker::reads::GetHint,
+    120 => restores::reads::ListHeldCommands,
     95 => notifications::reads::HandOver,
     80 => audit::reads::ReadAudit,
     81 => audit::reads::ListVersions,

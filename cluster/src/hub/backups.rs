@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::change::Condition;
-use drover_core::definitions::{Change, Definition};
+use drover_core::definitions::Definition;
 use drover_core::firmware::Artifact;
 use drover_core::ids::{GroupId, ShardId};
 use drover_core::level;
 use drover_core::meta::{Meta, MetaChange, MetaRefusal};
+use drover_core::restore::{EARLIEST, Stage};
 use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
@@ -119,18 +119,16 @@ impl Cluster {
         Ok(meta)
     }
 
-    /// They become the new cluster's own: their routes begin with messages that arrive there.
+    /// They keep their etags and times, by which the shards know their cursors, alarms and sessions.
     async fn restore_definitions(&self, meta: &[Chunk]) -> Result<(), Error> {
         let of_definitions = keys::definitions();
         let records = meta.iter().flat_map(|chunk| &chunk.records);
         for (_, value) in records.filter(|(key, _)| of_definitions.contains(key)) {
-            let definition = record::decode(value.clone());
+            let definition = record::decode::<Definition>(value.clone());
             let definition = definition.map_err(|error| not_restored(GroupId::Meta, error))?;
-            let Definition { kind, name, content, .. } = definition;
-            if self.definition(kind, &name).is_err() {
-                let (if_match, document) = (Condition::Any, Some(content.document().clone()));
-                let change = Change { kind, name, if_match, document };
-                self.propose_definition(MetaChange::RestoreDefinition(change)).await?;
+            if self.definition(definition.kind, &definition.name).is_err() {
+                self.propose_definition(MetaChange::RestoreDefinition(Box::new(definition)))
+                    .await?;
             }
         }
         Ok(())
@@ -152,7 +150,26 @@ impl Cluster {
         for shard in meta.shard_count.shards() {
             self.until_led(shard).await?;
         }
-        self.change_meta(MetaChange::EndRestore).await
+        if self.now() <= EARLIEST {
+            return Err(not_restored(GroupId::Meta, "the clock is before 2025: set it first"));
+        }
+        self.change_meta(MetaChange::EndRestore).await?;
+        self.until_stage(Stage::Held).await;
+        Ok(())
+    }
+
+    /// Whether commands, jobs and campaigns wait for a person, after a restore or a recovery.
+    pub fn is_held(&self) -> bool {
+        self.meta().is_some_and(|meta| meta.restoring.is_some() || meta.hold().is_some())
+    }
+
+    /// Waits for a stage of the restore, but not so long that the request times out. The cluster gets there by itself.
+    pub(crate) async fn until_stage(&self, stage: Stage) {
+        let (mut meta, wait) = (self.watch_meta(), self.shared.config.limits.deadline / 2);
+        let stage_of = |meta: &Option<Arc<Meta>>| Some(meta.as_ref()?.restore?.stage);
+        timeout_at(Instant::now() + wait, meta.wait_for(|it| stage_of(it) >= Some(stage)))
+            .await
+            .ok();
     }
 
     /// A leader serves once a majority has its first entry, and with it everything before. Until then, requests fail as if the

@@ -203,7 +203,7 @@ impl Cluster {
             return Err(format!("the replica of {span} is stopped: {problem}"));
         }
         let meta = self.meta().ok_or_else(|| Error::NotInitialized.to_string())?;
-        if meta.restoring.is_some() {
+        if meta.is_restoring() {
             return Err(Error::Restoring.to_string());
         }
         if self.shared.disk_space().is_some_and(|space| space.is_below_reserves(1)) {
@@ -287,7 +287,7 @@ impl Cluster {
     /// While shards are being restored, reads would show only a part of the data, and changes would be lost if the restore were
     /// begun again.
     pub(crate) fn check_restored(&self) -> Result<(), Error> {
-        let is_restoring = self.meta().is_some_and(|meta| meta.restoring.is_some());
+        let is_restoring = self.meta().is_some_and(|meta| meta.is_restoring());
         if is_restoring { Err(Error::Restoring) } else { Ok(()) }
     }
 

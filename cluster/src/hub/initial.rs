@@ -76,6 +76,8 @@ pub(crate) fn meta(
         placement,
         membership: Membership::default(),
         restoring: None,
+        restore: None,
+        etag_base: None,
         version: 0,
     };
     Ok((meta, policies))

@@ -159,7 +159,8 @@ impl Cluster {
         let (now, retention) = (self.now(), self.shared.retention());
         let begin = oldest.messages.first().map_or(now, |oldest| oldest.at);
         // A quiet shard may have no item from long after the last cut. If it is too small to be cut for its size, only age has cut it.
-        let items = self.stream_state(shard).await?.next.get().saturating_sub(oldest.first.get());
+        let state = self.stream_state(shard).await?;
+        let items = state.jumps.count(oldest.first..state.next);
         let is_small = retention.bytes_max.is_none_or(|max| items < max / ITEM_BYTES_MAX);
         let age_ms = retention.age_ms_max.filter(|_| is_small);
         Ok(age_ms.map_or(begin, |age_ms| begin.min(now.minus_ms(age_ms))))

@@ -83,7 +83,7 @@ pub enum Passage {
 impl Cluster {
     /// What became of a message or an event.
     pub async fn trace(&self, shard: ShardId, offset: Offset) -> Result<Trace, Error> {
-        let StreamState { first, next, cursors, .. } = self.stream_state(shard).await?;
+        let StreamState { first, next, cursors, jumps, .. } = self.stream_state(shard).await?;
         if offset >= next {
             return Err(Refusal::OffsetOutOfRange { given: offset, end: next }.into());
         }
@@ -110,6 +110,9 @@ impl Cluster {
                 within_ms: None,
             }
         }));
+        for reader in &mut readers {
+            reader.behind = jumps.count(Offset::new(offset.get() - reader.behind)..offset);
+        }
         let decisions = self.decisions_about(&message).await?;
         let is_sealed = self.is_sealed(shard, offset)?;
         Ok(Trace { message, connected, replicas, is_sealed, readers, decisions })

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drover_core::feedback::StoredFeedback;
-use drover_core::ids::{Offset, ShardId};
+use drover_core::ids::ShardId;
 use drover_core::shard::retention::{Cut, Retention};
 use drover_core::shard_operations::RetainFeedback;
 use futures::future::BoxFuture;
@@ -103,8 +103,9 @@ async fn retain(
 async fn retain_feedback(leader: &ShardLeader) -> Result<(), storage::Error> {
     let (shared, shard) = (&leader.shared, leader.shard);
     let CommandSettings { feedback_ms_max, feedback_records_max, .. } = shared.config.commands;
-    let log = state::stream(&*shared.storage, shard)?.feedback;
-    if log.first == log.next {
+    let stream = state::stream(&*shared.storage, shard)?;
+    let (log, jumps) = (stream.feedback, stream.restored.map(|it| it.feedback).unwrap_or_default());
+    if jumps.count(log.first..log.next) == 0 {
         return Ok(());
     }
     let oldest = mailbox::feedback(&*shared.storage, shard, log.first, FEEDBACK_TOGETHER)?;
@@ -112,8 +113,8 @@ async fn retain_feedback(leader: &ShardLeader) -> Result<(), storage::Error> {
     let is_old = |stored: &&StoredFeedback| stored.feedback.at.plus_ms(feedback_ms_max) < now;
     // Records before an old one are old, too, even if they have a wrong time in the future.
     let old = oldest.records.iter().rfind(is_old).map(|last| last.offset.next());
-    let excess = log.next.get().saturating_sub(feedback_records_max);
-    let before = old.unwrap_or(log.first).max(Offset::new(excess));
+    let excess = jumps.back(log.next, feedback_records_max);
+    let before = old.unwrap_or(log.first).max(excess);
     if before > log.first
         && let Err(error) = leader.commit(RetainFeedback { before }).await
     {

@@ -134,7 +134,7 @@ async fn supervise<T: LeaderTask>(cluster: Cluster, mut task: T) {
 /// Without a replica of the meta group, this node's definitions are missing or stale. During a restore they are incomplete.
 pub(crate) fn has_current_definitions(cluster: &Cluster) -> bool {
     cluster.shared.groups.get(GroupId::Meta).is_some()
-        && cluster.meta().is_some_and(|meta| meta.restoring.is_none())
+        && cluster.meta().is_some_and(|meta| !meta.is_restoring())
 }
 
 /// Aborts the instances of former terms and plans, and then starts the missing ones.

@@ -8,7 +8,7 @@
 //! log is applied first, and a third entry gives the meta state the groups that the node then has.
 //!
 //! When the node starts, the groups elect themselves. Acknowledged entries that are on this node stay.
-//! Entries that only the lost replicas had are lost, and cannot be named.
+//! Entries that only the lost replicas had are lost, and cannot be named. So the hub renumbers and holds, as after a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use drover_core::change::GroupEntry;
-use drover_core::ids::{Etag, GroupId, ShardId, Span};
+use drover_core::ids::{GroupId, ShardId, Span};
 use drover_core::mutants::{Mutation, is_planted};
 use futures::{Stream as AsyncStream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
@@ -105,10 +105,9 @@ impl StateMachine {
             Error::newer(format!("the log of {group} has an entry that cannot be read ({invalid})"))
         };
         match &mut self.state {
-            // An index of the log serves as `ETag`, because no definition has had it.
             State::Meta(meta) => meta.apply(
                 &record::decode_exact(proposal).map_err(unknown)?,
-                Etag::new(self.position.last.map_or(0, |last| last.index())),
+                self.position.last.map_or(0, |last| last.index()),
             ),
             State::Shards(shards) => {
                 let bytes = proposal.len();

@@ -38,7 +38,13 @@ impl Read for GetConsumer {
         } else {
             consumers::next(view.store, view.shard, name)?
         };
-        Ok(ConsumerSummary { next, end, state })
+        let backlog = if consumers::reads_audit(name) {
+            let [next, end] = [next, end].map(wire::audit::number).map(Offset::new);
+            audit::head(view.store, view.shard)?.jumps.unwrap_or_default().count(next..end)
+        } else {
+            stream.jumps().count(next..end)
+        };
+        Ok(ConsumerSummary { next, end, state, backlog })
     }
 }
 

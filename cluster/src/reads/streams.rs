@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage, StreamPage};
+use drover_core::restore::{Jumps, Restore};
 use drover_core::shard::Stream;
 use minicbor::{Decode, Encode};
 
@@ -85,6 +86,11 @@ pub struct StreamState {
     /// The cut that was the last erasure.
     #[n(9)]
     pub erased: Option<CutCount>,
+    /// The offsets that restores have skipped.
+    #[n(10)]
+    pub jumps: Jumps,
+    #[n(11)]
+    pub restore: Option<Restore>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
@@ -94,8 +100,17 @@ impl Read for GetStreamState {
     type Answer = StreamState;
 
     fn run(&self, view: &ShardView<'_>) -> Result<StreamState, ReadError> {
-        let Stream { first, next, cursors, device_count, feedback, regressions, erased, .. } =
-            state::stream(view.store, view.shard)?;
+        let Stream {
+            first,
+            next,
+            cursors,
+            device_count,
+            feedback,
+            regressions,
+            erased,
+            restored,
+            ..
+        } = state::stream(view.store, view.shard)?;
         Ok(StreamState {
             shard: view.shard,
             first,
@@ -107,6 +122,8 @@ impl Read for GetStreamState {
             feedback_cursors: feedback.cursors.into_iter().collect(),
             repeated: regressions.repeated(),
             erased,
+            restore: restored.as_ref().map(|it| it.last),
+            jumps: restored.map(|it| it.offsets).unwrap_or_default(),
         })
     }
 }

@@ -159,6 +159,7 @@ impl ShardState {
             outbox: Outbox { node, sessions: shared.sessions.clone(), peers: shared.peers.clone() },
             storage: Arc::clone(&shared.storage),
             clock: Arc::<ClusterClock>::clone(&shared.clock),
+            meta: shared.groups.meta(),
             owner: myself,
             calls_max: limits.device_calls_max,
             last_call: AtomicU64::new(0),

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use drover_core::change::{Change, DeviceChange};
 use drover_core::ids::{CallId, DeviceId, ShardId};
 use drover_core::level::FeatureLevel;
+use drover_core::meta::Meta;
 use ractor::ActorRef;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::admission::requests::RequestLimiter;
 use crate::clock::Clock;
@@ -29,6 +30,7 @@ pub(crate) struct DeviceContext {
     pub(crate) outbox: Outbox,
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) meta: watch::Receiver<Option<Arc<Meta>>>,
     /// The shard's actor.
     pub(crate) owner: ActorRef<ShardMsg>,
     /// Limit of waiting calls of one device.
@@ -38,7 +40,8 @@ pub(crate) struct DeviceContext {
 }
 
 impl DeviceContext {
-    /// Proposes a change on behalf of the shard, without the device's actor. `None`: the limiter is full.
+    /// Proposes a change on behalf of the shard, without the device's actor. `None`: the limiter is full, or a restore
+    /// has not renumbered the shards yet.
     pub(crate) fn propose_own(
         &self,
         limiter: &Arc<RequestLimiter>,
@@ -46,6 +49,9 @@ impl DeviceContext {
         change: DeviceChange,
     ) -> Option<oneshot::Receiver<Response>> {
         assert_eq!(change.level(), FeatureLevel::FIRST, "the actor does not know the active level");
+        if self.meta.borrow().as_deref().is_some_and(Meta::is_restoring) {
+            return None;
+        }
         let permit = limiter.enter(0)?;
         let change = record::encode(&Change::Device(device.clone(), change));
         let (caller, answer) = oneshot::channel();

@@ -1,7 +1,7 @@
 //! Takes changes for a shard that this node leads, from this node or from a peer.
 
 use bytes::Bytes;
-use drover_core::change::Change;
+use drover_core::change::{Change, StreamChange};
 use drover_core::ids::{NodeId, Offset, ShardId};
 use drover_core::message::StreamPage;
 use tokio::sync::oneshot;
@@ -46,6 +46,11 @@ pub(crate) async fn change_here(shared: &Shared, shard: ShardId, entry: Entry) -
 /// The same, for a task of this node.
 pub(crate) async fn change_own(shared: &Shared, shard: ShardId, change: &Change) -> Response {
     shared.check_level(change.level())?;
+    // An event must not get an offset from before the jump.
+    let is_restoring = shared.meta().is_some_and(|meta| meta.is_restoring());
+    if is_restoring && !matches!(change, Change::Stream(StreamChange::AdvanceRestore(_))) {
+        return Err(Failure::Busy { what: format!("the restored shard {shard}") });
+    }
     change_here(shared, shard, Entry::new(record::encode(change), change)).await
 }
 

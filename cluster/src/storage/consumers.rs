@@ -10,8 +10,8 @@ use crate::wire;
 /// Begins the cursor of a route of the audit log, whose offsets are not those of the stream.
 const AUDIT: &str = "audit";
 
-/// The name of a definition's cursor. A definition that is deleted and created again gets a new cursor, and so does one that is
-/// restored from a backup: there the time differs, even if the `ETag` does not. The time is where the consumer starts.
+/// The name of a definition's cursor. A definition that is deleted and created again gets a new cursor. The time is where
+/// the consumer starts.
 pub fn cursor(definition: &Definition) -> String {
     let Definition { kind, name, origin, created, .. } = definition;
     let is_early = definition.route().is_some_and(|route| route.start == Start::Beginning);

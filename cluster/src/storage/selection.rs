@@ -31,7 +31,7 @@ pub(crate) fn read(
     let mut page = if keys.is_empty() || keys.len() > KEYS_MAX || !stream.regressions.is_empty() {
         stream::read(storage, shard, within.start, limit)?
     } else {
-        let removed = stream.first.get().saturating_sub(within.start.get());
+        let removed = stream.jumps().count(within.start..stream.first);
         let mut page =
             StreamPage { messages: vec![], next: stream.next, first: stream.first, removed };
         let after = within.start.get().checked_sub(1).map(Offset::new);

@@ -117,7 +117,11 @@ pub fn read(
     from: Offset,
     limit: PageLimit,
 ) -> Result<StreamPage, Error> {
-    between_cuts(storage, shard, |view| read_page(storage, shard, &view.stream, from, limit))
+    between_cuts(storage, shard, |view| {
+        let mut page = read_page(storage, shard, &view.stream, from, limit)?;
+        page.removed = page.removed.saturating_sub(view.stream.jumps().skipped(from..page.next));
+        Ok(page)
+    })
 }
 
 /// The segment that has this offset. `None`: the offset is not sealed.

@@ -152,12 +152,11 @@ async fn the_will_of_a_dead_node_comes_after_its_delay_and_then_the_session_expi
 #[tokio::test(start_paused = true)]
 async fn a_will_expires_from_its_publication_and_a_former_user_has_none() {
     let Node { cluster, .. } = hub(1).await.remove(0);
-    let cluster_id = cluster.meta().expect("a cluster").cluster_id.clone();
     let put = async |name: &str, grant: &str| {
         let grants = Value::Array(vec![Value::Text(grant.to_owned())]);
         let document = Object::from([("publish".to_owned(), grants)]);
         let user = cluster.define(Kind::MqttUser, name, Condition::Any, document).await;
-        user.expect("a user").login(&cluster_id)
+        user.expect("a user").login()
     };
     let (key, plug) = (key_of("wills"), id("plug"));
     create(&cluster, &plug).await;

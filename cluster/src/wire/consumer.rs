@@ -43,6 +43,9 @@ pub struct ConsumerSummary {
     pub end: Offset,
     #[n(2)]
     pub state: ConsumerState,
+    /// The number of items from `next` to `end`. After a restore it is less than their difference.
+    #[n(3)]
+    pub backlog: u64,
 }
 
 /// What only the memory of the shard's leader has about a consumer.

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::ids::{Offset, ShardId};
+use drover_core::restore::Jumps;
 use minicbor::{Decode, Encode};
 
 use super::record;
@@ -87,17 +88,6 @@ pub struct Checkpoint {
     /// In the order in which they were sent.
     #[n(1)]
     pub open: Vec<OpenDelivery>,
-    #[n(2)]
-    pub origin: Option<Origin>,
-}
-
-/// Where and when a session was last saved. In a restored cluster, its places may name later messages than they did then.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Origin {
-    #[n(0)]
-    pub cluster_id: String,
-    #[n(1)]
-    pub at: LogTime,
 }
 
 /// The items that the streams of a session have got since its checkpoint, whether or not its filters match them.
@@ -163,13 +153,16 @@ pub fn positions(
 }
 
 /// `streams`: the offsets that each shard has. Shared subscriptions do not count, because their groups have the positions.
-pub fn lag(entries: &[(Box<str>, Bytes)], streams: &BTreeMap<ShardId, Range<Offset>>) -> Lag {
+pub fn lag(
+    entries: &[(Box<str>, Bytes)],
+    streams: &BTreeMap<ShardId, (Range<Offset>, Jumps)>,
+) -> Lag {
     let mut lag = Lag::default();
     for (shard, position) in positions(entries, |text| !text.starts_with(SHARE)) {
-        let Some(stream) = streams.get(&shard) else { continue };
+        let Some((stream, jumps)) = streams.get(&shard) else { continue };
         let next = position.offset().max(stream.start);
-        lag.stored += stream.end.get().saturating_sub(next.get());
-        lag.missed += next.get() - position.offset().get();
+        lag.stored += jumps.count(next..stream.end);
+        lag.missed += jumps.count(position.offset()..next);
     }
     lag
 }
@@ -200,7 +193,9 @@ mod tests {
         let position = |reached| positions(&entries(reached), |_| true)[&ShardId::FIRST].offset();
         assert_eq!([position(3).get(), position(7).get()], [5, 7]);
         for (first, next, stored, missed) in [(0, 9, 2, 0), (10, 14, 4, 3), (0, 6, 0, 0)] {
-            let streams = [(ShardId::FIRST, Offset::new(first)..Offset::new(next))].into();
+            let streams =
+                [(ShardId::FIRST, (Offset::new(first)..Offset::new(next), Jumps::default()))]
+                    .into();
             assert_eq!(lag(&entries(7), &streams), Lag { stored, missed });
         }
     }

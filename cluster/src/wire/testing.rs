@@ -22,17 +22,19 @@ use drover_core::document::{Object, Value};
 use drover_core::event::{Event, TwinChange, Written};
 use drover_core::ids::{
     CutCount, DeviceId, Etag, GenerationId, LogTime, ModuleId, NodeId, Offset, SessionEpoch,
-    Version,
+    ShardCount, Version,
 };
 use drover_core::message::Sources;
 use drover_core::operations::{
-    Configure, Connect, Create, Delete, Disconnect, EndConnection, Import, ImportVersion,
-    PatchReported, PatchShadow, Subscribe, Supplement, Telemetry, Unsubscribe, Update, UpdateTwin,
+    Configure, Connect, Create, Delete, Disconnect, EndConnection, FollowRestore, Import,
+    ImportVersion, PatchReported, PatchShadow, Subscribe, Supplement, Telemetry, Unsubscribe,
+    Update, UpdateTwin,
 };
+use drover_core::restore::{Jumps, Restore, Restored, Stage};
 use drover_core::secret::{SecretHash, Secrets, Stretching};
 use drover_core::shard_operations::{
-    AddDeadLetter, CommitCursor, ConfigureTwins, DeleteCursor, Erase, ForgetJobs, Log, MoveActions,
-    RemoveDeadLetters, Retain, RetainFeedback, SavePosition, SeekCursor, Thin,
+    AddDeadLetter, AdvanceRestore, CommitCursor, ConfigureTwins, DeleteCursor, Erase, ForgetJobs,
+    Log, MoveActions, RemoveDeadLetters, Retain, RetainFeedback, SavePosition, SeekCursor, Thin,
 };
 use drover_core::stream::{RulesProgress, Stream};
 use drover_core::time_regressions::{TimeRegression, TimeRegressions};
@@ -261,6 +263,16 @@ fn twin_change() -> impl Strategy<Value = DeviceChange> {
     ]
 }
 
+pub(crate) fn restore(seed: u64) -> Restore {
+    let stage =
+        [Stage::Renumbering, Stage::Held, Stage::Resuming, Stage::Resumed][(seed % 4) as usize];
+    Restore { at: LogTime::new(seed), stage, discards_until: Some(LogTime::new(seed / 2)) }
+}
+
+fn jumps(seed: u64) -> Jumps {
+    Jumps::new(Some(seed / 2..seed))
+}
+
 fn thinning() -> impl Strategy<Value = Thinning> {
     let devices = prop::collection::btree_set(device_id(), 0..4);
     (any::<[u64; 2]>(), devices, 1_u32..32).prop_map(|(range, devices, sources)| {
@@ -311,6 +323,9 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
         job::step().prop_map(|step| Box::new(step).into()),
         any::<u64>().prop_map(|before| ForgetJobs { before: LogTime::new(before) }.into()),
         plans.prop_map(|plans| ConfigureTwins { plans }.into()),
+        (any::<u64>().prop_map(restore), device_id()).prop_map(|(restore, device)| {
+            AdvanceRestore { restore, shards: ShardCount::DEFAULT, devices: vec![device] }.into()
+        }),
         alarm::run(),
         broker::stream_change(),
         (device_id(), firmware::step()).prop_map(|step| MoveActions { moves: vec![step] }.into()),
@@ -344,6 +359,7 @@ pub(crate) fn change() -> impl Strategy<Value = Change> {
         mailbox::change(),
         alarm::change(),
         upload::change(),
+        any::<u64>().prop_map(|seed| DeviceChange::from(FollowRestore { restore: restore(seed) })),
         broker::change(),
         configure().prop_map(DeviceChange::Configure),
         firmware::step().prop_map(DeviceChange::from),
@@ -435,6 +451,7 @@ pub(crate) fn twin() -> impl Strategy<Value = Twin> {
                 applied: [(etag.to_string(), version | 1)].into(),
             },
             updates,
+            jumps: (etag % 2 == 0).then(|| Box::new([etag, version, 9].map(jumps))),
         },
     )
 }
@@ -472,6 +489,13 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                 actions: u32::try_from(cuts >> 31).ok(),
                 erased: (cuts % 2 == 0).then(|| CutCount::new(cuts / 2)),
                 broker: broker::relays(bytes),
+                restored: (at % 2 == 0).then(|| {
+                    Box::new(Restored {
+                        last: restore(cuts),
+                        offsets: jumps(next),
+                        feedback: jumps(first),
+                    })
+                }),
             }
         },
     )

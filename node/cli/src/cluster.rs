@@ -58,6 +58,8 @@ pub enum Command {
     /// Hold or finish a rolling upgrade.
     #[command(subcommand)]
     Upgrade(upgrade::Command),
+    /// Show the commands, jobs and campaigns that are held after a restore or a recovery, and resume them.
+    Resume(crate::resume::Resume),
     /// Set the display name of the cluster.
     Rename(upgrade::Rename),
     /// Show, pause or cancel moves of replicas between nodes.
@@ -148,6 +150,7 @@ pub async fn call(
         Command::Replicas(replicas) => replicas::set(replicas, &client()?, out).await,
         Command::Split(at) => members::split(at, &client()?, out).await,
         Command::Upgrade(command) => upgrade::call(command, &client()?, out).await,
+        Command::Resume(resume) => crate::resume::call(resume, &client()?, out).await,
         Command::Rename(rename) => upgrade::rename(rename, &client()?, out).await,
         Command::Undrain(node) => members::undrain(node, &client()?, out).await,
         Command::Remove(node) => members::remove(node, &client()?, out).await,
@@ -259,6 +262,9 @@ fn show(status: &ClusterStatus, lists: Lists, out: &mut Output<'_>) -> Result<()
     ))?;
     if let Some(outlook) = upgrade::outlook(status) {
         out.line(&outlook)?;
+    }
+    if status.held {
+        out.line(crate::resume::HELD)?;
     }
     if !status.restoring.is_empty() {
         out.line(&format!(

@@ -60,6 +60,7 @@ mod query;
 mod readings;
 mod registrations;
 mod replicas;
+pub mod resume;
 mod routes;
 mod rules;
 mod saved_login;

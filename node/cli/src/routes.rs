@@ -216,8 +216,8 @@ fn show(route: &Definition, shards: &[ShardProgress], out: &mut Output<'_>) -> R
     }
     let mut table = Table::new(&["SHARD", "SENT UP TO", "WAITING", "HEALTH", "SINCE", "PROBLEM"]);
     for shard in shards {
-        let waiting = shard.end_offset.saturating_sub(shard.next_offset);
-        let numbers = [u64::from(shard.shard), shard.next_offset, waiting].map(|n| n.to_string());
+        let numbers =
+            [u64::from(shard.shard), shard.next_offset, shard.backlog].map(|n| n.to_string());
         let rest = [health(shard), since(shard), problem(std::slice::from_ref(shard))];
         table.row(numbers.iter().chain(&rest));
     }

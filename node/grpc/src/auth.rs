@@ -357,6 +357,8 @@ mod tests {
             membership: Membership::default(),
             levels: Levels::default(),
             restoring: None,
+            restore: None,
+            etag_base: None,
             version: 1,
         }
     }

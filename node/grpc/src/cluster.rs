@@ -14,7 +14,7 @@ use drover_proto::admin::{
 use tonic::{Request, Response};
 
 use super::auth::{caller, wanted_secrets};
-use super::convert::cluster;
+use super::convert::{self, cluster, devices, restores};
 use super::service::{Ports, Reply, Service, shard_count};
 use super::status::{self, Invalid};
 
@@ -45,6 +45,7 @@ impl ClusterMethods for Service {
             mqtts_port,
             amqps_port,
             mqtt_port: port(mqtt),
+            held: self.cluster.is_held(),
             shard_count: shard_count(&self.cluster)?.get(),
         }))
     }
@@ -52,6 +53,35 @@ impl ClusterMethods for Service {
     async fn get_status(&self, _: Request<GetStatusRequest>) -> Reply<ClusterStatus> {
         let status = self.cluster.status_of_drains().await.map_err(status::of)?;
         Ok(Response::new(cluster::status(&status)))
+    }
+
+    async fn list_held(
+        &self,
+        request: Request<admin::ListHeldRequest>,
+    ) -> Reply<admin::ListHeldResponse> {
+        let admin::ListHeldRequest { page_size, page_token } = request.into_inner();
+        let limit = convert::page_size(page_size).map_err(status::of)?;
+        let from =
+            devices::page_start(&page_token, shard_count(&self.cluster)?).map_err(status::of)?;
+        let Some(hold) = self.cluster.meta().and_then(|meta| meta.hold()) else {
+            return Ok(Response::new(admin::ListHeldResponse::default()));
+        };
+        let (commands, next) = self.cluster.held_commands(from, limit).await.map_err(status::of)?;
+        Ok(Response::new(admin::ListHeldResponse {
+            since: Some(convert::timestamp(hold.at)),
+            commands: commands.into_iter().map(restores::command).collect(),
+            work: self.cluster.unfinished_work().iter().map(|it| restores::work(it)).collect(),
+            next_page_token: next.map(devices::page_token).unwrap_or_default(),
+        }))
+    }
+
+    async fn resume_cluster(
+        &self,
+        request: Request<admin::ResumeClusterRequest>,
+    ) -> Reply<admin::ResumeClusterResponse> {
+        let commands = restores::choice(request.get_ref().commands()).map_err(status::of)?;
+        self.cluster.resume(commands).await.map_err(status::of)?;
+        Ok(Response::new(admin::ResumeClusterResponse {}))
     }
 
     async fn list_policies(

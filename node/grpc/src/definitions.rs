@@ -128,6 +128,7 @@ impl Definitions for Service {
             dead_letters: progress.state.dead_letters,
             next_offset: progress.next.get(),
             end_offset: progress.end.get(),
+            backlog: progress.backlog,
             health: health(progress.state.health(now)).into(),
             problem: caller.redact(found.kind, progress.state.problem),
             problem_since: progress.state.since.map(timestamp),

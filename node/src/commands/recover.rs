@@ -18,6 +18,7 @@ use drover_cluster::raft::recover::{self, Replica, Survey, Survivor};
 use drover_cluster::storage::Storage;
 use drover_core::ids::{GroupId, LogTime, NodeId};
 use drover_core::meta::{Member, Meta};
+use drover_core::restore::EARLIEST;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -60,6 +61,11 @@ pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(
     check_others(&survey.meta, node).await?;
     check_accepted(&arguments, &survey)?;
     let at = LogTime::new(clock::unix_ms());
+    if at <= EARLIEST {
+        return Err(Failure::Failed(
+            "nothing was changed: the clock is before 2025, set it first".to_owned(),
+        ));
+    }
     let recovered = recover::recover(&storage, &survey, at).await;
     recovered.map_err(|error| Failure::Failed(error.to_string()))?;
     if out.form() == Form::People {
@@ -67,6 +73,7 @@ pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(
             "Node {node} is the whole cluster now. Start it; wipe the other nodes' folders and let them join by a token. Never \
              start one of them with the data that it had"
         ))?;
+        out.line(drover_cli::resume::HELD)?;
     }
     Ok(())
 }

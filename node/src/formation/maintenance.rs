@@ -75,7 +75,7 @@ impl Maintenance {
         if progress.renewed.is_none() {
             founder::finish(config, cluster).await?;
         }
-        let Some(meta) = cluster.meta().filter(|meta| meta.restoring.is_none()) else {
+        let Some(meta) = cluster.meta().filter(|meta| !meta.is_restoring()) else {
             return Ok(());
         };
         if progress.renewed.is_none_or(|renewed| renewed.elapsed() > RENEWAL_INTERVAL) {

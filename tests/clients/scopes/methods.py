@@ -84,7 +84,7 @@ REFUSED = {
     "Authorities": "CreateAuthority DeleteAuthority GenerateVerificationCode GetAuthority ListAuthorities SetAuthorityStatus VerifyAuthority",
     "Backups": "BeginRestore CopyGroup EndRestore RestoreArtifact RestorePart RestoreShard",
     "Campaigns": "ControlCampaign DeleteCampaign GetCampaign ListCampaigns StartCampaign",
-    "Cluster": "DeletePolicy GetStatus Initialize ListPolicies PutPolicy",
+    "Cluster": "DeletePolicy GetStatus Initialize ListHeld ListPolicies PutPolicy ResumeCluster",
     "Commands": "CommitFeedbackCursor ListFeedbackCursors ReadFeedback SeekFeedbackCursor",
     "Configurations": "DeleteConfiguration GetConfiguration ListConfigurations PutConfiguration",
     "Definitions": "CheckDefinitions DeleteDefinition GetProgress ListDeadLetters PutDefinition ReplayDeadLetters",

@@ -21,6 +21,8 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::task::JoinHandle;
 
+use crate::restored::{content, resume};
+
 /// The exit code of a command whose expectation is not met.
 const NOT_AS_EXPECTED: i32 = 6;
 
@@ -102,7 +104,7 @@ async fn backed_up(nodes: &Nodes, folder: &Path) -> Result<Before> {
         pump_key,
         meter_key,
         messages: admin.all_messages().await?,
-        twin: admin.twin("pump").await?,
+        twin: content(admin.twin("pump").await?),
     };
     let made = backup(nodes, &["create"], folder).await?;
     ensure!(made.status.success(), "{made:?}");
@@ -155,7 +157,7 @@ async fn is_as_before(nodes: &Nodes, before: &Before) -> Result<()> {
     for message in &before.messages {
         ensure!(restored.contains(message), "lost, or elsewhere: {message:?}");
     }
-    ensure!(admin.twin("pump").await? == before.twin, "the twin is another one");
+    ensure!(content(admin.twin("pump").await?) == before.twin, "the twin is another one");
     let name = "factory".to_owned();
     admin.authorities.clone().get_authority(GetAuthorityRequest { name }).await?;
     let request = ListCursorsRequest { consumer_group: "billing".to_owned() };
@@ -173,6 +175,7 @@ async fn is_as_before(nodes: &Nodes, before: &Before) -> Result<()> {
 
     let mut pump = Device::connect(nodes.mqtt(0), "pump", &before.pump_key).await?;
     pump.subscribe_commands(1).await?;
+    resume(nodes, 0).await?;
     for id in ["first", "second"] {
         let command = pump.command().await?;
         ensure!(command.text() == id, "{command:?}");
@@ -205,7 +208,7 @@ async fn a_cluster_of_three_under_load_is_restored_into_one_node_and_into_five()
         let said = String::from_utf8_lossy(&again.stderr).into_owned();
         assert_eq!(again.status.code(), Some(NOT_AS_EXPECTED), "{said}");
         assert!(said.contains("exists already"), "{said}");
-        assert_eq!(nodes.admin(0)?.twin("pump").await?, before.twin, "it is as it was");
+        assert_eq!(content(nodes.admin(0)?.twin("pump").await?), before.twin, "it is as it was");
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use self::pumps::{Hub, NEW, OLD, assert_no_offer, next_offered, update};
 use crate::backup::restore;
+use crate::restored::resume;
 
 /// The exit code of `drover campaigns watch` after a stop.
 const STOPPED: i32 = 8;
@@ -292,6 +293,7 @@ async fn a_campaign_outlives_its_leader_and_its_cluster() -> Result<()> {
     under_way.say("running", NEW).await;
     updated.push(under_way);
     updated.extend(update(&mut pumps, 1).await);
+    pumps = vec![next_offered(&mut pumps).await, next_offered(&mut pumps).await];
 
     let folder = tempfile::tempdir()?;
     let backup = ["cluster", "backup", "create", &folder.path().to_string_lossy()];
@@ -305,10 +307,14 @@ async fn a_campaign_outlives_its_leader_and_its_cluster() -> Result<()> {
     for pump in &mut pumps {
         pump.address = hub.nodes.mqtt(0);
     }
+    assert_no_offer(&mut pumps).await;
+    resume(&hub.nodes, 0).await?;
     updated.extend(update(&mut pumps, 2).await);
     assert_eq!(phases(&hub.until_it_is("spring", Status::Completed).await), [1, 2, 3]);
-    for pump in &updated {
-        assert_eq!(hub.history(pump).await, "offered succeeded", "{}", pump.id);
+    for (place, pump) in updated.iter().enumerate() {
+        let expected =
+            if place < 4 { "offered succeeded" } else { "offered waiting offered succeeded" };
+        assert_eq!(hub.history(pump).await, expected, "{}", pump.id);
     }
     Ok(())
 }

@@ -32,6 +32,7 @@ use tokio::process::Command;
 use crate::acme;
 use crate::backup::restore;
 use crate::history::{files_in, has};
+use crate::restored::resume;
 
 /// 2026-01-01T00:00:00Z.
 const WRITTEN_S: i64 = 1_767_225_600;
@@ -143,9 +144,7 @@ async fn open(fixture: &Path) -> Result<()> {
     copy(&fixture.join("store"), &nodes.data(0).join("store")).await?;
     nodes.restart(0)?;
     check(&nodes, fixture).await?;
-    // Only here: a restored rule counts as a new one, and raises its alarm anew.
-    let alarms = nodes.drover(0, &["alarms", "list", "--json"]).await?;
-    ensure!(alarms.contains("on my way"), "{alarms}");
+    assert_eq!(nodes.admin(0)?.twin("pump/filter").await?.desired.context("a section")?.version, 2);
     let (from, until) = ("2026-01-01T00:00:00Z", "2026-01-01T01:00:00Z");
     let chart =
         ["readings", "pump", "flow", "--since", from, "--until", until, "--every", "1h", "--json"];
@@ -316,6 +315,9 @@ async fn check(nodes: &Nodes, fixture: &Path) -> Result<()> {
     nodes.keep_admin_key(&format!("operator {KEY}"))?;
     nodes.until_ready().await;
     let admin = nodes.admin(0)?;
+    if admin.status().await?.held {
+        resume(nodes, 0).await?;
+    }
     check_definitions(&admin, &fs::read_to_string(fixture.join("definitions.txt"))?).await?;
     check_devices(&admin).await?;
     let level = async || admin.status().await.ok().map(|status| status.active_level);
@@ -335,7 +337,7 @@ async fn check(nodes: &Nodes, fixture: &Path) -> Result<()> {
     assert!(cursors.iter().any(|cursor| cursor.next_offset == 9), "{cursors:?}");
 
     for (command, expected) in [
-        (&["alarms", "list", "--all", "--json"][..], ["pump", "too warm"]),
+        (&["alarms", "list", "--all", "--json"][..], ["on my way", "too warm"]),
         (
             &["audit", "--from", "2025-12-31T00:00:00Z", "--action", "device.create"],
             ["fan", "pump"],
@@ -400,10 +402,8 @@ async fn check_devices(admin: &Admin) -> Result<()> {
     assert_eq!(pump.desired.context("a section")?.properties, r#"{"rate":5}"#);
     assert_eq!(pump.reported.context("a section")?.properties, r#"{"speed":6}"#);
     let filter = admin.twin("pump/filter").await?.desired.context("a section")?;
-    assert_eq!(
-        (&*filter.properties, filter.version),
-        (r#"{"mode":{"gain":0.25,"night":true}}"#, 2)
-    );
+    assert_eq!(filter.properties, r#"{"mode":{"gain":0.25,"night":true}}"#);
+
     assert_eq!(admin.command("pump", "done").await?.state(), CommandState::Completed);
     assert_eq!(admin.feedback_of("pump").await?.len(), 1);
     let request = ListCommandsRequest {

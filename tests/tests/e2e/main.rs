@@ -69,6 +69,7 @@ mod provisioning;
 mod queries;
 mod receivers;
 mod recover;
+mod restored;
 mod revocation;
 mod rights;
 mod routes;

@@ -12,11 +12,13 @@ use drover_tests::nodes::{Nodes, program};
 use drover_tests::{needs, programs, until};
 use tokio::process::Command;
 
+use crate::restored::{content, resume};
+
 /// With this many devices, each of a few shards has at least one.
 const DEVICES_MAX: usize = 50;
 
 /// Runs `drover cluster recover` with the configuration of a node.
-async fn recover(nodes: &Nodes, index: usize, arguments: &[&str]) -> Result<Output> {
+pub(crate) async fn recover(nodes: &Nodes, index: usize, arguments: &[&str]) -> Result<Output> {
     let mut drover = Command::new(program()?);
     drover.args(["cluster", "recover", "--config"]).arg(nodes.config(index)).args(arguments);
     programs::output(&mut drover).await
@@ -86,7 +88,8 @@ async fn the_last_node_of_three_goes_on_alone_with_what_it_has_and_grows_again()
     let admin = nodes.admin(2)?;
     let found = admin.messages_of("logger").await?;
     assert_eq!(found, sent, "all of it, where it was");
-    assert_eq!(admin.twin("logger").await?, twin);
+    assert_eq!(content(admin.twin("logger").await?), content(twin));
+    resume(&nodes, 2).await?;
     let mut device = Device::connect(nodes.mqtt(2), "logger", &key).await?;
     device.subscribe_commands(1).await?;
     assert_eq!(device.command().await?.text(), "wait");
@@ -149,7 +152,8 @@ async fn shards_that_the_last_node_has_not_begin_empty_when_that_is_accepted_and
             replicas.all(|replica| replica.lag.unwrap_or(0) == 0)
         })
     };
-    until("all to have everything", async || shards(&nodes, 0).await, has_caught_up).await?;
+    let ends =
+        until("all to have everything", async || shards(&nodes, 0).await, has_caught_up).await?;
     for node in 0..5 {
         nodes.kill(node)?;
     }
@@ -189,13 +193,15 @@ async fn shards_that_the_last_node_has_not_begin_empty_when_that_is_accepted_and
         let key = admin.create_device(id).await?;
         Device::connect(nodes.mqtt(LEFT), id, &key).await?.send("anew").await?;
         let found = admin.messages_of(id).await?;
-        // Two events come before the message: the device was created, and connected.
-        assert_eq!((found.len(), found[0].offset), (1, 2), "shard {shard} has begun empty");
+        assert_eq!(found.len(), 1, "shard {shard} has begun empty");
+        let former_end =
+            ends.iter().find(|it| it.shard == Some(shard)).context("a shard")?.next_offset;
+        assert!(found[0].offset >= former_end, "shard {shard} reuses an offset");
     }
     Ok(())
 }
 
-fn cluster_id(survey: &Output) -> Result<String> {
+pub(crate) fn cluster_id(survey: &Output) -> Result<String> {
     let survey: serde_json::Value = serde_json::from_slice(&survey.stdout)?;
     Ok(survey["cluster"].as_str().context("the id of the cluster")?.to_owned())
 }

@@ -18,6 +18,7 @@ use crate::json;
 use crate::level::LevelChange;
 use crate::membership::{Departure, MembershipChange};
 use crate::meta::MetaChange;
+use crate::restore::{Restore, Stage};
 
 /// A detail names this many members of a document.
 const MEMBERS_MAX: usize = 16;
@@ -107,6 +108,7 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         | D::Notify(_)
         | D::RecordTold(_)
         | D::Configure(_)
+        | D::FollowRestore(_)
         | D::FetchCommand(_)
         | D::SettleFetched(_)
         | D::BeginUpload(_)
@@ -172,7 +174,14 @@ impl Audited {
             MetaChange::Level(LevelChange::Hold(false)) => ("upgrade.finish", String::new()),
             MetaChange::Rename { name } => ("cluster.rename", name.clone()),
             MetaChange::EndRestore => ("cluster.restore", String::new()),
+            MetaChange::AdvanceRestore(Restore {
+                stage: Stage::Resuming, discards_until, ..
+            }) => {
+                let choice = if discards_until.is_some() { "discard" } else { "send" };
+                ("cluster.resume", format!("{choice} commands"))
+            }
             MetaChange::Initialize(..)
+            | MetaChange::AdvanceRestore(_)
             | MetaChange::Place { .. }
             | MetaChange::Level(LevelChange::Announce { .. } | LevelChange::Raise { .. })
             | MetaChange::RestoreDefinition(_)

@@ -8,6 +8,7 @@ use super::{ActorKind, Category, Record};
 use crate::definitions::Kind;
 use crate::document::Object;
 use crate::ids::{Etag, LogTime, ShardCount, ShardId};
+use crate::restore::{Jumps, Restore};
 
 /// Earlier versions that are kept of one definition.
 pub const VERSIONS_MAX: usize = 20;
@@ -144,9 +145,16 @@ pub struct Head {
     /// The same as `received`, from users.
     #[n(4)]
     pub of_users: Option<BTreeMap<Category, u64>>,
+    #[n(5)]
+    pub jumps: Option<Jumps>,
 }
 
 impl Head {
+    /// Skips the numbers that records may have had before this restore.
+    pub fn renumber(&mut self, restore: Restore) {
+        self.last = self.jumps.get_or_insert_default().jump_last(self.last, restore.shard_floor());
+    }
+
     /// The bytes that a lane has ever received.
     pub fn bytes(&self, lane: Lane) -> u64 {
         let all = if lane.is_of_users { self.of_users.as_ref() } else { Some(&self.received) };

@@ -5,7 +5,7 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
 use super::post::Post;
-use crate::ids::{Etag, LogTime, ShardCount, stable_hash};
+use crate::ids::{Etag, LogTime, ShardCount};
 
 /// What a connection of the broker asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -34,27 +34,14 @@ pub struct Terms {
 /// The version of an MQTT user with which a session was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Login {
-    /// A hash of the cluster's id. A restore gives definitions new etags, so only those of one cluster can be compared.
-    #[n(0)]
-    pub cluster: u64,
     /// Distinguishes the user from a deleted one of the same name.
-    #[n(1)]
+    #[n(0)]
     pub origin: Etag,
-    #[n(2)]
+    #[n(1)]
     pub etag: Etag,
     /// A hash of the user's document. Putting the same content again changes only the etag.
-    #[n(3)]
+    #[n(2)]
     pub digest: u64,
-}
-
-impl Login {
-    pub fn is_of_cluster(self, cluster_id: &str) -> bool {
-        self.cluster == stable_hash(cluster_id.bytes())
-    }
-
-    pub(crate) fn is_other_user(self, other: Self) -> bool {
-        self.cluster == other.cluster && self.origin != other.origin
-    }
 }
 
 /// The terms of a session, in the record of its identity. The will has a record of its own.

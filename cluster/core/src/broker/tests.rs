@@ -131,13 +131,13 @@ fn leave(shard: &mut Shard, publish_will: bool, expiry_s: Option<u32>) {
     shard.apply(1, Leave { epoch: shard.epoch, publish_will, expiry_s }).expect("it is live");
 }
 
-fn login(cluster: u64, origin: u64, digest: u64) -> Login {
-    Login { cluster, origin: Etag::new(origin), etag: Etag::new(origin + digest), digest }
+fn login(origin: u64, digest: u64) -> Login {
+    Login { origin: Etag::new(origin), etag: Etag::new(origin + digest), digest }
 }
 
-/// A session of `login(1, 1, 1)` whose will is due in second 6.
+/// A session of `login(1, 1)` whose will is due in second 6.
 fn with_waiting_will(id: DeviceId) -> Shard {
-    let (mut shard, login) = (Shard::of(id), Some(login(1, 1, 1)));
+    let (mut shard, login) = (Shard::of(id), Some(login(1, 1)));
     let will = vec![post("gone")];
     shard.join(0, false, Terms { will, will_delay_s: 5, expiry_s: 60, login, ..Terms::default() });
     shard.lose(1);
@@ -146,16 +146,14 @@ fn with_waiting_will(id: DeviceId) -> Shard {
 
 #[test]
 fn a_changed_user_loses_its_wills_and_a_deleted_one_also_its_sessions() {
-    let first = login(1, 1, 1);
+    let first = login(1, 1);
     for id in [topic::key_of("pump"), DeviceId::client("user", "one")] {
         for (revoked, new, has_will, is_present) in [
             (Some((first, false)), first, false, true),
             (Some((first, true)), first, false, false),
-            (Some((login(1, 1, 2), true)), first, true, true),
-            (None, login(1, 1, 2), false, true),
-            (None, login(1, 9, 1), false, false),
-            // After a restore.
-            (None, login(2, 9, 1), true, true),
+            (Some((login(1, 2), true)), first, true, true),
+            (None, login(1, 2), false, true),
+            (None, login(9, 1), false, false),
         ] {
             let mut shard = with_waiting_will(id.clone());
             if let Some((login, is_deleted)) = revoked {

@@ -138,9 +138,8 @@ impl Definition {
     }
 
     /// What a session stores about this user.
-    pub fn login(&self, cluster_id: &str) -> Login {
+    pub fn login(&self) -> Login {
         Login {
-            cluster: stable_hash(cluster_id.bytes()),
             origin: self.origin,
             etag: self.etag,
             digest: stable_hash(render_object(self.content.document()).into_bytes()),

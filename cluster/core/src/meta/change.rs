@@ -12,6 +12,7 @@ use crate::level::{self, FeatureLevel, LevelChange};
 use crate::membership::{self, MembershipChange};
 use crate::meta::{Meta, MetaRefusal, NAME_CHARACTERS_MAX};
 use crate::placement::Placement;
+use crate::restore::Restore;
 
 /// A change that Raft replicates in the meta group.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -39,16 +40,16 @@ pub enum MetaChange {
         #[n(0)]
         name: String,
     },
-    /// All shards are filled from the backup: the cluster serves from now on. A repeat changes nothing.
+    /// All shards are filled from the backup: they are renumbered next. A repeat changes nothing.
     #[n(5)]
     EndRestore,
     /// A change of one definition. Definitions have records of their own: see [`definitions::apply`]. The leader fills in
     /// the guard.
     #[n(6)]
     Define(#[n(0)] definitions::Change, #[n(1)] definitions::Guard),
-    /// Puts a definition of a backup. It was admitted once, so it is not checked against the others again.
+    /// Puts a definition of a backup, with its etags and times. It was admitted once, so it is not checked against the others again.
     #[n(7)]
-    RestoreDefinition(#[n(0)] definitions::Change),
+    RestoreDefinition(#[n(0)] Box<definitions::Definition>),
     /// Removes the records with these indexes, both included, from the outbox of the audit log. The first shard has them.
     #[n(8)]
     ForgetAudit {
@@ -57,6 +58,9 @@ pub enum MetaChange {
         #[n(1)]
         last: Etag,
     },
+    /// Begins a later stage of the last restore. A repeat changes nothing.
+    #[n(120)]
+    AdvanceRestore(#[n(0)] Restore),
 }
 
 impl MetaChange {
@@ -69,8 +73,10 @@ impl MetaChange {
             | Self::Membership(_)
             | Self::Level(_)
             | Self::ForgetAudit { .. }
+            | Self::RestoreDefinition(_)
+            | Self::AdvanceRestore(_)
             | Self::EndRestore => FeatureLevel::FIRST,
-            Self::Define(change, _) | Self::RestoreDefinition(change) => change.level(),
+            Self::Define(change, _) => change.level(),
         }
     }
 }
@@ -134,7 +140,11 @@ impl Meta {
                 if let MembershipChange::Join(joining) = change {
                     level::check(self, joining.supports)?;
                 }
-                Ok(membership::apply(self, change, at)?)
+                membership::apply(self, change, at)?;
+                if let MembershipChange::Recover { .. } = change {
+                    self.begin_renumbering(at);
+                }
+                Ok(())
             }
             MetaChange::Level(change) => Ok(level::apply(self, *change)?),
             MetaChange::Rename { name } => {
@@ -142,7 +152,15 @@ impl Meta {
                 Ok(())
             }
             MetaChange::EndRestore => {
-                self.restoring = None;
+                if self.restoring.take().is_some() {
+                    self.begin_renumbering(at);
+                }
+                Ok(())
+            }
+            MetaChange::AdvanceRestore(next) => {
+                if self.restore.is_some_and(|it| it.at == next.at && it.stage < next.stage) {
+                    self.restore = Some(*next);
+                }
                 Ok(())
             }
         }
@@ -185,6 +203,8 @@ mod tests {
             membership: Membership::default(),
             levels: Levels::default(),
             restoring: None,
+            restore: None,
+            etag_base: None,
             version: 0,
         }
     }

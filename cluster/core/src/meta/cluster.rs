@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
-use crate::ids::{NodeId, ShardCount};
+use crate::ids::{LogTime, NodeId, ShardCount};
 use crate::level::Levels;
 use crate::membership::Membership;
 use crate::placement::Placement;
+use crate::restore::{Restore, Stage};
 
 /// The longest name of a definition or of the cluster, in characters.
 pub const NAME_CHARACTERS_MAX: usize = 64;
@@ -39,6 +40,30 @@ pub struct Meta {
     /// Grows by one with each accepted change.
     #[n(9)]
     pub version: u64,
+    /// `None`: the cluster was never restored or recovered.
+    #[n(10)]
+    pub restore: Option<Restore>,
+    /// Added to the log index to make an etag, because a restore begins a new log and a recovery may shorten it.
+    #[n(11)]
+    pub etag_base: Option<u64>,
+}
+
+impl Meta {
+    /// Whether the shards are being filled or renumbered. Until then, the cluster serves no requests.
+    pub fn is_restoring(&self) -> bool {
+        self.restoring.is_some() || self.restore.is_some_and(|it| it.stage == Stage::Renumbering)
+    }
+
+    /// The restore or recovery since which commands, jobs and campaigns wait for a person.
+    pub fn hold(&self) -> Option<Restore> {
+        self.restore.filter(|it| it.is_held())
+    }
+
+    pub(super) fn begin_renumbering(&mut self, at: LogTime) {
+        let restore = Restore { at, stage: Stage::Renumbering, discards_until: None };
+        self.etag_base = Some(restore.shard_floor().lift(self.etag_base.unwrap_or(0)));
+        self.restore = Some(restore);
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

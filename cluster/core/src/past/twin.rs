@@ -1,10 +1,11 @@
-//! The past of a twin. Versions grow by one with each write, so a missing event is noticed.
+//! The past of a twin. Versions grow by one with each write, apart from the jumps of restores, so a missing event is noticed.
 
 use super::PastTwin;
 use super::partial::{Members, Touched};
 use crate::document::Object;
 use crate::event::{TwinChange, Written};
 use crate::ids::{LogTime, Version};
+use crate::restore::Jumps;
 use crate::twin::{Section, Twin, TwinUpdate};
 
 /// The later writes of the twin.
@@ -21,26 +22,27 @@ pub(super) struct TwinRewind {
 #[derive(Debug, Default, Clone, Copy)]
 struct Versions {
     written: Option<(Version, Version)>,
-    has_gap: bool,
+    count: u64,
 }
 
 impl Versions {
     fn take(&mut self, version: Version) {
-        let (first, last) = self.written.unwrap_or((version, version));
-        self.has_gap |= self.written.is_some() && version != last.next();
-        self.written = Some((first, version));
+        self.written = Some((self.written.map_or(version, |(first, _)| first), version));
+        self.count += 1;
     }
 
-    /// The version before all these writes, which must lead to `last`.
-    fn before(self, last: Version) -> Option<Version> {
-        match self.written {
-            None => Some(last),
-            Some((first, newest)) if newest == last && !self.has_gap => {
-                first.get().checked_sub(1).map(Version::new)
-            }
-            Some(_) => None,
-        }
+    /// The version of the last write before all these, which must lead to `last`.
+    fn before(self, last: Version, jumps: &Jumps) -> Option<Version> {
+        let last = write_before(last.next(), jumps)?;
+        let Some((first, newest)) = self.written else { return Some(last) };
+        let is_whole = jumps.rank(first.get()) + self.count == jumps.rank(newest.next().get());
+        write_before(first, jumps).filter(|_| is_whole && newest == last)
     }
+}
+
+/// The highest version below this one that a write has made.
+fn write_before(version: Version, jumps: &Jumps) -> Option<Version> {
+    Some(Version::new(jumps.select(jumps.rank(version.get()).checked_sub(1)?)))
 }
 
 impl TwinRewind {
@@ -78,9 +80,11 @@ impl TwinRewind {
         unknown: &mut Vec<String>,
     ) -> Option<PastTwin> {
         let [whole, desired, reported] = self.versions;
-        let version = whole.before(last.version)?;
-        let desired_version = desired.before(last.desired.version)?;
-        let reported_version = reported.before(last.reported.version)?;
+        let [whole_jumps, desired_jumps, reported_jumps] =
+            last.jumps.as_deref().map_or([Jumps::NONE; 3], <[Jumps; 3]>::each_ref);
+        let version = whole.before(last.version, whole_jumps)?;
+        let desired_version = desired.before(last.desired.version, desired_jumps)?;
+        let reported_version = reported.before(last.reported.version, reported_jumps)?;
         let is_changed = |versions: Versions, section: &Section| {
             versions.written.is_none() && section.metadata.updated > at
         };
@@ -91,14 +95,14 @@ impl TwinRewind {
             changes.iter().partition(|change| change.reported.is_none());
         let number = |change: &TwinChange| Some(change.version);
         let base = first.map(|first| (first, first.version));
-        let (base, written) = unbroken(&of_back_ends, version, number, base);
+        let (base, written) = unbroken(&of_back_ends, version, whole_jumps, number, base);
         let tags = written.iter().filter_map(|change| Some((change.mode, change.tags.as_ref()?)));
         let tags = members(base.map(|base| &*base.tags), tags);
         let desired = written.iter().filter_map(|change| section(change, change.desired.as_ref()));
         let desired = members(base.map(|base| &base.desired.properties), desired);
         let number = |change: &TwinChange| change.reported.as_ref().map(|written| written.version);
         let base = first.map(|first| (first, first.reported.version));
-        let (base, written) = unbroken(&of_device, reported_version, number, base);
+        let (base, written) = unbroken(&of_device, reported_version, reported_jumps, number, base);
         let reported =
             written.iter().filter_map(|change| section(change, change.reported.as_ref()));
         let reported = members(base.map(|base| &base.reported.properties), reported);
@@ -143,12 +147,13 @@ fn members<'a>(
 fn unbroken<'a, 'b>(
     changes: &'a [&'b TwinChange],
     last: Version,
+    jumps: &Jumps,
     version: impl Fn(&TwinChange) -> Option<Version>,
     first: Option<(&'b Twin, Version)>,
 ) -> (Option<&'b Twin>, &'a [&'b TwinChange]) {
     let (mut expected, mut from) = (last, changes.len());
     while from > 0 && version(changes[from - 1]) == Some(expected) {
-        expected = Version::new(expected.get().saturating_sub(1));
+        expected = write_before(expected, jumps).unwrap_or_default();
         from -= 1;
     }
     let first = first.filter(|(_, version)| *version == expected);

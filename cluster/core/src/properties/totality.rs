@@ -34,6 +34,7 @@ fn any_stream() -> impl Strategy<Value = Stream> {
             actions: None,
             erased: None,
             broker: None,
+            restored: None,
             device_count,
             disabled_count,
             retired,

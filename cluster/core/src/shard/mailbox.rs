@@ -65,6 +65,9 @@ pub struct Head {
     /// When the mailbox's next timer is due.
     #[n(8)]
     pub due: Option<LogTime>,
+    /// The time of the restore since which no command is sent. `None`: the mailbox is not held.
+    #[n(9)]
+    pub held: Option<LogTime>,
 }
 
 impl Head {
@@ -193,7 +196,7 @@ pub(crate) struct Mailbox<'a> {
 impl<'a> Mailbox<'a> {
     pub(crate) fn new(device: &'a mut Device, commands: &'a mut Commands, at: LogTime) -> Self {
         let live = device.presence.live();
-        let listener = device.presence.command_session();
+        let listener = device.presence.command_session().filter(|_| device.mailbox.held.is_none());
         let Device { id, generation, mailbox: head, .. } = device;
         let writes = Writes { due_before: head.due, ..Writes::default() };
         Self { device: id, generation: *generation, head, commands, live, listener, at, writes }
@@ -257,7 +260,7 @@ impl<'a> Mailbox<'a> {
         let at = self.at;
         let mut commands = self.commands.loaded.values_mut();
         let next = commands.find(|command| command.is_ready(at) && command.expires > at);
-        let command = next.ok_or(Refusal::NoCommandReady)?;
+        let command = next.filter(|_| self.head.held.is_none()).ok_or(Refusal::NoCommandReady)?;
         command.lock_ms = lock_ms.unwrap_or(command.lock_ms);
         command.lock(None, DeliveryNumber::default(), Some(node), at);
         self.writes.touched.insert(command.sequence);
@@ -292,9 +295,11 @@ impl<'a> Mailbox<'a> {
         Ok(Box::new(cancelled))
     }
 
-    pub(crate) fn purge(&mut self) -> Purged {
+    /// Ends the waiting commands. Those that were queued after `until` stay.
+    pub(crate) fn purge(&mut self, until: Option<LogTime>) -> Purged {
         self.run_timers();
-        let waiting = self.sequences(Command::is_waiting);
+        let waiting =
+            self.sequences(|it| it.is_waiting() && until.is_none_or(|until| it.queued <= until));
         let was_sent = |sequence: &&CommandSequence| self.commands.loaded[*sequence].deliveries > 0;
         let sent = waiting.iter().filter(was_sent).count() as u32;
         for sequence in &waiting {

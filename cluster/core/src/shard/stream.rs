@@ -11,6 +11,7 @@ use crate::broker::Relays;
 use crate::device::{Device, Status};
 use crate::feedback::FeedbackLog;
 use crate::ids::{CutCount, DeviceId, LogTime, Offset};
+use crate::restore::{Jumps, Restore, Restored};
 use crate::shard::effect::Effect;
 use crate::shard::payload::Message;
 use crate::time_regressions::TimeRegressions;
@@ -64,6 +65,9 @@ pub struct Stream {
     /// `None`: the broker has never had a record in this shard.
     #[n(14)]
     pub broker: Option<Relays>,
+    /// `None`: the shard was never restored or recovered.
+    #[n(15)]
+    pub restored: Option<Box<Restored>>,
 }
 
 /// How far the rules of a shard are.
@@ -97,6 +101,16 @@ impl Stream {
         self.next = first.plus(count);
         self.bytes = self.bytes.saturating_add(bytes);
         (count > 0).then_some(Effect::Appended { first, count })
+    }
+
+    /// The last restore, with the stage that this shard has reached.
+    pub fn restore(&self) -> Option<Restore> {
+        self.restored.as_ref().map(|it| it.last)
+    }
+
+    /// The offsets that restores have skipped.
+    pub fn jumps(&self) -> &Jumps {
+        self.restored.as_ref().map_or(Jumps::NONE, |it| &it.offsets)
     }
 
     pub fn relays(&mut self) -> &mut Relays {

@@ -82,7 +82,10 @@ impl<'a> Subject<'a> {
 
     /// Stores the device and its twin, or removes both.
     pub(crate) fn register(&mut self, records: Option<(Device, Twin)>) {
-        let (device, twin) = records.unzip();
+        let (mut device, twin) = records.unzip();
+        if let Some(device) = &mut device {
+            device.mailbox.held = self.stream.restore().filter(|it| it.is_held()).map(|it| it.at);
+        }
         self.records.device.set(device);
         self.records.twin.set(twin);
     }

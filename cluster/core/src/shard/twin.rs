@@ -13,6 +13,7 @@ use crate::encoding::{self, Decoded};
 use crate::firmware::action::Updates;
 use crate::ids::{Etag, LogTime, Version};
 use crate::refusal::Refusal;
+use crate::restore::{Floor, Jumps};
 
 /// The twin of a device, created and deleted together with it.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -35,6 +36,9 @@ pub struct Twin {
     /// `None`: the device has never been a part of a campaign.
     #[n(6)]
     pub updates: Option<Updates>,
+    /// The versions that restores have skipped: of the whole twin, of the desired and of the reported properties.
+    #[n(7)]
+    pub jumps: Option<Box<[Jumps; 3]>>,
 }
 
 /// The configurations whose conditions hold for a twin.
@@ -185,7 +189,17 @@ impl Twin {
             reported: Section::new(Object::new(), FIRST_VERSION, at),
             configured: Configured::default(),
             updates: None,
+            jumps: None,
         })
+    }
+
+    /// Skips the etags and versions that the twin may have had before a restore.
+    pub(crate) fn renumber(&mut self, floor: Floor) {
+        self.etag = Etag::new(floor.lift(self.etag.get()));
+        let versions = [&mut self.version, &mut self.desired.version, &mut self.reported.version];
+        for (jumps, version) in self.jumps.get_or_insert_default().iter_mut().zip(versions) {
+            *version = Version::new(jumps.jump_last(version.get(), floor));
+        }
     }
 
     /// The bytes of the desired and reported properties as compact JSON.

@@ -72,14 +72,14 @@ pub(super) async fn revoke(
     leader: &ShardLeader,
     sessions: Vec<Device>,
 ) -> Result<(), Error> {
-    let Some(meta) = cluster.meta().filter(|_| has_current_definitions(cluster)) else {
+    if !has_current_definitions(cluster) {
         return Ok(());
-    };
+    }
     // In this order, the users are at least as new as the etag.
     let seen = *cluster.shared.groups.definitions().newest().borrow();
     let (trust, mut requests) = (cluster.trust(), Vec::new());
     for session in sessions {
-        if let Some(revocation) = revocation(&session, &meta.cluster_id, seen, &trust) {
+        if let Some(revocation) = revocation(&session, seen, &trust) {
             let change = Change::Device(session.id, revocation.into());
             requests.push(async move { leader.propose(&change).await });
         }
@@ -87,19 +87,14 @@ pub(super) async fn revoke(
     try_join_all(requests).await.map(drop)
 }
 
-fn revocation(
-    identity: &Device,
-    cluster_id: &str,
-    seen: Etag,
-    trust: &Trust,
-) -> Option<RevokeLogin> {
+fn revocation(identity: &Device, seen: Etag, trust: &Trust) -> Option<RevokeLogin> {
     let session = identity.presence.session?;
     // The node of the login may have been ahead of this one.
-    let login = session.login.filter(|it| it.is_of_cluster(cluster_id) && it.etag <= seen)?;
+    let login = session.login.filter(|it| it.etag <= seen)?;
     let Some(user) = trust.mqtt_users.values().find(|user| user.origin == login.origin) else {
         return Some(RevokeLogin { login, is_deleted: true });
     };
-    let is_changed = || user.etag != login.etag && user.login(cluster_id).digest != login.digest;
+    let is_changed = || user.etag != login.etag && user.login().digest != login.digest;
     (session.will_delay_s.is_some() && is_changed())
         .then_some(RevokeLogin { login, is_deleted: false })
 }

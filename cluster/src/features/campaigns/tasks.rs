@@ -50,7 +50,8 @@ impl LeaderTask for RunCampaigns {
         let all = open.iter().filter_map(|one| one.campaign());
         metrics::campaigns(&all.map(|campaign| campaign.state.status).collect::<Vec<_>>());
         open.retain(|one| one.campaign().is_some_and(|it| !it.state.status.has_ended()));
-        Plan::new(open.iter().map(|one| one.name.clone()), !open.is_empty())
+        let running = open.iter().filter(|_| !cluster.is_held());
+        Plan::new(running.map(|one| one.name.clone()), !open.is_empty())
     }
 
     fn run(&self, cluster: Cluster, leader: MetaLeader, name: String) -> BoxFuture<'static, ()> {

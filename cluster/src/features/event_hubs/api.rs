@@ -8,6 +8,7 @@ use drover_core::definitions::Kind;
 use drover_core::ids::{Etag, LogTime, Offset, ShardId};
 use drover_core::message::StoredMessage;
 use drover_core::refusal::{Class, Refuse as _};
+use drover_core::restore::Jumps;
 use futures::{StreamExt as _, stream, try_join};
 use parking_lot::Mutex;
 use tokio::task::consume_budget;
@@ -83,20 +84,25 @@ impl BuiltInEndpoint {
         let (state, routes) = (self.cluster.stream_state(shard).await?, self.routing()?.version());
         let known = self.searches.lock().get(&shard).filter(|it| it.routes == routes).cloned();
         let searched = known.as_ref().map_or(state.first, |known| known.end.max(state.first));
-        let found = self.search(shard, searched..state.next).await?;
+        let found = self.search(shard, searched..state.next, &state.jumps).await?;
         let last = found.or(known.and_then(|known| known.last));
         self.searches.lock().insert(shard, Search { routes, end: state.next, last });
         Ok((state.first, last.filter(|(offset, _)| *offset >= state.first)))
     }
 
     /// Searches backwards, in windows of doubling size. If it gives up, it answers the offset before those that it has read.
-    async fn search(&self, shard: ShardId, within: Range<Offset>) -> Result<Option<Mark>, Error> {
+    async fn search(
+        &self,
+        shard: ShardId,
+        within: Range<Offset>,
+        jumps: &Jumps,
+    ) -> Result<Option<Mark>, Error> {
         let (mut end, mut width) = (within.end, 16_u64);
         while end > within.start {
             if width > SEARCH_MAX / 2 {
-                return Ok(Some((Offset::new(end.get() - 1), LogTime::default())));
+                return Ok(Some((jumps.back(end, 1), LogTime::default())));
             }
-            let start = Offset::new(end.get().saturating_sub(width)).max(within.start);
+            let start = jumps.back(end, width).max(within.start);
             let (mut next, mut last) = (start, None);
             while next < end {
                 let page =

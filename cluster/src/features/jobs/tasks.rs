@@ -38,7 +38,9 @@ impl LeaderTask for RunJobs {
         let (all, now) = (cluster.shared.groups.definitions().all_of(Kind::Job), cluster.now());
         let jobs = all.iter().filter_map(|definition| Some((&definition.name, definition.job()?)));
         let open = jobs.filter(|(_, job)| job.end.is_none());
-        let due = open.clone().filter(|(_, job)| job.is_due(now)).map(|(name, job)| job.key(name));
+        // A hold does not keep a job from ending.
+        let may_run = |job: &Job| job.is_due(now) && (!cluster.is_held() || job.must_stop(now));
+        let due = open.clone().filter(|(_, job)| may_run(job)).map(|(name, job)| job.key(name));
         Plan::new(due, open.count() > 0)
     }
 

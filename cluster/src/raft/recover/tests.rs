@@ -65,6 +65,8 @@ async fn store(changes: &[MembershipChange]) -> Arc<dyn Storage> {
         membership: drover_core::membership::Membership::default(),
         levels: Levels::default(),
         restoring: None,
+        restore: None,
+        etag_base: None,
         version: 0,
     };
     let changes = changes.iter().cloned().map(MetaChange::Membership);

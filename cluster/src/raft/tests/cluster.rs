@@ -250,6 +250,8 @@ impl Cluster {
             },
             levels: Levels::default(),
             restoring: None,
+            restore: None,
+            etag_base: None,
             version: 0,
         }
     }

@@ -154,10 +154,9 @@ fn the_pinned_bytes_of_every_record_keep_their_meaning() {
     samples.check("mqtt-filter", [SavedFilter { options, starts: vec![(shard, at)], replays }]);
     let message = Some(Address { shard, place: at, retained: topic });
     let open = vec![OpenDelivery { packet_id: 3, qos: 2, message }];
-    let origin = Some(subscription::Origin { cluster_id: "c".to_owned(), at: LogTime::new(4) });
     samples.check(
         "mqtt-checkpoint",
-        [subscription::Checkpoint { positions: vec![(shard, at)], open, origin }],
+        [subscription::Checkpoint { positions: vec![(shard, at)], open }],
     );
     samples.check("audited", testing::audit::changes());
     samples.check("audit-log", [testing::audit::stored()]);

@@ -104,6 +104,8 @@ pub(super) fn meta() -> Meta {
             supported: BTreeMap::from([(NodeId::new(1, 2), FeatureLevel::new(3))]),
         },
         restoring: Some("b1".to_owned()),
+        restore: Some(testing::restore(5)),
+        etag_base: Some(6),
         version: 7,
     }
 }
@@ -212,7 +214,7 @@ pub(super) fn meta_entries() -> Vec<MetaEntry> {
     let put = define(definitions::ABSENT, Some(document));
     let changes = [
         MetaChange::Initialize(Box::new(meta()), vec![put.clone()]),
-        MetaChange::RestoreDefinition(put.clone()),
+        MetaChange::AdvanceRestore(testing::restore(6)),
         MetaChange::Define(
             put,
             definitions::Guard { unchanged: vec![version], total_max: Some(3) },

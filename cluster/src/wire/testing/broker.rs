@@ -39,7 +39,7 @@ fn account() -> impl Strategy<Value = Account> {
 }
 
 fn login(seed: u64) -> Login {
-    Login { cluster: seed, origin: Etag::new(seed / 3), etag: Etag::new(seed / 2), digest: !seed }
+    Login { origin: Etag::new(seed / 3), etag: Etag::new(seed / 2), digest: !seed }
 }
 
 fn posts() -> BoxedStrategy<Vec<Post>> {

@@ -125,6 +125,7 @@ pub(super) fn head() -> impl Strategy<Value = Head> {
             epoch: SessionEpoch::new(epoch),
             sent: DeliveryNumber::new(sent),
             due,
+            held: due,
         },
     )
 }

@@ -99,6 +99,9 @@ impl Consumer<'_> {
                 );
                 Err(Condition::OutOfRange.because(problem))
             }
+            Position::Offset(offset) if state.jumps.count(offset..state.first) == 0 => {
+                Ok(offset.max(state.first))
+            }
             Position::Offset(offset) => {
                 self.check_gap(offset, state.first).map(|()| offset.max(state.first))
             }

@@ -179,5 +179,6 @@ fn restored(manifest: &Manifest, cluster: &str, out: &mut Output<'_>) -> Result<
         return out.json(&json!({ "clusterId": cluster, "backup": backup, "began": began }));
     }
     out.line(&format!("Cluster {cluster} was restored from backup {backup}, as of {began}"))?;
-    out.line("Policies, authorities and devices have their former keys")
+    out.line("Policies, authorities and devices have their former keys")?;
+    out.line(crate::resume::HELD)
 }

@@ -70,7 +70,7 @@ export function stateOf(members: Members, progress?: Progress): string {
     : (HEALTHS.find(([health]) => health === progress?.health)?.[1] ?? '');
 }
 
-export const lagOf = ({ nextOffset, endOffset }: ShardProgress): number => Math.max(0, Number(endOffset - nextOffset));
+export const lagOf = ({ backlog }: ShardProgress): number => Number(backlog);
 
 export function summary(shards: ShardProgress[]): Progress {
   const [worst] = shards

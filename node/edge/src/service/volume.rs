@@ -83,17 +83,24 @@ impl Volume {
         let asked: Vec<_> = shards.iter().copied().step_by(step).collect();
         let (all, some) = (shards.len() as u64, asked.len() as u64);
         let edges: Vec<_> = (wanted.start..=wanted.end).map(|index| buckets.edge(index)).collect();
-        let offsets = stream::iter(asked).map(|shard| self.offsets(shard, &edges));
+        let offsets = stream::iter(asked).map(|shard| self.ranks(shard, &edges));
         let sums = offsets.buffer_unordered(CONCURRENCY).try_fold(
             vec![0; wanted.len()],
             async |mut sums, offsets| {
                 for (sum, edge) in sums.iter_mut().zip(offsets.windows(2)) {
-                    *sum += edge[1].get().saturating_sub(edge[0].get());
+                    *sum += edge[1].saturating_sub(edge[0]);
                 }
                 Ok(sums)
             },
         );
         Ok(sums.await?.into_iter().map(|sum: u64| sum * all / some.max(1)).collect())
+    }
+
+    /// How many items the shard had received at each of these times.
+    async fn ranks(&self, shard: ShardId, edges: &[u64]) -> Result<Vec<u64>, Error> {
+        let jumps = self.cluster.stream_state(shard).await?.jumps;
+        let offsets = self.offsets(shard, edges).await?.into_iter();
+        Ok(offsets.map(|offset| jumps.count(Offset::default()..offset)).collect())
     }
 
     /// The first offset at or after each of these times. Times between two equal offsets are not asked for, so a long time without

@@ -16,6 +16,7 @@ pub(crate) mod methods;
 pub(crate) mod modules;
 pub(crate) mod mqtt;
 pub(crate) mod past;
+pub(crate) mod restores;
 pub(crate) mod twins;
 
 use std::time::Duration;

@@ -469,6 +469,7 @@ fn twin() -> Twin {
         reported: section(2, 6),
         configured: Configured::default(),
         updates: None,
+        jumps: None,
     }
 }
 

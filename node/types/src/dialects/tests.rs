@@ -50,6 +50,7 @@ fn twin(desired: Json, reported: Json) -> Twin {
         reported: section(reported, 2),
         configured: Configured::default(),
         updates: None,
+        jumps: None,
     }
 }
 

@@ -140,7 +140,7 @@ impl Operation for PurgeCommands {
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<Purged, Refusal> {
-        subject.mail(|mailbox| Ok(mailbox.purge()))
+        subject.mail(|mailbox| Ok(mailbox.purge(None)))
     }
 }
 

@@ -97,8 +97,11 @@ impl Connect {
         subject.publish_will();
         let (at, node) = (subject.at, self.node);
         subject.device_mut().model_id.clone_from(&self.model_id);
+        let floor = subject.stream.restore().map_or(0, |it| it.device_floor().0);
         let presence = &mut subject.device_mut().presence;
         let former = presence.connect(self.clean_session, node, at);
+        // Receivers order connection events by their epochs, and may have seen later ones before a restore.
+        presence.epoch = presence.epoch.max(SessionEpoch::new(floor));
         let (epoch, subscriptions) = (presence.epoch, presence.subscriptions.clone());
         subject.set_will(self.will.clone());
         subject.end_sessions(former);

@@ -15,6 +15,7 @@ mod properties;
 mod provision;
 mod publish;
 mod registration;
+mod restore;
 mod sessions;
 mod supplement;
 mod telemetry;
@@ -35,6 +36,7 @@ pub use properties::{PatchReported, Patched, UpdateTwin};
 pub use provision::{AssignElsewhere, ForgetRegistration, Provision, Registrant, Reprovisioning};
 pub use publish::{Publish, Published};
 pub use registration::{Create, Delete, Update};
+pub use restore::FollowRestore;
 pub(crate) use sessions::needs_gateway;
 pub use sessions::{CreateChild, Join, JoinChild, Leave, RevokeLogin, RunSessionTimer};
 pub use supplement::Supplement;
@@ -218,6 +220,7 @@ operations! {
     39 => CreateChild(Box<CreateChild>),
     50 => Notify(Box<Notify>),
     51 => RecordTold(Box<RecordTold>),
+    120 => FollowRestore(FollowRestore),
 }
 
 /// The answer of an operation, as one variant of [`Done`].

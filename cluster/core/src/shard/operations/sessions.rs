@@ -48,7 +48,7 @@ impl Operation for Box<Join> {
         }
         // A login can come before the `RevokeLogin` of the former one.
         let logins = subject.session().and_then(|former| former.login).zip(terms.login);
-        let is_foreign = logins.is_some_and(|(former, new)| former.is_other_user(new));
+        let is_foreign = logins.is_some_and(|(former, new)| former.origin != new.origin);
         if is_foreign || logins.is_some_and(|(former, new)| former.digest != new.digest) {
             subject.device_mut().presence.drop_will();
         }

@@ -7,6 +7,7 @@ mod broker;
 mod cursors;
 mod erase;
 mod fleet;
+mod restore;
 mod retention;
 mod transaction;
 
@@ -17,6 +18,7 @@ pub use cursors::{
 };
 pub use erase::Erase;
 pub use fleet::{ConfigureTwins, ForgetJobs, MoveActions};
+pub use restore::AdvanceRestore;
 pub use retention::{Retain, RetainFeedback, Thin};
 pub use transaction::{DeadLetter, ShardWrite, Transaction};
 
@@ -142,4 +144,5 @@ shard_operations! {
     19 => SaveShare(SaveShare),
     30 => AppendAudit(AppendAudit),
     31 => TrimAudit(TrimAudit),
+    120 => AdvanceRestore(AdvanceRestore),
 }

@@ -11,6 +11,7 @@ use crate::ids::{DeviceId, LogTime, Offset, ShardId};
 use crate::job::{JobKey, Progress, Task};
 use crate::message::Thinning;
 use crate::operations::DeviceChange;
+use crate::restore::Restore;
 use crate::run::Run;
 
 /// The shell commits all of it in the operation's own entry.
@@ -58,6 +59,7 @@ pub enum ShardWrite<'a> {
     Share(&'a SaveShare),
     /// Adds a record to the audit log.
     Audit(&'a Pending),
+    RenumberAudit(Restore),
     TrimAudit(&'a TrimAudit),
 }
 

@@ -150,8 +150,10 @@ impl Cluster {
             return Ok(vec![Lag::default(); sessions.len()]);
         }
         let states = self.read_all(GetStreamState).await?;
-        let streams: BTreeMap<_, _> =
-            states.into_iter().map(|(shard, state)| (shard, state.first..state.next)).collect();
+        let streams: BTreeMap<_, _> = states
+            .into_iter()
+            .map(|(shard, state)| (shard, (state.first..state.next, state.jumps)))
+            .collect();
         let (streams, mut reads) = (&streams, Vec::new());
         for session in sessions {
             reads.push(async move {

@@ -248,7 +248,7 @@ impl Authenticator {
             will_delay_s: hello.will_delay_s,
             expiry_s: hello.expiry_s,
             is_gateway: device_type.is_some_and(|it| it.children.is_some()),
-            login: user.zip(self.cluster.meta()).map(|(user, meta)| user.login(&meta.cluster_id)),
+            login: user.map(|user| user.login()),
             device_type: rights.type_tag(),
         };
         let (sender, deliveries) = mpsc::channel(DELIVERIES_MAX);

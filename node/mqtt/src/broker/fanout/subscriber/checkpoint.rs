@@ -15,7 +15,7 @@ use bytes::Bytes;
 use drover_cluster::Error;
 use drover_cluster::hub::session::Session;
 use drover_cluster::wire::record;
-use drover_cluster::wire::subscription::{CHECKPOINT, Checkpoint, FILTER, Origin, SavedFilter};
+use drover_cluster::wire::subscription::{CHECKPOINT, Checkpoint, FILTER, SavedFilter};
 use futures::FutureExt as _;
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -41,7 +41,7 @@ type Entries = Vec<(Box<str>, Option<Bytes>)>;
 
 #[derive(Debug)]
 pub(super) struct Saver {
-    /// The encoding of the last checkpoint, without its origin.
+    /// The encoding of the last checkpoint.
     saved: Bytes,
     /// The filters whose entries are out of date.
     filters: BTreeSet<Arc<str>>,
@@ -58,7 +58,7 @@ pub(super) struct Saver {
 impl Saver {
     pub(super) fn new(saved: &Checkpoint) -> Self {
         Self {
-            saved: record::encode(&Checkpoint { origin: None, ..saved.clone() }),
+            saved: record::encode(saved),
             filters: BTreeSet::new(),
             is_changed: false,
             is_urgent: false,
@@ -202,12 +202,10 @@ impl Subscriber {
         let positions = tracks.map(|track| (track.shard(), track.position(&self.inbox))).collect();
         let mut open = self.window.saved();
         open.extend(self.resends.iter().flat_map(|resends| resends.due.iter().cloned()));
-        let mut checkpoint = Checkpoint { positions, open, origin: None };
+        let checkpoint = Checkpoint { positions, open };
         let former = std::mem::replace(&mut saver.saved, record::encode(&checkpoint));
         if former != saver.saved || !entries.is_empty() {
-            let (meta, at) = (self.node.cluster.meta(), self.node.cluster.now());
-            checkpoint.origin = meta.map(|meta| Origin { cluster_id: meta.cluster_id.clone(), at });
-            entries.push((CHECKPOINT.into(), Some(record::encode(&checkpoint))));
+            entries.push((CHECKPOINT.into(), Some(saver.saved.clone())));
             let task = tokio::spawn(commit(Arc::clone(&self.session), entries));
             saver.commit = Some(AbortOnDropHandle::new(task));
         }

@@ -21,7 +21,6 @@ use crate::broker::fanout::feed::Feeds;
 use crate::broker::fanout::filter::{Filter, Filters, Route};
 use crate::broker::fanout::inbox::Inbox;
 use crate::broker::fanout::item::Item;
-use crate::broker::fanout::retry::patiently;
 use crate::broker::fanout::track::Retained;
 use crate::broker::fanout::window::{Open, Window};
 
@@ -86,22 +85,19 @@ impl Subscriber {
             filters.push((filter, saved));
         }
         let ends = self.ends(shards).await?;
-        let mut limits = ends.clone();
-        let read = filters.iter().flat_map(|(_, saved)| &saved.starts).map(|it| it.0).collect();
-        limits.extend(self.restored_ends(&checkpoint, read).await?);
         let is_fed = |text: &str| self.rights.is_device() || !text.starts_with(subscription::SHARE);
         let positions = subscription::positions(entries, is_fed);
         for (&shard, &end) in &ends {
-            let from = positions.get(&shard).copied().unwrap_or(end).min(limits[&shard]).min(end);
+            let from = positions.get(&shard).copied().unwrap_or(end).min(end);
             let from = if is_planted(Mutation::ResumeAtEnd) { end } else { from };
             self.add_track(self.node.feed(shard, end), from, end);
         }
         for (filter, saved) in filters {
-            self.restore(filter.shards(count), filter, saved, &limits).await?;
+            self.restore(filter.shards(count), filter, saved, &ends).await?;
         }
         self.inbox.set_has_qos(self.filters.has_qos());
         let is_stored = |open: &OpenDelivery| {
-            let limit = |shard| limits.get(&shard).copied().unwrap_or(Place::END);
+            let limit = |shard| ends.get(&shard).copied().unwrap_or(Place::END);
             open.message.as_ref().is_some_and(|address| address.place < limit(address.shard))
         };
         let (due, others): (VecDeque<_>, _) = checkpoint.open.into_iter().partition(is_stored);
@@ -113,23 +109,6 @@ impl Subscriber {
             self.note_change();
         }
         Ok(())
-    }
-
-    /// Empty, unless the session comes from a backup. Shards are copied at different moments, so the session may have read more than
-    /// a restored stream has. Whatever was appended after the session was saved is new to it, at any place.
-    async fn restored_ends(
-        &self,
-        checkpoint: &Checkpoint,
-        shards: BTreeSet<ShardId>,
-    ) -> Result<Vec<(ShardId, Place)>, Error> {
-        let (cluster, mut ends) = (&self.node.cluster, Vec::new());
-        let meta = cluster.meta().ok_or(Error::NotInitialized)?;
-        let origin = checkpoint.origin.as_ref().filter(|it| it.cluster_id != meta.cluster_id);
-        let Some(later) = origin.map(|origin| origin.at.plus_ms(1)) else { return Ok(ends) };
-        for shard in shards {
-            ends.push((shard, Place::of(patiently(|| cluster.offset_at(shard, later)).await?)));
-        }
-        Ok(ends)
     }
 
     /// `ends`: no place of the filter may be beyond these.

@@ -1,0 +1,59 @@
+//! Methods of the [`Cluster`] handle that show what a restored hub holds, and resume it.
+
+use std::sync::Arc;
+
+use drover_core::definitions::{Definition, Kind};
+use drover_core::meta::MetaChange;
+use drover_core::restore::{Restore, Stage};
+
+use super::reads::{HeldCommand, ListHeldCommands};
+use crate::error::Error;
+use crate::hub::cluster::{Cluster, PageStart};
+
+/// What becomes of the commands that a restored hub holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HeldCommands {
+    Send,
+    Discard,
+}
+
+impl Cluster {
+    /// The jobs, transfers and campaigns that have not ended.
+    pub fn unfinished_work(&self) -> Vec<Arc<Definition>> {
+        let is_open = |it: &Arc<Definition>| {
+            it.job().is_some_and(|job| job.end.is_none() && !job.must_stop(self.now()))
+                || it.transfer().is_some_and(|transfer| transfer.status.is_active())
+                || it.campaign().is_some_and(|campaign| !campaign.state.status.has_ended())
+        };
+        let kinds = [Kind::Job, Kind::Transfer, Kind::Campaign].into_iter();
+        kinds.flat_map(|kind| self.all_definitions(kind)).filter(is_open).collect()
+    }
+
+    /// A page has whole mailboxes, so it can exceed `limit`.
+    pub async fn held_commands(
+        &self,
+        from: Option<PageStart>,
+        limit: u32,
+    ) -> Result<(Vec<HeldCommand>, Option<PageStart>), Error> {
+        self.scan(from, limit, |after, limit| ListHeldCommands { after, limit }).await
+    }
+
+    /// Ends the hold. Success: the decision is durable. A large fleet may still be releasing its mailboxes.
+    pub async fn resume(&self, commands: HeldCommands) -> Result<(), Error> {
+        self.check_restored()?;
+        let invalid = |problem: &str| Error::Invalid {
+            field: "commands".to_owned(),
+            problem: problem.to_owned(),
+        };
+        let held = self.meta().and_then(|meta| meta.hold());
+        let held = held.ok_or_else(|| invalid("the hub holds none: there is nothing to resume"))?;
+        let discards_until = (commands == HeldCommands::Discard).then(|| self.now());
+        let resuming = Restore { stage: Stage::Resuming, discards_until, ..held };
+        let decided = self.propose_meta(MetaChange::AdvanceRestore(resuming)).await?.restore;
+        if decided.is_some_and(|it| it.discards_until.is_some() != discards_until.is_some()) {
+            return Err(invalid("another caller has just resumed the hub with the other choice"));
+        }
+        self.until_stage(Stage::Resumed).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,15 @@
+//! A hub after a restore or a recovery: renumbers its shards, and holds its actions until a person resumes them (decision 80).
+
+mod api;
+pub(super) mod reads;
+mod tasks;
+
+pub use api::HeldCommands;
+pub use reads::HeldCommand;
+
+use crate::hub::cluster::Cluster;
+
+pub(super) fn start(cluster: &Cluster) {
+    cluster.supervise(tasks::AdvanceShards);
+    cluster.supervise(tasks::AdvanceCluster);
+}

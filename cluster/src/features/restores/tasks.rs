@@ -1,0 +1,116 @@
+//! Each shard's leader takes its devices through a stage of a restore. The leader of the meta group then begins the next stage.
+
+use drover_core::meta::MetaChange;
+use drover_core::operations::FollowRestore;
+use drover_core::restore::{Restore, Stage};
+use drover_core::shard_operations::AdvanceRestore;
+use futures::future::BoxFuture;
+use tokio::task::yield_now;
+use tokio::time::sleep;
+use tracing::{debug, warn};
+
+use crate::error::Error;
+use crate::hub::cluster::Cluster;
+use crate::leader_tasks::supervisor::{ACTIVE_INTERVAL, LeaderTask, MetaLeader, Plan};
+use crate::reads;
+use crate::reads::streams::GetStreamState;
+use crate::shard::leader::ShardLeader;
+use crate::storage::state;
+
+/// A step rewrites the twins of this many devices.
+const DEVICES_AT_ONCE: usize = 128;
+
+/// A stage in which the shards have work, and the stage after it.
+type Step = (Restore, Restore);
+
+fn plan(cluster: &Cluster) -> Plan<Step> {
+    let Some(meta) = cluster.meta().filter(|meta| meta.restoring.is_none()) else {
+        return Plan::new(None, true);
+    };
+    let open = meta.restore.filter(|it| it.stage != Stage::Resumed);
+    Plan::new(open.zip(open.and_then(Restore::settled)), open.is_some())
+}
+
+pub(super) struct AdvanceShards;
+
+impl LeaderTask for AdvanceShards {
+    type Leader = ShardLeader;
+    type Key = Step;
+
+    const USES_DEFINITIONS: bool = false;
+
+    fn plan(&mut self, cluster: &Cluster) -> Plan<Step> {
+        plan(cluster)
+    }
+
+    fn run(&self, cluster: Cluster, leader: ShardLeader, step: Step) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while let Err(error) = sweep(&cluster, &leader, step).await {
+                debug!(shard = %leader.shard, %error, "a step of the restore will be repeated");
+                sleep(ACTIVE_INTERVAL).await;
+            }
+        })
+    }
+}
+
+/// Each device records its own progress, so a new leader begins again and skips those that are done.
+async fn sweep(
+    cluster: &Cluster,
+    leader: &ShardLeader,
+    (restore, settled): Step,
+) -> Result<(), Error> {
+    let shards = cluster.shard_count()?;
+    let commit = |restore, devices| leader.commit(AdvanceRestore { restore, shards, devices });
+    // From this entry on, new devices begin in the new stage. So the sweep misses none.
+    commit(restore, Vec::new()).await?;
+    let (follow, mut after) = (FollowRestore { restore }, None);
+    loop {
+        let page = leader.read(|store, shard| {
+            state::identities_after(store, shard, after.as_ref(), DEVICES_AT_ONCE)
+        })?;
+        let Some(last) = page.last() else { return commit(settled, Vec::new()).await };
+        after = Some(last.id.clone());
+        let devices: Vec<_> =
+            page.into_iter().filter(|it| follow.is_needed(it)).map(|it| it.id).collect();
+        if devices.is_empty() {
+            yield_now().await;
+        } else {
+            commit(restore, devices).await?;
+        }
+    }
+}
+
+pub(super) struct AdvanceCluster;
+
+impl LeaderTask for AdvanceCluster {
+    type Leader = MetaLeader;
+    type Key = Step;
+
+    const USES_DEFINITIONS: bool = false;
+
+    fn plan(&mut self, cluster: &Cluster) -> Plan<Step> {
+        plan(cluster)
+    }
+
+    fn run(&self, cluster: Cluster, _: MetaLeader, (_, settled): Step) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while let Err(error) = settle(&cluster, settled).await {
+                debug!(%error, "the restore waits for a shard");
+                sleep(ACTIVE_INTERVAL).await;
+            }
+        })
+    }
+}
+
+async fn settle(cluster: &Cluster, settled: Restore) -> Result<(), Error> {
+    for shard in cluster.shard_count()?.shards() {
+        let state = || reads::route(&cluster.shared, shard, &GetStreamState, cluster.deadline());
+        while !state().await?.restore.is_some_and(|it| it.has_reached(settled)) {
+            sleep(ACTIVE_INTERVAL).await;
+        }
+    }
+    if settled.is_held() {
+        warn!("commands, jobs and campaigns are held: see drover cluster resume");
+    }
+    cluster.change_meta(MetaChange::AdvanceRestore(settled)).await
+}

@@ -1,0 +1,85 @@
+//! `drover cluster resume`: shows what a restored or recovered hub holds, and lets it act on devices again.
+
+use clap::{Args, ValueEnum};
+use drover_proto::admin::{HeldCommands, ListHeldRequest, ListHeldResponse, ResumeClusterRequest};
+
+use super::client::Client;
+use super::members::said;
+use super::output::{Form, Output, Table, counted};
+use super::{Failure, json};
+
+/// What other commands say about a hub on hold.
+pub const HELD: &str =
+    "Commands, jobs and campaigns are held. To see what waits: drover cluster resume";
+
+#[derive(Debug, Args)]
+pub(super) struct Resume {
+    /// Resume the hub, and do this with the held commands. Without it, nothing is changed.
+    #[arg(long, value_name = "CHOICE")]
+    commands: Option<Choice>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Choice {
+    Send,
+    Discard,
+}
+
+pub(super) async fn call(
+    resume: Resume,
+    client: &Client,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    let (commands, text) = match resume.commands {
+        None => return show(&held(client).await?, out),
+        Some(Choice::Send) => (HeldCommands::Send, "Resumed. The held commands are sent"),
+        Some(Choice::Discard) => (HeldCommands::Discard, "Resumed. The held commands are purged"),
+    };
+    client.call(ResumeClusterRequest { commands: commands.into() }).await?;
+    said(out, text)
+}
+
+/// All pages as one.
+async fn held(client: &Client) -> Result<ListHeldResponse, Failure> {
+    let mut pages = client.pages(ListHeldRequest { page_size: 1_000, page_token: String::new() });
+    let mut all = ListHeldResponse::default();
+    while let Some(page) = pages.next().await? {
+        (all.since, all.work) = (page.since, page.work);
+        all.commands.extend(page.commands);
+    }
+    Ok(all)
+}
+
+fn show(held: &ListHeldResponse, out: &mut Output<'_>) -> Result<(), Failure> {
+    if out.form() == Form::Json {
+        return out.json(&json::of(held));
+    }
+    let Some(since) = &held.since else { return out.line("The hub holds nothing") };
+    let time = |time: Option<_>| time.as_ref().map(json::time_text).unwrap_or_default();
+    if !held.commands.is_empty() {
+        let mut table = Table::new(&["DEVICE", "COMMAND", "QUEUED", "EXPIRES", "BODY"]);
+        for it in &held.commands {
+            let (queued, expires) = (time(it.queued), time(it.expires));
+            table.row([&it.device_id, &it.message_id, &queued, &expires, &it.preview]);
+        }
+        out.table(&table)?;
+    }
+    if !held.work.is_empty() {
+        let mut table = Table::new(&["KIND", "NAME", "CREATED"]);
+        for it in &held.work {
+            table.row([&it.kind, &it.name, &time(it.created)]);
+        }
+        out.table(&table)?;
+    }
+    let campaigns = held.work.iter().filter(|it| it.kind == "campaign").count();
+    out.line(&format!(
+        "Held since {}: {}, {}, {}",
+        json::time_text(since),
+        counted(held.commands.len() as u64, "command"),
+        counted((held.work.len() - campaigns) as u64, "job"),
+        counted(campaigns as u64, "campaign"),
+    ))?;
+    out.line("Devices may have carried out some of these already. Cancel those that must not run, then run one of:")?;
+    out.line("drover cluster resume --commands send")?;
+    out.line("drover cluster resume --commands discard")
+}

@@ -1,0 +1,123 @@
+<!-- What a restored or recovered hub holds, and the two ways to resume it. -->
+<script lang="ts">
+  import { HeldCommands } from '../gen/drover/admin/v1/cluster_pb';
+  import { hub, reason } from '../lib/hub.svelte';
+  import { loaded } from '../lib/loaded.svelte';
+  import { device } from '../lib/route.svelte';
+  import { capital, counted } from '../lib/text';
+  import { ms, time } from '../lib/time.svelte';
+  import Act from './Act.svelte';
+  import Problem from './Problem.svelte';
+
+  let { resumed }: { resumed: () => void } = $props();
+
+  const SHOWN = 100;
+  const PAGES: Record<string, string> = { job: '/jobs', campaign: '/firmware' };
+  const CHOICES = [
+    [HeldCommands.SEND, 'send'],
+    [HeldCommands.DISCARD, 'discard'],
+  ] as const;
+
+  const held = loaded(async (signal) => {
+    const read = (pageToken: string) => hub.cluster.listHeld({ pageSize: SHOWN, pageToken }, { signal });
+    let page = await read('');
+    const commands = [...page.commands];
+    while (page.nextPageToken && commands.length <= SHOWN) {
+      page = await read(page.nextPageToken);
+      commands.push(...page.commands);
+    }
+    return { commands: commands.slice(0, SHOWN), work: page.work, hasMore: commands.length > SHOWN };
+  });
+  const amount = $derived(
+    `${held.value?.hasMore ? 'more than ' : ''}${counted(held.value?.commands.length ?? 0, 'command')}`,
+  );
+  let chosen = $state<HeldCommands>();
+  let failure = $state('');
+
+  async function act(call: Promise<unknown>, then: () => void) {
+    failure = await call.then(() => '', reason);
+    then();
+  }
+
+  function resume(commands: HeldCommands) {
+    if (chosen !== commands) return void (chosen = commands);
+    return act(hub.cluster.resumeCluster({ commands }), resumed);
+  }
+</script>
+
+<section class="panel" aria-label="Held work">
+  <Problem error={held.error} again={() => held.again()} />
+  {#if held.value}
+    <p>
+      <b>Waiting: {amount}.</b> Devices may have carried out some of this work already. Cancel what must not run. Jobs and
+      campaigns continue with either choice.
+    </p>
+    {#if held.value.work.length}
+      <ul>
+        {#each held.value.work as { kind, name } (`${kind}/${name}`)}
+          <li>
+            {capital(kind)}
+            {#if PAGES[kind]}<a href="{PAGES[kind]}/{encodeURIComponent(name)}"><b>{name}</b></a>{:else}{name}{/if}
+          </li>
+        {/each}
+      </ul>
+    {/if}
+    {#if held.value.commands.length}
+      <div class="scroll">
+        <table>
+          <thead><tr><th>Device</th><th>Command</th><th>Body</th><th>Queued</th><th>Expires</th><td></td></tr></thead>
+          <tbody>
+            {#each held.value.commands as command (`${command.deviceId} ${command.messageId}`)}
+              {@const [deviceId = '', moduleId = ''] = command.deviceId.split('/')}
+              <tr>
+                <td><a href={device(deviceId)}><b>{command.deviceId}</b></a></td>
+                <td>{command.messageId}</td>
+                <td><code>{command.preview}</code></td>
+                <td class="mid">{time(ms(command.queued) ?? 0)}</td>
+                <td class="mid">{time(ms(command.expires) ?? 0)}</td>
+                <td class="num"
+                  ><Act
+                    needs="service-operate"
+                    bare
+                    press={() =>
+                      act(hub.commands.cancelCommand({ deviceId, moduleId, messageId: command.messageId }), () =>
+                        held.again(),
+                      )}>Cancel</Act
+                  ></td
+                >
+              </tr>
+            {/each}
+          </tbody>
+        </table>
+      </div>
+    {/if}
+    {#if held.value.hasMore}<p class="mid"><code>drover cluster resume</code> lists all commands.</p>{/if}
+    <div class="row">
+      {#each CHOICES as [choice, verb] (verb)}
+        <Act needs="cluster-admin" go={chosen === choice} press={() => resume(choice)}
+          >{chosen === choice ? `Confirm: ${verb} ${amount}` : `Resume and ${verb}`}</Act
+        >
+      {/each}
+    </div>
+  {/if}
+  {#if failure}<p class="note" role="alert">{failure}</p>{/if}
+</section>
+
+<style>
+  section {
+    display: grid;
+    grid-template-columns: minmax(0, 1fr);
+    gap: 12px;
+    margin-bottom: 16px;
+  }
+  li {
+    line-height: 26px;
+  }
+  .scroll {
+    max-height: 320px;
+    overflow: auto;
+  }
+  .row {
+    flex-wrap: wrap;
+  }
+</style>

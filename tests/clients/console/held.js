@@ -1,0 +1,25 @@
+// A scenario in which an administrator reviews what a restored hub holds, cancels one command, and resumes the hub.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { drover, inspect, say, signedIn } = require('./person');
+
+module.exports = {
+  async resumes(browser, given) {
+    drover(given, 'jobs', 'patch', 'slower', '--devices', '*', '--desired', { rate: 5 });
+    const page = await signedIn(browser, given, { bypassCSP: true });
+    say('signed in');
+    await page.button('Review').click();
+    await page.link('slower').waitFor();
+    const found = await inspect(page, 'held');
+    say('inspected');
+    const row = page.getByRole('row').filter({ hasText: 'flush' });
+    await row.getByRole('button', { name: 'Cancel' }).click();
+    await row.waitFor({ state: 'detached' });
+    await page.button('Resume and send').click();
+    await page.button('Confirm: send 1 command').click();
+    await page.getByText('are held').waitFor({ state: 'detached' });
+    assert.deepEqual([...found, ...page.errors], []);
+    say('done');
+  },
+};

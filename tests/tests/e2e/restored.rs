@@ -1,0 +1,302 @@
+//! Tests a hub that went back in time, by a restore or a recovery, among devices and receivers that did not (P12).
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use anyhow::{Context, Result, ensure};
+use drover_base::clock;
+use drover_chaos::amqp::hub::{self, Message};
+use drover_chaos::fleet::Fleet;
+use drover_chaos::receiver::Receiver;
+use drover_core::documents::iso_time;
+use drover_core::ids::LogTime;
+use drover_proto::admin::read_stream_request::From as Start;
+use drover_proto::admin::{CommandState, GetProgressRequest, ReadStreamRequest, Twin};
+use drover_tests::clients::Device;
+use drover_tests::https::Https;
+use drover_tests::nodes::Nodes;
+use drover_tests::{needs, until, until_ok};
+use serde_json::{Value, json};
+
+use crate::backup::restore;
+use crate::console::{given, person};
+use crate::recover::{cluster_id, recover};
+use crate::rules::{run, send_until};
+
+/// Each is the source and the name of a route.
+const ROUTES: [&str; 3] = ["telemetry", "alarms", "audit"];
+
+/// Ends the hold, and sends the held commands.
+pub(crate) async fn resume(nodes: &Nodes, node: usize) -> Result<()> {
+    run(nodes, node, "cluster resume --commands send").await.map(drop)
+}
+
+/// A twin without the numbers that a restore lets jump.
+pub(crate) fn content(mut twin: Twin) -> Twin {
+    for section in twin.desired.iter_mut().chain(&mut twin.reported) {
+        section.version = 0;
+    }
+    Twin { etag: String::new(), version: 0, ..twin }
+}
+
+/// What a pump and the systems around the hub remember.
+struct Plant {
+    receiver: Receiver,
+    key: String,
+    /// The definitions and the alarm at the time of the copy.
+    copied: Vec<Value>,
+    copied_at: String,
+    desired_version: u64,
+    etag: u64,
+    /// The shard and the offset of an Event Hubs consumer.
+    checkpoint: (u32, u64),
+}
+
+async fn definitions_and_alarms(nodes: &Nodes) -> Result<Vec<Value>> {
+    let mut all = Vec::new();
+    for command in ["definitions list rule", "definitions list route", "alarms list --all"] {
+        all.extend(run(nodes, 0, command).await?);
+    }
+    Ok(all)
+}
+
+async fn backlog(nodes: &Nodes, node: usize, kind: &str, name: &str) -> Result<u64> {
+    let request = GetProgressRequest { kind: kind.to_owned(), name: name.to_owned() };
+    let progress = nodes.admin(node)?.definitions.get_progress(request).await?;
+    Ok(progress.into_inner().shards.iter().map(|shard| shard.backlog).sum())
+}
+
+async fn until_caught_up(nodes: &Nodes, node: usize, kind: &str, name: &str) {
+    let left = async || backlog(nodes, node, kind, name).await.ok();
+    until(&format!("{name} to catch up"), left, |left| *left == Some(0)).await;
+}
+
+impl Plant {
+    /// A pump with an acknowledged and shelved alarm, a spent budget and a waiting command. The routes are behind.
+    async fn new(nodes: &Nodes) -> Result<Self> {
+        let (admin, receiver) =
+            (nodes.admin(0)?, Receiver::start(Ipv4Addr::LOCALHOST.into(), 0).await?);
+        receiver.judge_by(|_| 503);
+        for name in ROUTES {
+            run(
+                nodes,
+                0,
+                &format!("routes put {name} --source {name} --to {}", receiver.url(name)),
+            )
+            .await?;
+        }
+        let key = admin.create_device("pump").await?;
+        admin.patch_desired("pump", &json!({ "life": "copied" })).await?;
+        run(nodes, 0, r#"rules put warm --when t>8 --command {"cool":1} --at-most 1/h --enable"#)
+            .await?;
+        let mut pump = [Device::connect(nodes.mqtt(0), "pump", &key).await?];
+        send_until(nodes, &mut pump, 9, 1).await?;
+        pump[0].send("{}").await?;
+        run(nodes, 0, "alarms ack pump warm --by ann").await?;
+        run(nodes, 0, "alarms shelve pump warm --for 1h").await?;
+        let last = admin.messages_of("pump").await?.pop().context("a message")?;
+        Ok(Self {
+            receiver,
+            key,
+            copied: definitions_and_alarms(nodes).await?,
+            copied_at: iso_time(LogTime::new(clock::unix_ms())),
+            desired_version: 0,
+            etag: 0,
+            checkpoint: (last.shard, last.offset),
+        })
+    }
+
+    /// Works with the hub for a while. Each number that it hands out must be new to the plant.
+    async fn work(&mut self, nodes: &Nodes, node: usize, life: &str) -> Result<Device> {
+        let (admin, (shard, offset)) = (nodes.admin(node)?, self.checkpoint);
+        let mut pump = Device::connect(nodes.mqtt(node), "pump", &self.key).await?;
+        for _ in 0..20 {
+            pump.send(life).await?;
+        }
+        pump.subscribe_twin().await?;
+        admin.patch_desired("pump", &json!({ "life": life })).await?;
+        let (version, _) = pump.desired().await?;
+        assert!((self.desired_version + 1..1 << 31).contains(&version), "version {version}");
+        let put = run(nodes, node, &format!("rules put {life} --when t>99")).await?;
+        let etag = put[0]["etag"].as_str().context("an etag")?.parse()?;
+        assert!(etag > self.etag, "etag {etag}");
+        (self.desired_version, self.etag) = (version, etag);
+
+        let fleet = Fleet::broker(Vec::new()).with_tls(nodes.tls()?);
+        let token = admin.token().context("a token")?;
+        let mut consumer =
+            hub::consumer(&fleet, token, nodes.amqps(node), shard, Some(offset)).await?;
+        for sent in admin.messages_of("pump").await?.iter().filter(|it| it.body == life.as_bytes())
+        {
+            assert!(sent.offset > offset, "{sent:?} is before the checkpoint");
+            let event = hub::receive(&mut consumer).await?;
+            self.checkpoint.1 = Message::read(&event).offset()?;
+            assert_eq!(self.checkpoint.1, sent.offset);
+        }
+        self.check_routes(nodes, node).await?;
+        Ok(pump)
+    }
+
+    /// The routes send their whole backlog, no all-clear, and no id for two events.
+    async fn check_routes(&self, nodes: &Nodes, node: usize) -> Result<()> {
+        let earlier = self.receiver.taken().len();
+        for name in ROUTES {
+            let backlog = backlog(nodes, node, "route", name).await?;
+            assert!((1..10_000).contains(&backlog), "{name} is {backlog} behind");
+        }
+        self.receiver.judge_by(|_| 200);
+        for name in ROUTES {
+            until_caught_up(nodes, node, "route", name).await;
+        }
+        self.receiver.judge_by(|_| 503);
+        let (taken, mut by_id) = (self.receiver.taken(), BTreeMap::new());
+        for event in taken.iter().map(|it| &it.event) {
+            assert_eq!(*by_id.entry(event["id"].to_string()).or_insert(event), event);
+            assert!(!event.to_string().contains("clearAlarm"), "{event}");
+        }
+        for sent in nodes.admin(node)?.messages_of("pump").await? {
+            let id = format!("{}-{}", sent.shard, sent.offset);
+            assert!(taken[earlier..].iter().any(|it| it.event["id"] == id), "{id} was not sent");
+        }
+        Ok(())
+    }
+
+    /// The work that the copy lacks. The pump carries out its command.
+    async fn outlive_the_copy(&mut self, nodes: &Nodes, node: usize) -> Result<()> {
+        let mut pump = self.work(nodes, node, "lost").await?;
+        pump.subscribe_commands(1).await?;
+        let command = pump.command().await?;
+        pump.complete(&command).await
+    }
+
+    /// Checks a hub that went back to the copy. Returns the pump, which waits for commands.
+    async fn check_held(&mut self, nodes: &Nodes, life: &str) -> Result<Device> {
+        let mut admin = nodes.admin(0)?;
+        until_caught_up(nodes, 0, "rule", "warm").await;
+        assert_eq!(definitions_and_alarms(nodes).await?, self.copied);
+        run(nodes, 0, r#"jobs patch tag --devices * --tags {"done":true}"#).await?;
+        let mut pump = self.work(nodes, 0, life).await?;
+        let then = nodes.drover(0, &["twins", "get", "pump", "--at", &self.copied_at]).await?;
+        assert!(then.contains("copied"), "{then}");
+        let request = ReadStreamRequest {
+            shard: self.checkpoint.0,
+            from: Some(Start::Offset(0)),
+            ..Default::default()
+        };
+        let mut pages = admin.messages.read_stream(request).await?.into_inner();
+        while let Some(page) = pages.message().await? {
+            assert_eq!(page.skipped, 0, "the jump is no loss");
+        }
+
+        let mut https = Https::connect(nodes.https(0), &nodes.tls()?).await?;
+        https.token = admin.token().map(str::to_owned);
+        let poll = "GET /devices/pump/messages/deviceBound?api-version=2021-04-12";
+        assert_eq!(https.ask(poll, &[], b"").await?.status, 204);
+        pump.subscribe_commands(1).await?;
+        assert_eq!(admin.mailbox("pump").await?[0].state(), CommandState::Queued);
+        assert_eq!(admin.twin("pump").await?.tags, "{}", "the job is held");
+        let shown = nodes.drover(0, &["cluster", "resume"]).await?;
+        assert!(shown.contains(r#"{"cool":1}"#) && shown.contains("1 command, 1 job"), "{shown}");
+        assert!(nodes.drover(0, &["cluster", "status"]).await?.contains("are held"));
+        Ok(pump)
+    }
+}
+
+async fn back_up(nodes: &Nodes) -> Result<()> {
+    let folder = nodes.folder().join("backup");
+    nodes.drover(0, &["cluster", "backup", "create", &folder.to_string_lossy()]).await.map(drop)
+}
+
+async fn restored(original: &Nodes) -> Result<Nodes> {
+    let nodes = Nodes::start_without_cluster(1)?;
+    let made = restore(&nodes, 1, &original.folder().join("backup")).await?;
+    ensure!(made.status.success(), "{made:?}");
+    nodes.until_ready().await;
+    nodes.keep_admin_key(&original.admin_key()?)?;
+    Ok(nodes)
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_backup_that_is_restored_twice_keeps_its_state_reuses_no_number_and_holds_its_commands()
+-> Result<()> {
+    let mut original = Nodes::start(1).await?;
+    let mut plant = Plant::new(&original).await?;
+    back_up(&original).await?;
+    plant.outlive_the_copy(&original, 0).await?;
+    original.kill(0)?;
+
+    let nodes = restored(&original).await?;
+    let mut pump = plant.check_held(&nodes, "first").await?;
+    resume(&nodes, 0).await?;
+    assert_eq!(pump.command().await?.text(), r#"{"cool":1}"#);
+    drop(nodes);
+
+    let nodes = restored(&original).await?;
+    let mut pump = plant.check_held(&nodes, "second").await?;
+    run(&nodes, 0, "cluster resume --commands discard").await?;
+    nodes.drover(0, &["jobs", "wait", "tag"]).await?;
+    pump.send(r#"{"t":1}"#).await?;
+    pump.send(r#"{"t":9}"#).await?;
+    let alarms = async || nodes.drover(0, &["alarms", "list", "--json"]).await.unwrap_or_default();
+    until("the budget to be still spent", alarms, |it| it.contains("over budget")).await;
+    nodes.admin(0)?.send_command("pump", "new").await?;
+    assert_eq!(pump.command().await?.text(), "new");
+    assert_eq!(
+        run(&nodes, 0, "audit --action cluster.resume").await?[0]["target"],
+        "discard commands"
+    );
+    let again = resume(&nodes, 0).await.expect_err("it is not held");
+    assert!(again.to_string().contains("nothing to resume"), "{again}");
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_node_that_was_behind_is_recovered_with_the_same_care() -> Result<()> {
+    let mut nodes = Nodes::start(3).await?;
+    let mut plant = Plant::new(&nodes).await?;
+    until_ok("all replicas to have everything", async || {
+        let shards = nodes.admin(0)?.status().await?.shards;
+        ensure!(shards.iter().flat_map(|it| &it.replicas).all(|it| it.lag.unwrap_or(0) == 0));
+        Ok(())
+    })
+    .await;
+    nodes.stop(0)?;
+    nodes.until_ready().await;
+    plant.outlive_the_copy(&nodes, 1).await?;
+    for lost in [1, 2] {
+        nodes.kill(lost)?;
+    }
+    let cluster = cluster_id(&recover(&nodes, 0, &["--json"]).await?)?;
+    let recovered = recover(&nodes, 0, &["--accept-loss", &cluster]).await?;
+    ensure!(recovered.status.success(), "{recovered:?}");
+    nodes.restart(0)?;
+    nodes.until_ready().await;
+    // The hold outlasts a restart.
+    nodes.kill(0)?;
+    nodes.restart(0)?;
+    nodes.until_ready().await;
+    plant.check_held(&nodes, "recovered").await.map(drop)
+}
+
+#[needs("chromium", "npm")]
+#[tokio::test]
+async fn an_administrator_sees_what_is_held_in_the_console_and_resumes() -> Result<()> {
+    let mut original = Nodes::start(1).await?;
+    let key = original.admin(0)?.create_device("pump").await?;
+    for id in ["flush", "close"] {
+        original.admin(0)?.send_command("pump", id).await?;
+    }
+    back_up(&original).await?;
+    original.kill(0)?;
+    let nodes = restored(&original).await?;
+    let mut person = person("resumes", &given(&nodes)?)?;
+    for step in ["signed in", "inspected", "done"] {
+        person.says(step).await?;
+    }
+    let mut pump = Device::connect(nodes.mqtt(0), "pump", &key).await?;
+    pump.subscribe_commands(1).await?;
+    assert_eq!(pump.command().await?.text(), "close");
+    Ok(())
+}
