@@ -176,7 +176,7 @@ impl Plant {
         assert_eq!(definitions_and_alarms(nodes).await?, self.copied);
         run(nodes, 0, r#"jobs patch tag --devices * --tags {"done":true}"#).await?;
         let mut pump = self.work(nodes, 0, life).await?;
-        let then = nodes.drover(0, &["twins", "get", "pump", "--at", &self.copied_at]).await?;
+        let then = nodes.drover(0, &["devices", "state", "pump", "--at", &self.copied_at]).await?;
         assert!(then.contains("copied"), "{then}");
         let request = ReadStreamRequest {
             shard: self.checkpoint.0,
