@@ -15,7 +15,7 @@ use crate::artifacts;
 use crate::clock::{Clock, SystemClock};
 use crate::raft::groups::Timing;
 use crate::raft::log_retention::LogRetention;
-use crate::storage::segments::seal::Sealing;
+use crate::storage::segments::plan::Sealing;
 
 /// What a node needs to start.
 #[derive(Debug, Clone)]

@@ -63,7 +63,7 @@ pub enum Error {
     /// Records of a backup could not be restored.
     #[error("{group} was not restored: {problem}")]
     NotRestored { group: GroupId, problem: String },
-    /// A node or the bucket has failed, or no place that answers has the artifact.
+    /// A node or the bucket has failed, or no place that answers has a file of firmware or of history.
     #[error("{problem}")]
     ArtifactUnavailable { problem: String },
     #[error("this node is stopping: connect to another one")]
@@ -117,6 +117,7 @@ pub(crate) fn error_of(group: GroupId, failure: Failure) -> Error {
         Failure::Busy { what } => Error::Busy { what },
         Failure::Restarted { device } => Error::Restarted { device },
         Failure::DiskFull { node, free_bytes } => Error::DiskFull { node, free_bytes },
+        Failure::Missing(file) => Error::ArtifactUnavailable { problem: file.unavailable() },
         Failure::Stopping => Error::Stopping,
         Failure::GroupStopped { problem } => Error::GroupStopped { group, problem },
         Failure::NotInitialized => Error::NotInitialized,
@@ -133,6 +134,7 @@ pub(crate) fn failure_of(error: crate::raft::Error) -> Failure {
         crate::raft::Error::Stopped { problem }
         | crate::raft::Error::NotChanged { problem }
         | crate::raft::Error::Interrupted { problem } => Failure::GroupStopped { problem },
+        crate::raft::Error::Storage(storage::Error::Missing(file)) => Failure::Missing(file),
         crate::raft::Error::Storage(error) => Failure::GroupStopped { problem: error.to_string() },
     }
 }

@@ -9,6 +9,7 @@
 //! | [`peers`] | connections between nodes | what a message means |
 //! | [`raft`] | openraft, snapshots, elections | what a change means |
 //! | [`artifacts`] | files of firmware, their copies and checksums | campaigns, devices |
+//! | `history` | files of history: their copies, repair and removal | what a file contains |
 //! | [`sessions`] | open connections and how to reach them | what a device asks |
 //! | `shard` | ractor, routing, back-pressure: the way into the log | packets, sockets, protobuf |
 //! | `reads` | what each read of a shard returns | how it reaches the leader |
@@ -34,6 +35,7 @@ mod controllers;
 mod deferred;
 pub mod error;
 pub mod features;
+mod history;
 pub mod hub;
 mod leader_tasks;
 pub mod metric_list;

@@ -35,6 +35,18 @@ crate::declare_metrics! {
     const SEALED_MESSAGES: Counter = "drover_storage_sealed_messages_total";
     /// Size of the segments that were written.
     const SEALED_BYTES: Counter = "drover_storage_sealed_bytes_total";
+    /// Files of history that the manifests of this node's replicas name.
+    const HISTORY_FILES: Gauge = "drover_history_files";
+    /// Size of those files.
+    const HISTORY_BYTES: Gauge = "drover_history_bytes";
+    /// Size of the files of history that this node has yet to fetch.
+    const HISTORY_MISSING_BYTES: Gauge = "drover_history_missing_bytes";
+    /// Files of the shards that this node leads which no reachable node has, up to 100.
+    const HISTORY_LOST_FILES: Gauge = "drover_history_lost_files";
+    /// Bytes of history that this node has fetched from other nodes.
+    const HISTORY_FETCHED_BYTES: Counter = "drover_history_fetched_bytes_total";
+    /// Files of history that failed a check and were set aside.
+    const HISTORY_DAMAGED_FILES: Counter = "drover_history_damaged_files_total";
     /// Bytes of artifacts that this node has fetched from other nodes or from the bucket.
     const ARTIFACT_FETCHED_BYTES: Counter = "drover_artifacts_fetched_bytes_total";
     /// Files of artifacts that did not match their SHA-256 and were removed.
@@ -168,6 +180,22 @@ pub(crate) fn set(name: &'static str, value: u64) {
 pub(crate) fn sealed(messages: u64, file_bytes: u64) {
     counter!(SEALED_MESSAGES).increment(messages);
     counter!(SEALED_BYTES).increment(file_bytes);
+}
+
+#[expect(clippy::cast_precision_loss, reason = "a gauge is a double")]
+pub(crate) fn history(summary: &crate::wire::history::HistorySummary) {
+    gauge!(HISTORY_FILES).set(summary.files as f64);
+    gauge!(HISTORY_BYTES).set(summary.bytes as f64);
+    gauge!(HISTORY_MISSING_BYTES).set(summary.missing_bytes as f64);
+    gauge!(HISTORY_LOST_FILES).set(summary.lost.len() as f64);
+}
+
+pub(crate) fn history_fetched(bytes: usize) {
+    counter!(HISTORY_FETCHED_BYTES).increment(bytes as u64);
+}
+
+pub(crate) fn history_file_damaged() {
+    counter!(HISTORY_DAMAGED_FILES).increment(1);
 }
 
 pub(crate) fn artifact_fetched(bytes: usize) {

@@ -22,6 +22,7 @@ use crate::controllers::{
 };
 use crate::error::Error;
 use crate::features;
+use crate::history::History;
 use crate::hub::Cluster;
 use crate::hub::session::{CLOSING_MAX, close_dropped};
 use crate::leader_tasks;
@@ -88,6 +89,7 @@ impl Cluster {
         let shared = Arc::new(Shared {
             router: Router::new(node, groups.clone(), peers.clone()),
             artifacts: Artifacts::new(&config, &storage, &peers, &groups),
+            history: History::new(&config, &clock, &storage, &peers, &groups),
             sessions: Sessions::default(),
             deferrals: Deferrals::default(),
             wakeups: Arc::default(),
@@ -140,6 +142,8 @@ fn start_tasks(cluster: &Cluster) {
     cluster.spawn(heartbeat::run(shared()));
     cluster.spawn(heartbeat::measure_delay(shared()));
     cluster.spawn(seal::run(shared()));
+    cluster.spawn(Arc::clone(&cluster.shared.history).maintain());
+    cluster.spawn(Arc::clone(&cluster.shared.history).scrub());
     cluster.spawn(scrub::run(shared()));
     cluster.spawn(drain::run(shared()));
     cluster.spawn(full_disks::run(shared()));

@@ -11,13 +11,14 @@ use std::process::Command;
 use drover_tests::programs::checkout;
 
 /// The layers inside `drover-cluster`, from lowest to highest.
-const CLUSTER_LAYERS: [&str; 14] = [
+const CLUSTER_LAYERS: [&str; 15] = [
     "wire",
     "storage",
     "apply",
     "peers",
     "raft",
     "artifacts",
+    "history",
     "sessions",
     "shard",
     "reads",

@@ -20,7 +20,7 @@ use drover_cluster::core::shard::retention::Retention;
 use drover_cluster::hub::initial::Initialization;
 use drover_cluster::peers::{Peers, PeersConfig};
 use drover_cluster::storage::identify;
-use drover_cluster::storage::segments::seal::Sealing;
+use drover_cluster::storage::segments::plan::Sealing;
 use drover_cluster::storage::simulated::SimulatedDisk;
 use drover_cluster::{Cluster, Error};
 use drover_mqtt as mqtt;

@@ -19,10 +19,10 @@ use drover_cluster::core::meta::Meta;
 use drover_cluster::raft::log_record::{self, Mark};
 use drover_cluster::raft::stored_span;
 use drover_cluster::raft::types::{EntryPayload, membership_from_record};
-use drover_cluster::storage::segments::SealState;
 use drover_cluster::storage::simulated::{SimulatedDisk, SimulatedStorage};
 use drover_cluster::storage::stream::{self, PageLimit};
 use drover_cluster::storage::{self, Order, ScanLimit, Storage, Table, keys, state};
+use drover_core::stream::SealState;
 use drover_proto::record;
 
 use self::claims::{Claims, Tail};
@@ -290,9 +290,8 @@ impl Observer {
         part: GroupId,
     ) -> Result<u64, storage::Error> {
         let mut records = Vec::new();
-        let is_of_stream = |table| {
-            matches!(table, Table::Stream | Table::History | Table::Segment | Table::Rollup)
-        };
+        let is_of_stream =
+            |table| matches!(table, Table::Stream | Table::History | Table::StreamNote);
         for table in Table::APPLIED.into_iter().filter(|table| !is_of_stream(*table)) {
             let mut found =
                 storage.scan(table, keys::all(part), Order::Ascending, ScanLimit::NONE)?;
@@ -537,7 +536,8 @@ struct StreamSum {
 
 impl StreamSum {
     fn update(&mut self, storage: &SimulatedStorage, shard: ShardId) -> Result<(), storage::Error> {
-        let (now, sealed) = (state::stream(storage, shard)?, SealState::of(storage, shard)?);
+        let now = state::stream(storage, shard)?;
+        let sealed = now.sealed;
         if now.cuts != self.cuts || sealed.until < self.sealed.until || now.next < self.end {
             *self = Self { cuts: now.cuts, ..Self::default() };
         }

@@ -110,7 +110,6 @@ impl ChunkBuilder {
                 bytes: run.messages.iter().map(|message| message.len() as u64).sum(),
                 source: run.source,
                 measured,
-                ..record::HistoryRun::default()
             };
             let key = history_key(shard, &self.chunk, first, run);
             writes.push(Write::Put { table: Table::History, key, value: encoded(&in_history) });

@@ -11,7 +11,6 @@ use tokio::sync::watch;
 use super::response::Response;
 use super::shard::ShardState;
 use super::view::View;
-use crate::storage::segments::seal;
 use crate::storage::{self, Error, Storage, Write};
 
 #[derive(Debug)]
@@ -117,10 +116,5 @@ impl GroupState {
                 self.shards.truncate(width);
             }
         }
-    }
-
-    /// Writes a batch of a segment. `false`: the stream has changed since the segment was made, or has left the group.
-    pub(crate) fn seal(&self, shard: ShardId, step: seal::Step) -> Result<bool, Error> {
-        self.place(shard).map_or(Ok(false), |place| self.shards[place].seal(step))
     }
 }

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use drover_core::audit::Pending;
 use drover_core::broker::Parcel;
-use drover_core::change::{Batch, Change, DeviceChange, Effect, Outcome, StreamChange, Thinning};
+use drover_core::change::{
+    Batch, Change, DeviceChange, Effect, Outcome, Refusal, StreamChange, Thinning,
+};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::mutants::{Mutation, is_planted};
 use drover_core::shard::{Records, apply_device};
-use drover_core::shard_operations::{ShardWrite, Transaction};
+use drover_core::shard_operations::{Replace, ShardWrite, Transaction};
 use drover_core::stream::Stream;
 use tokio::sync::watch;
 
@@ -21,13 +23,13 @@ use super::stream_tail::Publisher;
 use super::view::ShardView;
 use super::working_set::WorkingSet;
 use super::{broker, mailbox, mutant, thinning};
+use crate::metrics;
 use crate::storage::broker::{Ledger, Name};
 use crate::storage::former::Reuse;
 use crate::storage::segments::cut::{self, Cause};
-use crate::storage::segments::seal;
 use crate::storage::{
-    self, Error, Order, ScanLimit, Storage, Table, Write, consumers, dead_letters, fleet, jobs,
-    keys, rollups, rules, shared_subscriptions, state,
+    self, Error, Order, ScanLimit, Storage, Table, Write, consumers, dead_letters, extents, fleet,
+    jobs, keys, manifest, rollups, rules, shared_subscriptions, spill, state,
 };
 use crate::wire::record;
 
@@ -41,6 +43,8 @@ pub(crate) struct ShardState {
     /// Collected, and not stored yet.
     writes: Vec<Write>,
     reuse: Reuse,
+    /// The collected writes change the manifest or the extents.
+    has_replaced: bool,
     stream_end: watch::Sender<Offset>,
     source_ends: SourceEnds,
     tail: Publisher,
@@ -73,6 +77,7 @@ impl ShardState {
             stream,
             writes,
             reuse,
+            has_replaced: false,
             stream_end,
             source_ends,
             tail,
@@ -113,6 +118,7 @@ impl ShardState {
         self.records.settle();
         self.audit.stored();
         self.reuse = Reuse::default();
+        self.has_replaced = false;
         self.publish();
     }
 
@@ -168,6 +174,10 @@ impl ShardState {
         change: &StreamChange,
         at: LogTime,
     ) -> Result<(Outcome, Vec<Effect>), Error> {
+        // Earlier entries are stored by now, but a cut would not see what this entry has replaced.
+        if self.has_replaced && change.facts().reads_chunks {
+            return Ok((Err(Refusal::HistoryChanged), Vec::new()));
+        }
         let mut transaction = Transaction { at, ..Transaction::default() };
         if let Some(job) = change.facts().job {
             transaction.job = jobs::progress(&*self.storage, &self.writes, self.shard, job)?;
@@ -192,10 +202,20 @@ impl ShardState {
         let (shard, writes) = (self.shard, &mut self.writes);
         match write {
             ShardWrite::DropMessages(before) => self.drop_before(before)?,
+            ShardWrite::Replace(replace) => self.replace(replace)?,
+            ShardWrite::Extents(set) => {
+                self.has_replaced = true;
+                writes.extend(extents::writes(shard, set));
+            }
+            ShardWrite::EraseRollups(Thinning { devices, before, .. }) => {
+                writes.extend(rollups::erase(&*self.storage, shard, devices)?);
+                for device in devices {
+                    writes.extend(extents::erase(&*self.storage, shard, device, *before)?);
+                }
+            }
             ShardWrite::Thin(thinning) => self.thin(thinning, Cause::Retention)?,
             ShardWrite::Erase(thinning) => self.thin(thinning, Cause::Erasure)?,
             ShardWrite::EraseDerived(device) => {
-                writes.push(rollups::erase(shard, device));
                 broker::drop_retained(&mut self.ledger, device)?;
             }
             ShardWrite::DropFeedback(before) => writes.push(mailbox::drop_feedback(shard, before)),
@@ -291,23 +311,24 @@ impl ShardState {
             self.storage.scan(Table::Stream, range, Order::Ascending, ScanLimit::NONE)?
         {
             let value = storage::stream::decode_chunk(value)?;
-            let writes = match &value.segment {
-                Some(segment) if segment.end > before.get() => None,
-                Some(_) => Some(cut::drop_segment(&*self.storage, self.shard, &value)?),
-                None => chunk::drop_chunk(self.shard, &value, before),
-            };
-            let Some(writes) = writes else { break };
+            let Some(writes) = chunk::drop_chunk(self.shard, &value, before) else { break };
             self.writes.extend(writes);
         }
         Ok(())
     }
 
-    /// Writes a batch of a segment. `false`: the stream has changed since the segment was made.
-    pub(crate) fn seal(&self, step: seal::Step) -> Result<bool, Error> {
-        let writes = step.writes(&*self.storage, &self.stream)?;
-        let is_current = writes.is_some();
-        self.storage.write(storage::Batch { writes: writes.unwrap_or_default() })?;
-        Ok(is_current)
+    fn replace(&mut self, replace: &Replace) -> Result<(), Error> {
+        let storage = &*self.storage;
+        if let Some(part) = &replace.segment
+            && part.offsets.end > storage::segments::sealed_until(storage, self.shard)?
+            && let Some(segment) = storage::stream::decode_chunk(part.record.clone())?.segment
+        {
+            metrics::sealed(segment.items, segment.file.map_or(0, |file| file.bytes));
+        }
+        spill::before_replace(storage, self.shard, replace)?;
+        self.writes.extend(manifest::writes(storage, self.shard, replace)?);
+        self.has_replaced = true;
+        Ok(())
     }
 
     /// Drops the messages of some devices or sources and keeps their offsets.
@@ -318,9 +339,14 @@ impl ShardState {
         let chunks = found.into_iter().map(|(_, value)| storage::stream::decode_chunk(value));
         let former = storage::stream::chunk_before(&*self.storage, self.shard, *from)?;
         let chunks = chunks.collect::<Result<Vec<_>, _>>()?;
-        for chunk in former.iter().chain(&chunks).filter(|chunk| chunk.segment.is_some()) {
-            let writes = cut::thin_segment(&*self.storage, self.shard, chunk, thinning, cause)?;
-            self.writes.extend(writes);
+        let extent = if thinning.devices.is_empty() {
+            *from..*before
+        } else {
+            extents::hull(&*self.storage, self.shard, &thinning.devices, thinning.sources)?
+        };
+        for chunk in former.iter().chain(&chunks) {
+            let thinned = cut::thin_segment(chunk, thinning, &extent, cause);
+            self.writes.extend(thinned.map(|thinned| chunk::put(self.shard, &thinned)));
         }
         let chunks = chunks.into_iter().filter(|chunk| chunk.segment.is_none()).collect();
         self.writes.extend(thinning::thin(self.shard, former, chunks, thinning));

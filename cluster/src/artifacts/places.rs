@@ -240,7 +240,9 @@ impl Artifacts {
                 self.put(here, artifact, file, request.data).await?;
             }
             Action::Check => response.is_referenced = self.is_referenced(here, artifact).await?,
-            Action::Unspecified => return Err(unavailable("the request is unknown".to_owned())),
+            Action::Unspecified | Action::History => {
+                return Err(unavailable("the request is unknown".to_owned()));
+            }
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use drover_core::delivery::Delivery;
 use drover_core::ids::{CallId, DeviceId, GroupId, NodeId, SessionEpoch, ShardId};
 use drover_core::message::Live;
 use drover_core::method::CallReport;
+use drover_proto::cluster::artifact_request::Action;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::debug;
@@ -90,9 +91,14 @@ pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
             }
             Incoming::Artifact { request, reply, .. } => {
                 let Ok(permit) = Arc::clone(&tasks).try_acquire_owned() else { continue };
-                let artifacts = Arc::clone(&shared.artifacts);
+                let shared = Arc::clone(&shared);
                 tokio::spawn(async move {
-                    drop(reply.send(artifacts.serve(*request).await));
+                    let response = if request.action() == Action::History {
+                        shared.history.serve(request.data).await
+                    } else {
+                        shared.artifacts.serve(*request).await
+                    };
+                    drop(reply.send(response));
                     drop(permit);
                 });
             }

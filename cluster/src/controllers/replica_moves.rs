@@ -2,7 +2,7 @@
 //!
 //! The leader of the meta group plans the moves, adds members to the meta group and forgets removed ones. The leader of a moving
 //! shard carries the move out: the new replica follows as a learner, catches up, and takes the old one's vote by a joint
-//! configuration. Then the move ends in the meta state.
+//! configuration. That waits until each file of history is on a majority of the new voters. Then the move ends in the meta state.
 //!
 //! Every step compares the present state with the wanted one and does what is missing, so it can be repeated, and another node
 //! can continue after a crash. No step can do harm: openraft keeps quorums, and no replica's id is ever used twice.
@@ -223,7 +223,14 @@ impl Way<'_> {
             self.begin(replica).await?;
         } else if !self.meta.membership.is_paused || replicas.is_changing {
             // Even while moves are paused, a joint configuration is completed.
-            change_voters(self.group, &replicas, wanted, Demoted::Leave).await?;
+            let history = &self.cluster.shared.history;
+            let _counting = history.counting.lock().await;
+            if replicas.is_changing
+                || is_safe(self.group.replica(), &replicas, &wanted)
+                    && history.is_safe_with(self.group, &wanted).await
+            {
+                change_voters(self.group, &replicas, wanted, Demoted::Leave).await?;
+            }
         }
         Ok(Step::Again)
     }

@@ -1,6 +1,6 @@
 //! Scrubbing: every replica removes erased data from its own disk (`docs/decisions/0060`).
 //!
-//! The data is in three places: in segments until sealing has rewritten them, in the Raft log, and in the store's files until
+//! The data is in three places: in files of history until they are written anew, in the Raft log, and in the store's files until
 //! they are compacted. A node notes for each shard which erasure it has scrubbed, so that a restart loses no work.
 
 use std::collections::BTreeMap;
@@ -18,6 +18,7 @@ use crate::raft::group::Group;
 use crate::raft::log_record::entry_keys;
 use crate::shard::shared::Shared;
 use crate::storage::erasure::{self, Scrubbed};
+use crate::storage::segments::seal;
 use crate::storage::{Error, at_length, keys, state};
 
 /// A scrub rewrites all data of a shard, so erasures that follow each other share one.
@@ -89,6 +90,7 @@ async fn scrub_replica(
     if !scrub_log(shared, group, group.progress().applied_index).await? {
         return Ok(());
     }
+    at_length(|| seal::clean(storage, shard))?;
     compact(shared, keys::shard(shard)).await?;
     info!(%shard, "erased data has been removed from this node's disk");
     erasure::note(storage, shard, Some(Scrubbed { erased, at }))

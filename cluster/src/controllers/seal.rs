@@ -1,24 +1,24 @@
-//! Sealing: every replica turns the old part of its stream into segments, at its own pace.
+//! Sealing: the leader of a shard plans its files, a follower writes them, and the leader commits them when a majority has them.
 //!
-//! Reading and encoding have a low priority. Writing has not: a thread that is interrupted within a write would hold up all other
-//! writers of the store. On a busy node sealing also pauses between segments (`docs/decisions/0031`).
+//! The shards that a node leads take turns. On a busy node sealing pauses between segments (`docs/decisions/0031`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::ids::{CutCount, LogTime, Offset, ShardId};
+use drover_core::ids::{LogTime, NodeId, ReplicaId};
 use drover_core::readings::rollup::DAY_MS;
+use drover_core::shard_operations::Replace;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use crate::error::unreadable;
-use crate::metrics;
+use crate::clock::Clock as _;
 use crate::raft::shard_group::ShardGroup;
+use crate::shard::leader::ShardLeader;
 use crate::shard::shared::Shared;
-use crate::storage::segments::rewrite::{self, Next};
-use crate::storage::segments::seal::{self, Encoded};
-use crate::storage::{Error, Storage, at_length, rollups, state};
+use crate::storage::occupancy::Meter;
+use crate::storage::segments::plan::{self, Job, JobKind};
+use crate::storage::{Error, at_length, extents, manifest, state};
 
 /// A node is busy if it stores more items a second than this.
 const BUSY_RATE: u32 = 2_000;
@@ -35,99 +35,141 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         if !std::mem::take(&mut has_more) {
             sleep(shared.config.limits.retention_interval).await;
         }
-        let replicas = shared.router.replicas();
-        known.retain(|shard, _| replicas.contains_key(shard));
-        for (shard, replica) in &*replicas {
-            match look(&shared, *shard, &replica.group, known.entry(*shard).or_default()).await {
-                Ok(has_sealed) => has_more |= has_sealed,
-                Err(error) => {
-                    warn!(%shard, %error, "the stream cannot be sealed");
-                    unreadable(&replica.group, error);
-                }
+        if shared.meta().is_none_or(|meta| meta.restoring.is_some()) {
+            continue;
+        }
+        let leaders = ShardLeader::all(&shared);
+        known.retain(|shard, _| leaders.iter().any(|leader| leader.shard == *shard));
+        for leader in leaders {
+            match look(&leader, known.entry(leader.shard).or_default()).await {
+                Ok(has_replaced) => has_more |= has_replaced,
+                Err(error) => leader.report_unreadable("sealing", &error),
             }
         }
     }
 }
 
-/// The upkeep that a shard has had since the node started.
+/// What a leader remembers of a shard, so that it reads the manifest only after a change.
 #[derive(Debug, Default)]
-struct Done {
-    cuts: CutCount,
-    merge_round: Option<u64>,
-    rollups_day: Option<u64>,
+struct Known {
+    meter: Meter,
+    /// The version of the history, the round of merging and the first day of rollups at which no rewrite was due.
+    settled: Option<(u64, u64, u64)>,
+    /// The day on which extents have last expired.
+    expired: Option<u64>,
+    /// The jobs that have failed in a row.
+    failures: usize,
 }
 
-/// Seals one segment, so that shards take turns, and answers whether it has. Then it frees the disk that removed messages take.
-/// That cannot wait for the end of the backlog, which a busy node never reaches.
-async fn look(
-    shared: &Shared,
-    shard: ShardId,
-    group: &ShardGroup,
-    done: &mut Done,
-) -> Result<bool, Error> {
-    let (storage, load) = (&*shared.storage, Load::from_now(shared));
-    at_length(|| seal::clean(storage, shard))?;
-    let mut is_put = false;
-    if let Some(segment) = next(shared, shard).await? {
-        let Encoded { last_at, messages, bytes, .. } = segment;
-        is_put = put(group, shard, segment).await;
-        if is_put {
-            metrics::sealed(messages, bytes);
-        }
-        // At once, because retention may remove the list of the segment's devices.
-        at_length(|| seal::clean(storage, shard))?;
+/// Seals one segment and rewrites one file, so that shards take turns. Returns whether it has done either.
+///
+/// A rewrite frees the disk that removed messages take. That cannot wait for the end of the backlog, which a busy node never reaches.
+async fn look(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
+    let (shared, shard, storage) = (&*leader.shared, leader.shard, leader.storage());
+    let (sealing, load) = (shared.config.sealing, Load::from_now(shared));
+    let now = shared.clock.aged(sealing.after_ms);
+    let bytes =
+        at_length(|| known.meter.measure(storage, shard, shared.clock.now()))?.unsealed_bytes;
+    let planned =
+        shared.history.in_background(move |it| plan::sealing(it, shard, &sealing, now, bytes));
+    let mut last_at = None;
+    if let Some(job) = planned.await? {
+        last_at = attempt(leader, &job, known).await;
+    }
+    if let Some(last_at) = last_at {
         give_way(shared, load, last_at).await;
     }
-    let cuts = state::stream(storage, shard)?.cuts;
-    if cuts != done.cuts
-        && rewrite_all(shared, shard, group, move |storage, from| {
-            rewrite::next(storage, shard, from)
-        })
-        .await?
-    {
-        done.cuts = cuts;
-    }
-    let sealing = shared.config.sealing;
-    let now = shared.clock.aged(sealing.after_ms);
-    let round = Some(sealing.merge_round(now));
-    let merge =
-        move |storage: &dyn Storage, from| rewrite::merge(storage, shard, &sealing, now, from);
-    if !is_put && round != done.merge_round && rewrite_all(shared, shard, group, merge).await? {
-        done.merge_round = round;
-    }
-    let before = shared.clock.retention_time(sealing.rollups_ms).minus_ms(sealing.rollups_ms);
-    if done.rollups_day.replace(before.get() / DAY_MS) != Some(before.get() / DAY_MS) {
-        let mut from = at_length(|| rollups::expire(storage, shard, before, None))?;
-        while from.is_some() {
-            tokio::task::yield_now().await;
-            from = at_length(|| rollups::expire(storage, shard, before, from))?;
+    let kept_from = shared.clock.retention_time(sealing.rollups_ms).minus_ms(sealing.rollups_ms);
+    let version = state::stream(storage, shard)?.history_version();
+    let state = Some((version, sealing.merge_round(now), kept_from.get() / DAY_MS));
+    if known.settled != state {
+        let mut jobs = at_length(|| plan::rewrites(storage, shard, &sealing, now, kept_from))?;
+        known.settled = state.filter(|_| jobs.is_empty());
+        // Neither a missing file nor a job that always fails holds up the others.
+        let turn = known.failures % jobs.len().max(1);
+        jobs.rotate_left(turn);
+        let is_ready = |job: &&Job| job.inputs.iter().all(|file| storage.files().has(file));
+        if let Some(job) = jobs.iter().find(is_ready) {
+            last_at = attempt(leader, job, known).await.or(last_at);
         }
     }
-    Ok(is_put)
+    let today = now.get() / DAY_MS;
+    if known.expired.replace(today) != Some(today) {
+        for expired in at_length(|| extents::expired(storage, shard))? {
+            // Tomorrow is soon enough.
+            drop(leader.commit(expired).await);
+        }
+    }
+    Ok(last_at.is_some())
 }
 
-/// Writes the segments that `find` gives. `false`: one has come too late, and the next round begins again.
-async fn rewrite_all(
-    shared: &Shared,
-    shard: ShardId,
-    group: &ShardGroup,
-    find: impl Fn(&dyn Storage, Offset) -> Result<Next, Error> + Copy + Send + 'static,
-) -> Result<bool, Error> {
-    let mut from = Some(Offset::default());
-    while let Some(offset) = from {
-        let encode = move |storage: &dyn Storage| {
-            let (seal, next) = find(storage, offset)?;
-            Ok::<_, Error>((seal.map(|seal| seal.encode(storage)).transpose()?, next))
-        };
-        let (segment, next) = in_background(shared, encode).await?;
-        if let Some(segment) = segment
-            && !put(group, shard, segment).await
-        {
-            return Ok(false);
+/// `None`: the job has failed, and the next round plans again. Otherwise the time of its newest item.
+async fn attempt(leader: &ShardLeader, job: &Job, known: &mut Known) -> Option<LogTime> {
+    let group =
+        leader.shared.groups.shard(leader.shard).filter(|it| it.leadership().borrow().serving)?;
+    let done = carry_out(leader, &group, job).await;
+    known.failures = if done.is_ok() { 0 } else { known.failures + 1 };
+    match &done {
+        Err(problem) if known.failures > 2 && known.failures.is_power_of_two() => {
+            warn!(shard = %job.shard, problem, attempts = known.failures, "a file of history cannot be written");
         }
-        from = next;
+        Err(problem) => debug!(shard = %job.shard, problem, "a file of history was not committed"),
+        Ok(_) => {}
     }
-    Ok(true)
+    done.ok()
+}
+
+async fn carry_out(leader: &ShardLeader, group: &ShardGroup, job: &Job) -> Result<LogTime, String> {
+    let history = &leader.shared.history;
+    let (writer, replace) = write(leader, group, job).await?;
+    let files = manifest::added(job.shard, &replace).map_err(text)?;
+    let voters = group.replicas().voters;
+    history.spread(&files, writer, &nodes(&voters)).await?;
+    for file in &files {
+        history.fetch(file, Some(writer)).await.map_err(text)?;
+    }
+    if job.kind == JobKind::Seal {
+        for widened in
+            leader.read(|it, shard| extents::widened(it, shard, &replace)).map_err(text)?
+        {
+            leader.commit(widened).await.map_err(text)?;
+        }
+    }
+    let _counting = history.counting.lock().await;
+    let now = group.replicas();
+    if now.is_changing || now.voters != voters {
+        return Err("the group has changed its voters".to_owned());
+    }
+    leader.commit(replace).await.map_err(text)?;
+    leader.storage().files().upkeep.notify_one();
+    Ok(files.first().map(|file| file.times.1).unwrap_or_default())
+}
+
+/// A follower has more time than the leader. Shards differ in which one they ask.
+async fn write(
+    leader: &ShardLeader,
+    group: &ShardGroup,
+    job: &Job,
+) -> Result<(NodeId, Replace), String> {
+    let (history, replicas) = (&leader.shared.history, group.replicas());
+    let is_fit = |voter: &&ReplicaId| **voter != group.replica() && replicas.has_caught_up(**voter);
+    let followers: Vec<_> = replicas.voters.iter().filter(is_fit).map(|it| it.node()).collect();
+    if let Some(&follower) = followers.get(job.shard.number() as usize % followers.len().max(1)) {
+        match history.write_at(follower, job).await {
+            Ok(replace) => return Ok((follower, replace)),
+            Err(problem) => debug!(shard = %job.shard, problem, "the leader writes a file itself"),
+        }
+    }
+    let node = leader.shared.config.node;
+    Ok((node, history.write_at(node, job).await?))
+}
+
+fn nodes(replicas: &BTreeSet<ReplicaId>) -> BTreeSet<NodeId> {
+    replicas.iter().map(|replica| replica.node()).collect()
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
 }
 
 /// Measures how many items the node stores.
@@ -165,41 +207,6 @@ async fn give_way(shared: &Shared, mut load: Load, last_at: LogTime) {
 fn pause(worked: Duration, backlog: Duration, span: Duration) -> Duration {
     let room = span.saturating_sub(backlog);
     (worked * PAUSE_FACTOR).mul_f64(room.div_duration_f64(span)).min(room)
-}
-
-async fn next(shared: &Shared, shard: ShardId) -> Result<Option<Encoded>, Error> {
-    let sealing = shared.config.sealing;
-    let now = shared.clock.aged(sealing.after_ms);
-    let encode = move |storage: &dyn Storage| {
-        seal::next(storage, shard, &sealing, now)?.map(|seal| seal.encode(storage)).transpose()
-    };
-    in_background(shared, encode).await
-}
-
-async fn in_background<T: Send + 'static>(
-    shared: &Shared,
-    work: impl FnOnce(&dyn Storage) -> T + Send + 'static,
-) -> T {
-    let storage = Arc::clone(&shared.storage);
-    let Some(threads) = &shared.config.background else { return at_length(|| work(&*storage)) };
-    match threads.spawn(async move { work(&*storage) }).await {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The node stops.
-        Err(_) => std::future::pending().await,
-    }
-}
-
-/// Whether the segment is in its place. If not, the next round sees what is left.
-async fn put(group: &ShardGroup, shard: ShardId, segment: Encoded) -> bool {
-    for step in segment.steps {
-        // Retention or a snapshot was faster, or the replica has stopped.
-        if !matches!(group.seal(step).await, Ok(true)) {
-            debug!(%shard, "a segment has come too late");
-            return false;
-        }
-    }
-    true
 }
 
 #[cfg(test)]

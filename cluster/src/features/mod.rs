@@ -94,6 +94,7 @@ reads! {
     37 => history::PlanErasure,
     38 => history::GetDeviceType [0],
     39 => history::GetFormer,
+    100 => history::PlanGap,
     50 => broker::subscriptions::reads::ReadSelection,
     51 => crate::wire::selection::MemberPoll,
     70 => broker::reads::ReadRetained,

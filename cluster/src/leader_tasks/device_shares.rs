@@ -1,8 +1,8 @@
 //! The shares of devices in a shard's stream, which the leader keeps up to date while the shard is over its size limit.
 //!
-//! They are only in memory: a new leader adds them up again from the history. A shard below its limit costs nothing.
+//! They are only in memory: a new leader adds them up again from the stream. A shard below its limit costs nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drover_core::ids::{CutCount, DeviceId, Offset, ShardId};
 use drover_core::shard::retention::Cut;
@@ -11,13 +11,13 @@ use drover_core::stream::Stream;
 use tokio::task::yield_now;
 use tracing::info;
 
-use crate::storage::shares::{Runs, chunks, runs};
-use crate::storage::{Error, Storage};
+use crate::storage::shares::{chunks, oldest_chunk};
+use crate::storage::{Error, Storage, at_length};
 
 const CHUNKS_AT_ONCE: usize = 1024;
 
 /// The shares in the stream before an offset.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct DeviceShares {
     shares: Shares,
     end: Offset,
@@ -25,6 +25,8 @@ pub(crate) struct DeviceShares {
     cuts: CutCount,
     /// Heavy devices that were logged already.
     told: BTreeSet<DeviceId>,
+    /// Heavy devices have no items before these offsets.
+    oldest: BTreeMap<DeviceId, Offset>,
 }
 
 impl DeviceShares {
@@ -37,7 +39,7 @@ impl DeviceShares {
     ) -> Result<Self, Error> {
         let mut device_shares = match known.filter(|known| known.cuts == stream.cuts) {
             Some(known) => known,
-            None => Self::from_history(storage, shard, stream).await?,
+            None => Self { end: stream.first, cuts: stream.cuts, ..Self::default() },
         };
         while device_shares.end < stream.next {
             let chunks = chunks(storage, shard, stream, device_shares.end, CHUNKS_AT_ONCE)?;
@@ -49,23 +51,20 @@ impl DeviceShares {
         Ok(device_shares)
     }
 
-    async fn from_history(
+    /// Where the chunk begins that has the oldest items of these devices.
+    pub(crate) fn oldest_chunk(
+        &mut self,
         storage: &dyn Storage,
         shard: ShardId,
-        stream: &Stream,
-    ) -> Result<Self, Error> {
-        let mut shares = Shares::default();
-        let mut from = None;
-        loop {
-            let Runs { runs, next } = runs(storage, shard, stream.next, from)?;
-            shares.add(runs);
-            if next.is_none() {
-                let (end, cuts) = (stream.next, stream.cuts);
-                return Ok(Self { shares, end, cuts, told: BTreeSet::new() });
-            }
-            from = next;
-            yield_now().await;
+        devices: &BTreeSet<DeviceId>,
+    ) -> Result<Option<Offset>, Error> {
+        let known = std::mem::take(&mut self.oldest);
+        for device in devices {
+            let from = known.get(device).copied().unwrap_or_default();
+            let found = at_length(|| oldest_chunk(storage, shard, device, from))?;
+            self.oldest.extend(found.map(|found| (device.clone(), found)));
         }
+        Ok(self.oldest.values().copied().min())
     }
 
     /// The heavy devices, whose messages are dropped first.

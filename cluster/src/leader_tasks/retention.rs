@@ -1,13 +1,13 @@
 //! Retention: the leader of a shard plans what to delete by its own configuration and commits the plan, so that every replica
 //! drops the same messages (I-8).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drover_core::feedback::StoredFeedback;
-use drover_core::ids::ShardId;
+use drover_core::ids::{LogTime, ShardId};
 use drover_core::shard::retention::{Cut, Retention};
 use drover_core::shard_operations::RetainFeedback;
+use drover_core::stream::Stream;
 use futures::future::BoxFuture;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
@@ -139,7 +139,7 @@ async fn plan(
         at_length(|| meter.measure(storage, shard, shared.clock.now()))?;
     cap.review(shared, shard, stored_bytes);
     let limits = pooled_bytes_max.or(bytes_max).into_iter().chain(cap.enforced_bytes());
-    let policy = Retention { age_ms_max, bytes_max: limits.min() };
+    let mut policy = Retention { age_ms_max, bytes_max: limits.min() };
     let expected = cap.bytes().or_else(|| growth_cap::expected(shared, shard, stored_bytes));
     let item_bytes = stream.bytes;
     let occupancy = Occupancy {
@@ -153,24 +153,58 @@ async fn plan(
         is_capped: cap.bytes().is_some(),
     };
     shared.occupancy.lock().insert(shard, occupancy);
-    let mut heavy = BTreeSet::new();
-    let known = device_shares.take();
-    if policy.is_reached_by(stored_bytes) {
-        let now = DeviceShares::up_to_date(known, storage, shard, &stream).await?;
-        heavy = device_shares.insert(now).heavy(shard);
-    }
-    let oldest = shares::chunks(storage, shard, &stream, stream.first, chunks)?;
     let now = shared.clock.retention_time(age_ms_max.unwrap_or(0));
-    if heavy.is_empty() {
-        return Ok(policy.plan(&stream, stored_bytes, oldest, now));
+    let step = Step { storage, shard, stream, stored_bytes, chunks, now };
+    if policy.is_reached_by(stored_bytes) {
+        match step.by_shares(policy, device_shares).await {
+            // The shares are unknown while a file is missing. A tenth more room gives it time to arrive.
+            Err(storage::Error::Missing(_)) => {
+                policy.bytes_max = policy.bytes_max.map(|max| max.saturating_add(max / 10));
+            }
+            planned => return planned,
+        }
     }
-    let by_age = Retention { bytes_max: None, ..policy };
-    if let Some(cut) = by_age.plan(&stream, stored_bytes, oldest, now) {
-        return Ok(Some(cut));
+    *device_shares = None;
+    let oldest = shares::totals(storage, shard, &step.stream, step.stream.first, chunks)?;
+    Ok(policy.plan(&step.stream, stored_bytes, oldest, now))
+}
+
+/// What one step is planned from.
+struct Step<'a> {
+    storage: &'a dyn storage::Storage,
+    shard: ShardId,
+    stream: Stream,
+    stored_bytes: u64,
+    /// How many of the oldest chunks it reads.
+    chunks: usize,
+    now: LogTime,
+}
+
+impl Step<'_> {
+    /// Plans for a shard that has reached its size.
+    async fn by_shares(
+        &self,
+        policy: Retention,
+        known: &mut Option<DeviceShares>,
+    ) -> Result<Option<Cut>, storage::Error> {
+        let Self { storage, shard, ref stream, stored_bytes, chunks, now } = *self;
+        let device_shares = DeviceShares::up_to_date(known.take(), storage, shard, stream).await?;
+        let device_shares = known.insert(device_shares);
+        let heavy = device_shares.heavy(shard);
+        let oldest = shares::chunks(storage, shard, stream, stream.first, chunks)?;
+        if heavy.is_empty() {
+            return Ok(policy.plan(stream, stored_bytes, oldest, now));
+        }
+        let by_age = Retention { bytes_max: None, ..policy };
+        if let Some(cut) = by_age.plan(stream, stored_bytes, oldest, now) {
+            return Ok(Some(cut));
+        }
+        let Some(from) = device_shares.oldest_chunk(storage, shard, &heavy)? else {
+            return Ok(None);
+        };
+        let theirs = shares::chunks(storage, shard, stream, from, CHUNKS_AT_ONCE)?;
+        Ok(policy.plan_thinning(stream, stored_bytes, heavy, &theirs))
     }
-    let Some(from) = shares::oldest_chunk(storage, shard, &heavy)? else { return Ok(None) };
-    let theirs = shares::chunks(storage, shard, &stream, from, CHUNKS_AT_ONCE)?;
-    Ok(policy.plan_thinning(&stream, stored_bytes, heavy, &theirs))
 }
 
 /// The limit of a shard that may use the room which others leave free. `None`: its size is fixed.

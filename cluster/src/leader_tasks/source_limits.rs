@@ -92,7 +92,7 @@ impl SourceShares {
         while self.end < stream.next {
             let storage = &*shared.storage;
             let chunks =
-                at_length(|| shares::chunks(storage, shard, stream, self.end, CHUNKS_AT_ONCE))?;
+                at_length(|| shares::totals(storage, shard, stream, self.end, CHUNKS_AT_ONCE))?;
             let Some(last) = chunks.last() else { break };
             self.end = last.end;
             for (source, bytes) in chunks.into_iter().flat_map(|chunk| chunk.sources) {
@@ -111,7 +111,7 @@ impl SourceShares {
         limit: &SourceLimit,
     ) -> Result<Option<SourceCut>, Error> {
         let from = self.from.get(&limit.source).copied().unwrap_or_default().max(stream.first);
-        let chunks = shares::chunks(&*shared.storage, shard, stream, from, CHUNKS_AT_ONCE)?;
+        let chunks = shares::totals(&*shared.storage, shard, stream, from, CHUNKS_AT_ONCE)?;
         let bytes = self.bytes.get(&limit.source).copied().unwrap_or_default();
         let now = shared.clock.retention_time(limit.retention.age_ms_max.unwrap_or(0));
         Ok(limit.plan(stream, &chunks, bytes, now))

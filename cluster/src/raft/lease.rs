@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::fsync_latency::FsyncLatency;
 use crate::storage::{
-    Batch, Error, Export, Fence, Import, OnDurable, Order, ReadAhead, Record, ScanLimit, Storage,
+    Batch, Error, Export, Fence, Files, Import, OnDurable, Order, Record, ScanLimit, Storage,
     Table, Usage,
 };
 
@@ -110,7 +110,7 @@ impl Storage for Lease {
         self.storage.scrub(range, done);
     }
 
-    fn read_ahead(&self) -> &ReadAhead {
-        self.storage.read_ahead()
+    fn files(&self) -> &Files {
+        self.storage.files()
     }
 }

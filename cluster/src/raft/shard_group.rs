@@ -13,7 +13,6 @@ use super::{Error, Leadership};
 use crate::apply::held::Held;
 use crate::apply::stream_tail::StreamTail;
 use crate::apply::view::ShardView;
-use crate::storage::segments::seal::Step;
 
 /// The replica of a shard on this node. Cheap to clone. It outlives a split that takes the shard away, but serves no more then.
 #[derive(Debug, Clone)]
@@ -98,20 +97,6 @@ impl ShardGroup {
     pub(crate) fn unless_installing<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
         let _intact = self.0.group.view().records.try_read()?;
         self.is_held().then(read)
-    }
-
-    /// Writes a batch of a segment, on this replica alone. `false`: the stream has changed since it was made.
-    pub async fn seal(&self, step: Step) -> Result<bool, Error> {
-        let shard = self.0.shard;
-        let sealed = self.raft().with_state_machine(move |machine| {
-            let sealed = machine.seal(shard, step);
-            Box::pin(async move { sealed })
-        });
-        let sealed = sealed.await.map_err(|fatal| self.stopped(&fatal))?;
-        sealed.map_err(|error| {
-            self.condemn(error.to_string());
-            Error::Unknown
-        })
     }
 
     fn is_held(&self) -> bool {

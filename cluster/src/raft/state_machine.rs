@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use drover_core::change::GroupEntry;
-use drover_core::ids::{GroupId, ShardId, Span};
+use drover_core::ids::{GroupId, Span};
 use drover_core::mutants::{Mutation, is_planted};
 use futures::{Stream as AsyncStream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
@@ -23,8 +23,7 @@ use crate::apply::group::GroupState;
 use crate::apply::meta::MetaState;
 use crate::apply::response::Response;
 use crate::apply::view::View;
-use crate::storage::segments::seal;
-use crate::storage::{Batch, Error, Storage, state, synced};
+use crate::storage::{Batch, Error, Storage, spill, state, synced};
 use crate::wire::record;
 
 /// Collected writes are stored at this number, so that a long replay does not fill memory.
@@ -133,6 +132,7 @@ impl StateMachine {
     /// Replaces the records. Those of shards that the snapshot does not have any more are removed.
     fn install(&mut self, incoming: Incoming) -> Result<(), Error> {
         let (before, span) = (self.span(), incoming.span());
+        before.shards().for_each(|shard| spill::before_snapshot(&*self.storage, shard));
         {
             let _replacing = self.records.write();
             incoming.install(before)?;
@@ -150,14 +150,6 @@ impl StateMachine {
             }
         }
         self.load()
-    }
-
-    /// Writes a batch of a segment. `false`: the stream has changed since the segment was made.
-    pub(super) fn seal(&self, shard: ShardId, step: seal::Step) -> Result<bool, Error> {
-        match &self.state {
-            State::Meta(_) => Ok(false),
-            State::Shards(shards) => shards.seal(shard, step),
-        }
     }
 
     fn unstored_writes(&self) -> usize {

@@ -8,12 +8,13 @@ use drover_core::definitions::DeviceType;
 use drover_core::ids::{DeviceId, Offset};
 use drover_core::operations::ImportVersion;
 use drover_core::readings::import::Times;
-use drover_core::shard_operations::Erase;
+use drover_core::shard_operations::{Erase, Replace};
 use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
 use crate::storage::former::Former;
-use crate::storage::{at_length, duplicates, erasure, state};
+use crate::storage::{at_length, duplicates, erasure, manifest, state};
+use crate::wire::history::{FileName, HistoryFile};
 use crate::wire::request::Response;
 
 /// Which of these readings a device already has. Refused while the shard has no room for an import.
@@ -102,5 +103,18 @@ impl Read for GetDeviceType {
     /// Needs no barrier, because the caller keeps the answer for seconds anyway.
     async fn serve(&self, view: &ShardView<'_>) -> Response<Self::Answer> {
         view.run(self)
+    }
+}
+
+/// The operation that gives up a lost file. `None`: the manifest does not name it.
+#[derive(Debug, Encode, Decode)]
+#[cbor(transparent)]
+pub(crate) struct PlanGap(#[n(0)] pub(crate) FileName);
+
+impl Read for PlanGap {
+    type Answer = Option<(HistoryFile, Replace)>;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
+        Ok(at_length(|| manifest::without(view.store, &self.0))?)
     }
 }

@@ -19,12 +19,15 @@ pub(crate) use view::{Page, Read, ReadError, ShardView};
 
 use bytes::Bytes;
 use drover_core::ids::{DeviceId, ShardId};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::shard::shared::Shared;
+use crate::storage;
+use crate::wire::history::HistoryFile;
 use crate::wire::record;
-use crate::wire::request::{Request, Response, decode_request};
+use crate::wire::request::{Failure, Request, Response, decode_request};
 
 /// A read that has a row in the list.
 pub(crate) trait Listed: Read {
@@ -54,7 +57,28 @@ async fn serve<R: Read>(
     read: &R,
     deadline: Instant,
 ) -> Response<R::Answer> {
-    read.serve(&ShardView::at_leader(shared, shard, deadline)?).await
+    let mut fetched = None;
+    loop {
+        let file = match read.serve(&ShardView::at_leader(shared, shard, deadline)?).await {
+            Err(Failure::Missing(file)) if fetched != Some(file.name) => file,
+            response => return response,
+        };
+        fetched = Some(file.name);
+        fetch(shared, file).await?;
+    }
+}
+
+/// A replica may lead before it has all files, and a read then waits for those that it needs (H4).
+fn fetch(shared: &Shared, file: Box<HistoryFile>) -> BoxFuture<'_, Response<()>> {
+    Box::pin(async move {
+        match shared.history.fetch(&file, None).await {
+            Err(storage::Error::Full { free_bytes, .. }) => {
+                Err(Failure::DiskFull { node: shared.config.node.to_string(), free_bytes })
+            }
+            // If the file is still missing and has not been replaced, the next read says so.
+            Ok(()) | Err(_) => Ok(()),
+        }
+    })
 }
 
 /// Serves a read of a peer.

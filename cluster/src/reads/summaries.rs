@@ -22,7 +22,7 @@ use crate::storage::readings::Subject;
 use crate::storage::scan::first_id;
 use crate::storage::state::{self, decoded};
 use crate::storage::stream::{self, PageLimit};
-use crate::storage::{Error, Order, Table, at_length, keys, measured, rollups, rules};
+use crate::storage::{Error, Order, at_length, keys, measured, rollups, rules};
 use crate::wire::message::samples;
 use crate::wire::record;
 
@@ -194,14 +194,13 @@ impl ReadSummary {
         later
             .start
             .extend(after.into_iter().flat_map(|device| device.as_str().bytes().chain([b' '])));
-        let first = |table| first_id(view.store, table, later.clone());
         let other = match self.summary {
-            Summary::Hours | Summary::Latest => first(Table::Rollup)?,
+            Summary::Hours | Summary::Latest => None,
             Summary::Alarms => rules::alarms_after(view.store, view.shard, after, 1)?
                 .pop()
                 .map(|(device, _)| device),
         };
-        Ok(first(Table::History)?.into_iter().chain(other).min())
+        Ok(first_id(view.store, later)?.into_iter().chain(other).min())
     }
 
     fn wants(&self, name: &str) -> bool {

@@ -16,6 +16,7 @@ use crate::artifacts::Artifacts;
 use crate::clock::ClusterClock;
 use crate::config::Config;
 use crate::error::failure_of;
+use crate::history::History;
 use crate::peers::Peers;
 use crate::raft::groups::Groups;
 use crate::sessions::addresses::Moments;
@@ -50,6 +51,7 @@ pub(crate) struct Shared {
     pub(crate) peers: Peers,
     pub(crate) groups: Groups,
     pub(crate) artifacts: Arc<Artifacts>,
+    pub(crate) history: Arc<History>,
     pub(crate) router: Router,
     pub(crate) sessions: Sessions,
     pub(crate) deferrals: Deferrals,

@@ -32,6 +32,7 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
         is_disk_low: usage.is_some_and(Usage::is_low),
         stopped_replica,
         firmware_problem,
+        history: shared.history.summary(),
         problems: problems.chain(shared.clock.error_ms().map(clock_problem)).collect(),
         sync_ms: millis(shared.groups.sync_wait()),
         delay_ms: millis(shared.timer_delay.get()),

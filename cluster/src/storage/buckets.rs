@@ -11,6 +11,7 @@ use drover_core::readings::{self, Bucket, Buckets, Grid};
 use super::keys::Shelf;
 use super::measured::{Opened, Run};
 use super::readings::{EVER, PARSED_BYTES_MAX, SOURCES, Subject};
+use super::segments::index::Walk;
 use super::segments::numbers::Found;
 use super::stream::{self, View, between_cuts};
 use super::{Error, Order, ScanLimit, Table, keys, rollups};
@@ -188,28 +189,38 @@ impl Subject<'_> {
         if stream.cuts.get() == 0 {
             return Ok(None);
         }
-        let oldest = |shelf| {
-            let range = keys::history_between(shard, device, shelf, EVER.start, EVER.end);
-            storage
-                .scan(Table::History, range, Order::Ascending, ScanLimit::records(1))?
-                .pop()
-                .map(Run::of)
-                .transpose()
+        let sealed = |offsets, order| {
+            Walk::new(storage, shard, stream, device, Sources::TELEMETRY, offsets, order)?
+                .next(|_| true)
         };
-        let oldest = oldest(Shelf::SealedTelemetry)?.or(oldest(Shelf::Telemetry)?);
-        let (oldest_at, oldest) =
-            oldest.map_or((stream.at, stream.next), |run| (run.at, run.first));
+        let oldest_at = |from: Offset| {
+            if let Some((_, runs)) = sealed(from..stream.next, Order::Ascending)? {
+                return Ok::<_, Error>(LogTime::new(runs[0].first_at_ms));
+            }
+            let since = stream::earliest_stamp(storage, shard, stream, view.sealed.until)?;
+            let range = keys::history_between(shard, device, Shelf::Telemetry, since, EVER.end);
+            let mut oldest =
+                storage.scan(Table::History, range, Order::Ascending, ScanLimit::records(1))?;
+            Ok(oldest.pop().map(Run::of).transpose()?.map_or(stream.at, |run| run.at))
+        };
         // Retention may have removed the messages of this device alone. Then a rollup is older than all that are left.
         let day = rollups::some(storage, shard, device, times, Order::Ascending, 1)?.pop();
-        let has_lost =
-            day.is_some_and(|stored| self.has(stored.generation) && stored.day.until <= oldest);
+        let until = day.filter(|stored| self.has(stored.generation)).map(|stored| stored.day.until);
+        let lost_until = until.filter(|until| {
+            let newest = sealed(stream.first..*until, Order::Descending);
+            newest.is_ok_and(|found| {
+                found.is_none_or(|(_, runs)| runs[0].first_offset >= until.get())
+            })
+        });
         let has_imports = || {
             self.runs(view, Source::Imports, times.clone(), stream.first)?
                 .next_opened()
                 .map(|run| run.is_some())
         };
-        let kept_from = if has_lost && !has_imports()? {
-            oldest_at
+        let kept_from = if let Some(until) = lost_until
+            && !has_imports()?
+        {
+            oldest_at(until)?
         } else if stream.first > Offset::default() {
             stream::chunk_before(storage, shard, stream.first.next())?
                 .map_or(stream.at, |chunk| LogTime::new(chunk.at_ms))

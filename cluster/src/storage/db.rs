@@ -5,7 +5,7 @@
 //! of the program has threads besides the runtime's.
 //!
 //! The folder contains `db` (RocksDB), `fence` (the [fence file](super::fence)), `keyring` (if it is
-//! [encrypted](super::encryption)) and `imports` (snapshots that are being received).
+//! [encrypted](super::encryption)), `history` (its [files](super::files)) and `imports` (snapshots that are being received).
 //! The node also keeps its `artifacts` there, so that the same reserve of free space applies.
 
 use std::collections::BTreeSet;
@@ -29,10 +29,11 @@ use super::encryption::Keyring;
 use super::encryption::cipher::{Cipher, DataKey, GROWTH_BYTES, is_secret};
 use super::failure::Failure;
 use super::fence::{FenceFile, check_format, of_file, sync_folder};
+use super::files::Disk;
 use super::tuning::{self, Settings};
 use super::usage::FreeSpace;
 use super::{
-    Batch, Error, Export, Fence, Import, OnDurable, OnFailure, Order, ReadAhead, Record, ScanLimit,
+    Batch, Error, Export, Fence, Files, Import, OnDurable, OnFailure, Order, Record, ScanLimit,
     Statistics, Storage, Table, Usage, Write, export, import, scrub,
 };
 use crate::wire::request::Encryption;
@@ -48,7 +49,7 @@ pub struct RocksStorage {
     /// Locked during a whole rewrite, so readers of the status use `encryption`.
     pub(super) keyring: Mutex<Option<Keyring>>,
     pub(super) encryption: Mutex<Option<Encryption>>,
-    read_ahead: ReadAhead,
+    files: Files,
     checked: ReadOptions,
     unsynced: WriteOptions,
 }
@@ -94,6 +95,8 @@ impl RocksStorage {
         let database =
             Arc::new(Database { db, failure: failure.clone(), cipher: Cipher::default() });
         import::recover(&database, &import::folder(&settings.folder))?;
+        let history = settings.folder.join("history");
+        let history = Disk::open(history.clone()).map_err(|error| of_file(&history, &error))?;
         let commit = Commit::start(flush(Arc::clone(&database)), failure)?;
         let free_space = FreeSpace::new(settings.folder.clone(), settings.reserve_bytes);
         let store = Self {
@@ -104,7 +107,7 @@ impl RocksStorage {
             settings,
             keyring: Mutex::default(),
             encryption: Mutex::default(),
-            read_ahead: ReadAhead::default(),
+            files: Files::new(history),
             checked: tuning::checked(),
             unsynced: tuning::unsynced(),
         };
@@ -209,8 +212,8 @@ impl Storage for RocksStorage {
         self.encryption.lock().clone()
     }
 
-    fn read_ahead(&self) -> &ReadAhead {
-        &self.read_ahead
+    fn files(&self) -> &Files {
+        &self.files
     }
 }
 

@@ -4,18 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
+use drover_core::message::Sources;
 use drover_core::shard_operations::Erase;
 use minicbor::{Decode, Encode};
 
-use super::scan::{first_id, for_each};
+use super::scan::first_id;
 use super::segments::sealed_until;
 use super::state::decoded;
-use super::{Batch, Error, Order, ScanLimit, Storage, Table, Write, keys, shares, state, stream};
+use super::{
+    Batch, Error, Order, ScanLimit, Storage, Table, Write, extents, keys, manifest, rollups,
+    shares, state,
+};
 use crate::wire::record;
 
-/// Limits of one step. For a segment, apply reads and writes the list of its devices.
+/// Limits of one step.
 const CHUNKS_AT_ONCE: usize = 1_024;
-const SEGMENTS_AT_ONCE: usize = 8;
 const MODULES_AT_ONCE: usize = 64;
 
 /// Plans the first step of erasing the items of some devices at the offsets that are left.
@@ -30,9 +33,12 @@ pub fn plan(
     let mut chunks = Vec::new();
     // Sealing may replace many chunks by segments in between. Then the step is only larger.
     if !left.is_empty() {
-        let is_sealed = left.start < sealed_until(storage, shard)?;
-        let count = if is_sealed { SEGMENTS_AT_ONCE } else { CHUNKS_AT_ONCE };
-        chunks = shares::chunks(storage, shard, &stream, left.start, count)?;
+        let theirs = extents::hull(storage, shard, &devices, Sources::ALL)?;
+        let until = stream.sealed.until;
+        let (detailed, end) =
+            if left.start < until { (theirs, until) } else { (left.clone(), left.end) };
+        chunks = shares::partly(storage, shard, &stream, left.start, CHUNKS_AT_ONCE, &detailed)?;
+        chunks.retain(|chunk| chunk.first < end);
     }
     chunks.retain(|chunk| chunk.first < left.end);
     Ok(Erase::plan(&stream, devices, left, &chunks))
@@ -48,44 +54,36 @@ pub fn modules(
     // `0` is the character after the slash.
     let key = |id: &DeviceId, end: &[u8]| keys::with(shard, &[id.as_str().as_bytes(), end]);
     let start = after.map_or_else(Vec::new, |after| key(after, b" ")).max(key(device, b"/"));
-    let mut found = BTreeSet::new();
-    for table in [Table::History, Table::Rollup] {
-        let mut range = start.clone()..key(device, b"0");
-        for _ in 0..MODULES_AT_ONCE {
-            let Some(module) = first_id(storage, table, range.clone())? else { break };
-            range.start = key(&module, b" ");
-            found.insert(module);
-        }
+    let (mut range, mut found) = (start..key(device, b"0"), Vec::new());
+    while found.len() < MODULES_AT_ONCE
+        && let Some(module) = first_id(storage, range.clone())?
+    {
+        range.start = key(&module, b" ");
+        found.push(module);
     }
-    Ok(found.into_iter().take(MODULES_AT_ONCE).collect())
+    Ok(found)
 }
 
-/// Whether a file of a segment may still have erased items: one that has not been written anew yet, or one that an interrupted
-/// sealing has left. The next sealing replaces those.
+/// Whether a file on this node may still have erased items: one that has not been written anew yet, or one that waits for its removal.
 pub fn awaits_rewrite(storage: &dyn Storage, shard: ShardId) -> Result<bool, Error> {
-    let (mut is_erased, mut segments) = (false, 0);
-    let sealed = keys::shard(shard).start..keys::chunk(shard, sealed_until(storage, shard)?);
-    for_each(storage, Table::Stream, sealed, |found| {
-        if let Some(segment) = stream::chunk(found)?.segment {
-            is_erased |= segment.has_erased;
-            segments += 1;
-        }
-        Ok(())
-    })?;
-    Ok(is_erased || count_files(storage, shard)? > segments)
+    let version = state::stream(storage, shard)?.history_version();
+    let sealed = Offset::default()..sealed_until(storage, shard)?;
+    let mut segments =
+        manifest::chunks(storage, shard, &sealed)?.into_iter().filter_map(|it| it.segment);
+    if segments.any(|segment| segment.has_erased)
+        || rollups::manifest(storage, shard)?.iter().any(|file| !file.erased.is_empty())
+    {
+        return Ok(true);
+    }
+    let named: BTreeSet<_> = manifest::files(storage, shard)?.iter().map(|it| it.name).collect();
+    let found = storage.files().list(shard)?;
+    Ok(found.iter().any(|file| file.name.version < version && !named.contains(&file.name)))
 }
 
-fn count_files(storage: &dyn Storage, shard: ShardId) -> Result<usize, Error> {
-    let (mut range, mut count) =
-        (keys::segments(shard, Offset::default()..Offset::new(u64::MAX - 1)), 0);
-    loop {
-        let first =
-            storage.scan(Table::Segment, range.clone(), Order::Ascending, ScanLimit::records(1))?;
-        let Some((key, _)) = first.first() else { return Ok(count) };
-        // The key ends with the number of a piece.
-        range.start = [&key[..key.len().saturating_sub(4)], &[0xff; 5]].concat();
-        count += 1;
-    }
+/// Whether a shard has an erasure that this node has not removed from its disk yet.
+pub(crate) fn is_pending(storage: &dyn Storage, shard: ShardId) -> Result<bool, Error> {
+    let erased = state::stream(storage, shard)?.erased;
+    Ok(erased.is_some() && scrubbed(storage)?.get(&shard).and_then(|last| last.erased) != erased)
 }
 
 /// The last erasure in a shard that this node has removed from its disk.

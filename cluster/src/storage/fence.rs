@@ -24,9 +24,9 @@ const PACE: Duration = Duration::from_millis(200);
 /// The file begins with this, and then the store's format as one character, counted from `0`.
 const MAGIC: &[u8; 7] = b"drvfnce";
 /// The format of the whole store. Additions get a feature level instead, so that nodes can be upgraded one by one.
-const FORMAT: u8 = 4;
+const FORMAT: u8 = 6;
 /// The same with encrypted values. Such a store is damaged if it has no keyring.
-const ENCRYPTED: u8 = 5;
+const ENCRYPTED: u8 = 7;
 /// The group, then four numbers.
 const RECORD_BYTES: usize = 4 + 4 * 8;
 

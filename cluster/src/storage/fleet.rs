@@ -69,6 +69,7 @@ pub fn query(
         plan,
         twins: cursor(Table::Twin),
         history: cursor(Table::History),
+        extents: cursor(Table::Extent),
         limit,
         until: Instant::now() + TIME_MAX,
         groups: Groups::default(),
@@ -94,6 +95,7 @@ struct Answer<'q> {
     /// Devices are looked at in the order of their keys, which is the same in these tables.
     twins: Cursor<'q>,
     history: Cursor<'q>,
+    extents: Cursor<'q>,
     limit: usize,
     until: Instant,
     groups: Groups,
@@ -244,13 +246,10 @@ impl Answer<'_> {
     }
 
     fn has_telemetry(&mut self, device: &DeviceId) -> Result<bool, Error> {
-        for shelf in [Shelf::Telemetry, Shelf::SealedTelemetry] {
-            let start = keys::with(self.shard, &[device.as_str().as_bytes(), &[shelf as u8]]);
-            if self.history.seek(&start)?.is_some_and(|(key, _)| key.starts_with(&start)) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let runs = keys::with(self.shard, &[device.as_str().as_bytes(), &[Shelf::Telemetry as u8]]);
+        let extent = keys::extent(self.shard, device, drover_core::message::Source::Telemetry);
+        Ok(self.history.seek(&runs)?.is_some_and(|(key, _)| key.starts_with(&runs))
+            || self.extents.seek(&extent)?.is_some_and(|(key, _)| *key == extent))
     }
 
     fn finish(mut self) -> (Page, Option<DeviceId>) {

@@ -20,17 +20,23 @@ use crate::wire::record;
 pub struct Former(#[n(0)] BTreeMap<DeviceId, Offset>);
 
 fn key(shard: ShardId, id: &[u8]) -> Vec<u8> {
-    keys::with(shard, &[&u64::MAX.to_be_bytes(), &[3], id])
+    keys::with(shard, &[&[1], id])
 }
 
 impl Former {
     pub fn of(storage: &dyn Storage, shard: ShardId) -> Result<Self, Error> {
         let mut all = BTreeMap::new();
-        for_each(storage, Table::Segment, key(shard, &[])..key(shard, &[0xff]), |(_, value)| {
-            let (id, first) = decoded("a reused id", record::decode::<(DeviceId, Offset)>(value))?;
-            all.insert(id, first);
-            Ok(())
-        })?;
+        for_each(
+            storage,
+            Table::StreamNote,
+            key(shard, &[])..key(shard, &[0xff]),
+            |(_, value)| {
+                let (id, first) =
+                    decoded("a reused id", record::decode::<(DeviceId, Offset)>(value))?;
+                all.insert(id, first);
+                Ok(())
+            },
+        )?;
         Ok(Self(all))
     }
 
@@ -71,12 +77,12 @@ impl Reuse {
     ) -> Result<Option<Write>, Error> {
         let name = id.as_str().as_bytes();
         let runs = keys::with(shard, &[name])..keys::with(shard, &[name, b" "]);
-        if !self.0.contains(id) && first_id(storage, Table::History, runs)?.is_none() {
+        if !self.0.contains(id) && first_id(storage, runs)?.is_none() {
             return Ok(None);
         }
         self.0.insert(id.clone());
         let value = record::encode(&(id.clone(), first));
-        Ok(Some(Write::Put { table: Table::Segment, key: key(shard, name), value }))
+        Ok(Some(Write::Put { table: Table::StreamNote, key: key(shard, name), value }))
     }
 
     /// Without a present device, readers get the items of all former ones.
@@ -86,7 +92,7 @@ impl Reuse {
         shard: ShardId,
         id: &DeviceId,
     ) -> Result<Option<Write>, Error> {
-        let (table, key) = (Table::Segment, key(shard, id.as_str().as_bytes()));
+        let (table, key) = (Table::StreamNote, key(shard, id.as_str().as_bytes()));
         // Readers would have to step over a deletion of each other id.
         let is_listed = !self.0.insert(id.clone()) || storage.get(table, &key)?.is_some();
         Ok(is_listed.then_some(Write::Delete { table, key }))

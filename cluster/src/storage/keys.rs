@@ -14,6 +14,7 @@
 //! | `Group` | `0xffffffff` in place of the prefix | the store's own id |
 //! | `Group` | the same, then `0x00` | `cluster_time::Checkpoint` |
 //! | `Group` | the same, then `0x01`, number of a shard | the shard, and `erasure::Scrubbed` |
+//! | `Group` | the same, then `0x64` | the position of the scrubber |
 //! | `Device` | device id; `0x7f`, key of a module; `0x80`, hidden identity | `Device` |
 //! | `Twin` | as in `Device` | `Twin` |
 //! | `Registration` | device id | `Registration` of a device that another hub has |
@@ -31,13 +32,10 @@
 //! | `Job` | start, name, `0x00` | `job::Progress` |
 //! | `Job` | start, name, `0x00`, device id | `job::Task` |
 //! | `Index` | hash of a tag and its value, device id | empty: the device has this tag |
-//! | `Segment` | first offset, version, number | a piece of the file |
-//! | `Segment` | first offset, version, `0xffffffff` | `record.v1.SegmentRuns` |
-//! | `Segment` | `0xffffffffffffffff`, `0x00` | `SealState`, two numbers of 8 bytes |
-//! | `Segment` | `0xffffffffffffffff`, `0x01` | the history is sealed up to this offset, 8 bytes |
-//! | `Segment` | `0xffffffffffffffff`, `0x02`, offset | offsets of a chunk that may be late, and a bound for their times |
-//! | `Segment` | `0xffffffffffffffff`, `0x03`, device id | a reused id, and the first offset of its present device |
-//! | `Rollup` | device id, `0x00`, day since 1970, generation | `rollup::Day` |
+//! | `StreamNote` | `0x00`, offset | offsets of a chunk that may be late, and a bound for their times |
+//! | `StreamNote` | `0x01`, device id | a reused id, and the first offset of its present device |
+//! | `Rollup` | first offset | `record.v1.Rollups` |
+//! | `Extent` | device id, source | the source and its `Extent` |
 //! | `Broker`, `Audit`, `SharedSubscription` | see `broker.rs`, `audit.rs` and `shared_subscriptions.rs` | |
 //!
 //! Numbers are big-endian, so that keys sort as the numbers do. No device id contains a zero byte, so a device's keys never mix
@@ -88,6 +86,11 @@ pub fn scrubbed(shard: ShardId) -> Vec<u8> {
 
 pub fn all_scrubbed() -> Range<Vec<u8>> {
     [store_id(), vec![1]].concat()..[store_id(), vec![2]].concat()
+}
+
+/// The key of the scrubber's position, which belongs to no group.
+pub fn scrubber() -> Vec<u8> {
+    [store_id(), vec![100]].concat()
 }
 
 pub fn applied(group: GroupId) -> Vec<u8> {
@@ -280,38 +283,29 @@ pub fn chunk(shard: ShardId, first: Offset) -> Vec<u8> {
     with(shard, &[&first.get().to_be_bytes()])
 }
 
+/// The keys of the chunks, or of the files of rollups, that begin at these offsets.
+pub fn chunks(shard: ShardId, offsets: &Range<Offset>) -> Range<Vec<u8>> {
+    chunk(shard, offsets.start)..chunk(shard, offsets.end)
+}
+
 /// The first offset of a chunk, from its key.
 pub fn chunk_first(key: &[u8]) -> Option<Offset> {
     let bytes: [u8; 8] = key.get(4..)?.try_into().ok()?;
     Some(Offset::new(u64::from_be_bytes(bytes)))
 }
 
-/// A device's history keeps telemetry and events apart, so that a reader of one does not scan the other. What is sealed in
-/// segments stands apart, too.
+/// A device's history keeps telemetry and events apart, so that a reader of one does not scan the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shelf {
     Telemetry = 0,
     Events = 1,
-    SealedTelemetry = 2,
-    SealedEvents = 3,
 }
 
 impl Shelf {
-    pub const ALL: [Self; 4] =
-        [Self::Telemetry, Self::Events, Self::SealedTelemetry, Self::SealedEvents];
-    /// Those that are not sealed.
-    pub const FRESH: [Self; 2] = [Self::Telemetry, Self::Events];
+    pub const ALL: [Self; 2] = [Self::Telemetry, Self::Events];
 
     pub fn of(source: Source) -> Self {
         if source == Source::Telemetry { Self::Telemetry } else { Self::Events }
-    }
-
-    #[must_use]
-    pub fn sealed(self) -> Self {
-        match self {
-            Self::Telemetry | Self::SealedTelemetry => Self::SealedTelemetry,
-            Self::Events | Self::SealedEvents => Self::SealedEvents,
-        }
     }
 }
 
@@ -333,17 +327,18 @@ pub fn history_between(
     key(from)..key(until)
 }
 
-/// Whether a run is in a segment, from its key.
-pub fn is_sealed(key: &[u8]) -> bool {
-    let shelf = key.len().checked_sub(17).and_then(|at| key.get(at));
-    shelf.is_some_and(|shelf| *shelf >= Shelf::SealedTelemetry as u8)
+/// A key after all runs on the shelf of this one.
+pub fn after_shelf(run: &[u8]) -> Vec<u8> {
+    [&run[..run.len().saturating_sub(16)], &[0xff; 17]].concat()
 }
 
-/// The device of a run, from its key.
-pub fn history_device(key: &[u8]) -> Option<DeviceId> {
-    // After the id come the shelf, time and offset.
-    let id = key.get(4..key.len().checked_sub(17)?)?;
-    DeviceId::from_key(std::str::from_utf8(id).ok()?).ok()
+pub fn extent(shard: ShardId, device: &DeviceId, source: Source) -> Vec<u8> {
+    with(shard, &[device.as_str().as_bytes(), &[source as u8]])
+}
+
+pub fn extents(shard: ShardId, device: &DeviceId) -> Range<Vec<u8>> {
+    let id = device.as_str().as_bytes();
+    with(shard, &[id])..with(shard, &[id, b" "])
 }
 
 /// Time and first offset of a run, from its key.
@@ -436,32 +431,6 @@ pub fn command_place(key: &[u8]) -> Option<(&str, CommandPart, CommandSequence)>
     };
     let sequence = CommandSequence::new(u64::from_be_bytes(*sequence));
     Some((std::str::from_utf8(device).ok()?, part, sequence))
-}
-
-/// A piece of a segment's file.
-pub fn piece(shard: ShardId, first: Offset, version: u64, number: u32) -> Vec<u8> {
-    let [first, version] = [first.get(), version].map(u64::to_be_bytes);
-    with(shard, &[&first, &version, &number.to_be_bytes()])
-}
-
-/// Where the devices' messages are in a segment's file.
-pub fn segment_runs(shard: ShardId, first: Offset, version: u64) -> Vec<u8> {
-    piece(shard, first, version, u32::MAX)
-}
-
-/// All records of the segments that begin at these offsets.
-pub fn segments(shard: ShardId, firsts: Range<Offset>) -> Range<Vec<u8>> {
-    piece(shard, firsts.start, 0, 0)..piece(shard, firsts.end, 0, 0)
-}
-
-/// How far the stream is sealed.
-pub fn sealed(shard: ShardId) -> Vec<u8> {
-    with(shard, &[&u64::MAX.to_be_bytes(), &[0]])
-}
-
-/// Up to where the history has no runs but those of segments.
-pub fn cleaned(shard: ShardId) -> Vec<u8> {
-    with(shard, &[&u64::MAX.to_be_bytes(), &[1]])
 }
 
 /// Marks a device as having a tag.

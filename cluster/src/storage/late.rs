@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use drover_core::ids::{LogTime, Offset, ShardId};
-use drover_core::readings::clock::{AHEAD_MS_MAX, BEHIND_MS_MAX, LATE_MS, late_since};
+use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS, late_since};
 use drover_proto::record;
 
 use super::scan::for_each;
@@ -51,14 +51,14 @@ pub(super) fn keys(shard: ShardId, offsets: Range<Offset>) -> Range<Vec<u8>> {
 }
 
 fn key(shard: ShardId, first: Offset) -> Vec<u8> {
-    keys::with(shard, &[&u64::MAX.to_be_bytes(), &[2], &first.get().to_be_bytes()])
+    keys::with(shard, &[&[0], &first.get().to_be_bytes()])
 }
 
 /// Lists these offsets of a chunk. Sealing deletes the entry.
 pub(crate) fn write(shard: ShardId, offsets: Range<Offset>, earliest_ms: u64) -> Write {
     let value =
         [offsets.start.get(), offsets.end.get(), earliest_ms].map(u64::to_be_bytes).concat();
-    Write::Put { table: Table::Segment, key: key(shard, offsets.start), value: value.into() }
+    Write::Put { table: Table::StreamNote, key: key(shard, offsets.start), value: value.into() }
 }
 
 /// The offsets that may have samples from a period, ascending.
@@ -83,9 +83,7 @@ pub fn offsets(
         let later = keys::chunk(shard, first)..keys::chunk(shard, sealed.until);
         for_each(storage, Table::Stream, later, |found| {
             let chunk = stream::chunk(found)?;
-            let is_known = chunk.segment.as_ref().is_some_and(|segment| segment.prompt.is_some());
             if let Some(segment) = Segment::of(storage, shard, &chunk)
-                && (is_known || chunk.at_ms < times.end.plus_ms(BEHIND_MS_MAX).get())
                 && !segment.rows_measured(times).is_empty()
             {
                 add(&mut ranges, segment.first.max(end)..segment.end());
@@ -94,7 +92,7 @@ pub fn offsets(
         })?;
         for_each(
             storage,
-            Table::Segment,
+            Table::StreamNote,
             keys(shard, end.max(sealed.until)..stream.next),
             |(_, value)| {
                 let (&[first, end, earliest], []) = value.as_chunks::<8>() else {

@@ -12,7 +12,8 @@ use drover_proto::record;
 use prost::Message as _;
 
 use super::keys::Shelf;
-use super::segments::{Segment, history, overlaps};
+use super::segments::index::{self, Walk};
+use super::segments::{Segment, overlaps};
 use super::stream::{self, View, between_cuts, earliest_stamp};
 use super::{Error, Order, Record, ScanLimit, Storage, Table, keys};
 use crate::wire::record::source_from_record;
@@ -37,6 +38,9 @@ pub(super) struct Run {
     pub(super) at: LogTime,
     pub(super) first: Offset,
     pub(super) record: record::HistoryRun,
+    /// In a segment: the generation of the device, if all items have the same.
+    pub(super) generation: Option<u64>,
+    /// Empty in a segment.
     stored: Record,
 }
 
@@ -53,7 +57,14 @@ impl Run {
             keys::history_place(&stored.0).zip(record::HistoryRun::decode(stored.1.clone()).ok());
         let ((at, first), record) = found
             .ok_or_else(|| Error::Corrupt { what: "a run of a history cannot be read".into() })?;
-        Ok(Self { at, first, record, stored })
+        Ok(Self { at, first, record, generation: None, stored })
+    }
+
+    fn sealed(run: &record::SegmentRun) -> Self {
+        let record::SegmentRun { count, bytes, source, measured, generation, .. } = *run;
+        let record = record::HistoryRun { chunk: 0, count, bytes, source, measured };
+        let (at, first) = (LogTime::new(run.first_at_ms), Offset::new(run.first_offset));
+        Self { at, first, record, generation, stored: Record::default() }
     }
 
     pub(super) fn source(&self) -> Source {
@@ -65,11 +76,11 @@ impl Run {
         // The run of a chunk has bounds only if a sample may be late.
         self.record.measured.unwrap_or(record::Measured {
             earliest_ms: self.at.minus_ms(LATE_MS).get(),
-            latest_ms: self.at.get().max(self.record.last_at_ms).saturating_add(AHEAD_MS_MAX),
+            latest_ms: self.at.get().saturating_add(AHEAD_MS_MAX),
         })
     }
 
-    /// Opens its messages from an offset on. `None`: it has none, or is left over from a sealing.
+    /// Opens the run of a chunk from an offset on. `None`: it has none, or is left over from a sealing.
     pub(super) fn open<'a>(
         &self,
         storage: &'a dyn Storage,
@@ -78,30 +89,11 @@ impl Run {
         device: &DeviceId,
         from: Offset,
     ) -> Result<Option<Opened<'a>>, Error> {
-        let from = from.max(view.stream.first);
-        if !keys::is_sealed(&self.stored.0) {
-            let from = from.max(view.sealed.until);
-            let messages = stream::run_messages(
-                storage,
-                shard,
-                device,
-                self.stored.clone(),
-                from,
-                Sources::SAMPLES,
-            )?;
-            return Ok((!messages.is_empty()).then_some(Opened::Messages(messages)));
-        }
-        let segment = Segment::at(storage, shard, Offset::new(self.record.chunk))?;
-        let is_current = |segment: &Segment<'_>| {
-            segment.version() == self.record.version && from < segment.end()
-        };
-        let Some(segment) = segment.filter(is_current) else { return Ok(None) };
-        let mut rows = history::rows(&self.record);
-        if self.first < from {
-            rows.start +=
-                segment.numbers()?.offsets(&rows)?.partition_point(|offset| *offset < from);
-        }
-        Ok((!rows.is_empty()).then(|| Opened::Rows(segment.into(), rows)))
+        let (from, stored) =
+            (from.max(view.stream.first).max(view.sealed.until), self.stored.clone());
+        let messages =
+            stream::run_messages(storage, shard, device, stored, from, Sources::SAMPLES)?;
+        Ok((!messages.is_empty()).then_some(Opened::Messages(messages)))
     }
 }
 
@@ -128,8 +120,9 @@ pub(super) struct Runs<'a> {
     view: &'a View,
     /// The caller may shorten the period on the way.
     pub(super) wanted: Wanted<'a>,
-    /// The keys that are left: of sealed runs, then of the others.
-    left: VecDeque<Range<Vec<u8>>>,
+    sealed: Walk<'a>,
+    /// The keys of the other runs that are left.
+    left: Option<Range<Vec<u8>>>,
     read: VecDeque<Run>,
 }
 
@@ -141,41 +134,23 @@ impl<'a> Runs<'a> {
         wanted: Wanted<'a>,
     ) -> Result<Self, Error> {
         let (View { stream, sealed }, Wanted { device, source, times, from }) = (view, &wanted);
-        let stamp = |from| {
-            earliest_stamp(storage, shard, stream, from)
-                .map(|stamp| stamp.max(times.start.minus_ms(AHEAD_MS_MAX)))
-        };
+        let start = times.start.minus_ms(AHEAD_MS_MAX);
         let end = if *source == Source::Imports || !stream.regressions.is_empty() {
             LogTime::new(u64::MAX)
         } else {
             times.end.plus_ms(BEHIND_MS_MAX)
         };
-        let (shelf, mut left, mut read) = (Shelf::of(*source), VecDeque::new(), Vec::new());
-        if *from < sealed.until && !times.is_empty() {
-            let start = stamp(*from)?;
-            let before =
-                keys::history_between(shard, device, shelf.sealed(), LogTime::default(), start);
-            // The last runs before may reach into the period: one of each source.
-            read = storage.scan(
-                Table::History,
-                before,
-                Order::Descending,
-                ScanLimit::records(Source::ALL.len()),
-            )?;
-            read.reverse();
-            left.push_back(keys::history_between(shard, device, shelf.sealed(), start, end));
-        }
+        let (mut offsets, mut left) = (Range::default(), None);
         if !times.is_empty() {
-            left.push_back(keys::history_between(
-                shard,
-                device,
-                shelf,
-                stamp(sealed.until.max(*from))?,
-                end,
-            ));
+            let since = earliest_stamp(storage, shard, stream, sealed.until.max(*from))?.max(start);
+            left = Some(keys::history_between(shard, device, Shelf::of(*source), since, end));
+            offsets = *from..stream.next;
         }
-        let read = read.into_iter().map(Run::of).collect::<Result<_, _>>()?;
-        let mut runs = Self { storage, shard, view, wanted, left, read };
+        let sources = Sources::of(*source);
+        let sealed =
+            Walk::new(storage, shard, stream, wanted.device, sources, offsets, Order::Ascending)?;
+        let sealed = sealed.stamped(stream, start..end)?;
+        let mut runs = Self { storage, shard, view, wanted, sealed, left, read: VecDeque::new() };
         // After a regression of the log's time, the order of stamps is not that of offsets.
         if !stream.regressions.is_empty() {
             while runs.read_more()? {}
@@ -186,12 +161,12 @@ impl<'a> Runs<'a> {
 
     /// `false`: there are no more.
     fn read_more(&mut self) -> Result<bool, Error> {
-        let Some(range) = self.left.pop_front() else { return Ok(false) };
+        let Some(range) = self.left.take() else { return Ok(false) };
         if range.start < range.end {
             let found =
                 self.storage.scan(Table::History, range.clone(), Order::Ascending, RUNS_AT_ONCE)?;
             if let Some((last, _)) = found.get(RUNS_AT_ONCE.records - 1) {
-                self.left.push_front([last, &[0][..]].concat()..range.end);
+                self.left = Some([last, &[0][..]].concat()..range.end);
             }
             for record in found {
                 self.read.push_back(Run::of(record)?);
@@ -201,6 +176,22 @@ impl<'a> Runs<'a> {
     }
 
     pub(super) fn next_opened(&mut self) -> Result<Option<(Run, Opened<'a>)>, Error> {
+        let (times, from) = (&self.wanted.times, self.wanted.from.max(self.view.stream.first));
+        while let Some((segment, runs)) =
+            self.sealed.next(|it| !it.rows_measured(times).is_empty())?
+        {
+            let (run, mut rows) = (Run::sealed(&runs[0]), index::rows(&runs[0]));
+            if !overlaps(run.measured(), times) {
+                continue;
+            }
+            if run.first < from {
+                rows.start +=
+                    segment.numbers()?.offsets(&rows)?.partition_point(|offset| *offset < from);
+            }
+            if !rows.is_empty() {
+                return Ok(Some((run, Opened::Rows(segment.into(), rows))));
+            }
+        }
         loop {
             while let Some(run) = self.read.pop_front() {
                 let Wanted { device, source, ref times, from } = self.wanted;

@@ -5,7 +5,7 @@
 //!   answered in order.
 //! - The fence is a small file outside the store's own log, written later: see [`Storage::write_fence`].
 //!
-//! After any [`Error`] except [`Error::Full`] the store cannot be trusted any more: answer nothing, stop, and restart the node.
+//! After any [`Error`] except [`Error::Full`] and those of [`files`] the store cannot be trusted any more: answer nothing, stop, and restart the node.
 //! Never retry on the same handle, because a failed fsync leaves pages marked clean.
 //!
 //! RocksDB and a simulated disk implement it. Both pass one conformance suite.
@@ -26,8 +26,10 @@ pub mod duplicates;
 mod encryption;
 pub mod erasure;
 mod export;
+pub mod extents;
 mod failure;
 mod fence;
+pub mod files;
 pub mod fleet;
 pub mod former;
 pub mod gate;
@@ -37,6 +39,7 @@ pub mod jobs;
 pub mod keys;
 pub mod late;
 pub mod mailbox;
+pub mod manifest;
 pub mod measured;
 pub mod occupancy;
 pub mod positions;
@@ -51,6 +54,7 @@ pub(crate) mod selection;
 pub(crate) mod shared_subscriptions;
 pub mod shares;
 pub mod simulated;
+pub(crate) mod spill;
 pub mod state;
 pub mod stream;
 mod table;
@@ -60,8 +64,8 @@ mod usage;
 pub use db::RocksStorage;
 pub use encryption::{MasterKey, needed_key};
 pub use fence::check_format;
+pub use files::Files;
 pub use identity::identify;
-pub use segments::ReadAhead;
 pub use table::Table;
 pub use tuning::{OPEN_FILES_MAX, Settings};
 
@@ -74,6 +78,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::block_in_place;
 
+use crate::wire::history::HistoryFile;
 use crate::wire::request::Encryption;
 
 /// Runs work that needs much disk or CPU time. Other tasks of this worker thread move to another thread meanwhile.
@@ -293,17 +298,20 @@ pub trait Storage: fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// Messages of segments that readers will ask for next.
-    fn read_ahead(&self) -> &ReadAhead;
+    /// The files of history.
+    fn files(&self) -> &Files;
 }
 
-/// Why the store failed. All but `Full` are fatal.
+/// Why the store failed. All but `Full` and `Missing` are fatal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(
         "the disk has only {free_bytes} bytes left, and {reserve_bytes} are kept in reserve: make room"
     )]
     Full { free_bytes: u64, reserve_bytes: u64 },
+    /// The file is absent or damaged here. A copy may arrive soon.
+    #[error("{0} are not on this node")]
+    Missing(Box<HistoryFile>),
     #[error("data is corrupt: {what}")]
     Corrupt { what: String },
     /// The data is intact, but another build wrote it. The node must end, because it would misread or ignore the data.

@@ -57,7 +57,7 @@ impl<'a> Subject<'a> {
 
     /// Whether all rows of a sealed run are known to be this device's.
     pub(super) fn owns(&self, run: &Run) -> bool {
-        self.generation.is_none_or(|own| run.record.generation == Some(own.get()))
+        self.generation.is_none_or(|own| run.generation == Some(own.get()))
     }
 
     pub(super) fn runs(

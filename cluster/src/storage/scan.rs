@@ -60,15 +60,19 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// The first id in a range of the history or the rollups. In their keys, a byte below the space follows the id, and all characters
-/// of ids are above it.
+/// The first id in a range of keys that has items or rollups.
 pub(crate) fn first_id(
     storage: &dyn Storage,
-    table: Table,
     range: Range<Vec<u8>>,
 ) -> Result<Option<DeviceId>, Error> {
-    let first = storage.scan(table, range, Order::Ascending, ScanLimit::records(1))?;
-    let Some((key, _)) = first.first() else { return Ok(None) };
+    let first = |table| storage.scan(table, range.clone(), Order::Ascending, ScanLimit::records(1));
+    // In this order, because sealing adds the extent before the runs are deleted.
+    let found = [first(Table::History)?, first(Table::Extent)?].concat();
+    found.iter().map(|(key, _)| key).min().map(|key| id_in(key)).transpose()
+}
+
+/// The id in a key of a run or an extent. A byte below the space follows it, and all characters of ids are above that.
+pub(super) fn id_in(key: &[u8]) -> Result<DeviceId, Error> {
     let id = key[4..].split(|byte| *byte < b' ').next().unwrap_or_default();
-    decoded("a key", record::device_id(&String::from_utf8_lossy(id))).map(Some)
+    decoded("a key", record::device_id(&String::from_utf8_lossy(id)))
 }

@@ -1,9 +1,10 @@
-//! Reads what the planner of retention needs: summaries of chunks, and each device's bytes in the stream.
+//! Reads what the planner of retention needs: summaries of chunks and segments.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
-use drover_core::message::{Source, StoredMessage};
+use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::shard::retention::ChunkSummary;
 use drover_core::stream::Stream;
 use drover_proto::record;
@@ -11,7 +12,8 @@ use prost::Message as _;
 
 use super::keys::Shelf;
 use super::occupancy::stored_part;
-use super::segments::{self, Segment};
+use super::segments::Segment;
+use super::segments::index::Walk;
 use super::state::decoded;
 use super::stream::between_cuts;
 use super::{Error, Order, ScanLimit, Storage, Table, keys, stream};
@@ -19,7 +21,8 @@ use crate::wire;
 
 /// One read of this size takes about a millisecond. Other tasks need the thread, too.
 const BYTES_AT_ONCE: usize = 1024 * 1024;
-const RUNS_AT_ONCE: usize = 4096;
+/// Segments whose index one read loads.
+const INDEXES_AT_ONCE: usize = 16;
 
 /// Summaries of at most `count` chunks from an offset on.
 pub fn chunks(
@@ -29,26 +32,60 @@ pub fn chunks(
     from: Offset,
     count: usize,
 ) -> Result<Vec<ChunkSummary>, Error> {
-    between_cuts(storage, shard, |_| read(storage, shard, stream, from, count))
+    partly(storage, shard, stream, from, count, &(from..stream.next))
 }
 
-fn read(
+/// The same without the devices of segments, so it needs no file.
+pub fn totals(
     storage: &dyn Storage,
     shard: ShardId,
     stream: &Stream,
     from: Offset,
     count: usize,
 ) -> Result<Vec<ChunkSummary>, Error> {
+    partly(storage, shard, stream, from, count, &Range::default())
+}
+
+/// The same with the devices of the segments that overlap `detailed`.
+pub(super) fn partly(
+    storage: &dyn Storage,
+    shard: ShardId,
+    stream: &Stream,
+    from: Offset,
+    count: usize,
+    detailed: &Range<Offset>,
+) -> Result<Vec<ChunkSummary>, Error> {
+    between_cuts(storage, shard, |_| {
+        let (mut all, mut indexes) = (Vec::new(), 0);
+        for chunk in read(storage, shard, from, count)? {
+            let is_detailed = chunk.segment.as_ref().is_some_and(|segment| {
+                chunk.first_offset < detailed.end.get() && detailed.start.get() < segment.end
+            });
+            indexes += usize::from(is_detailed);
+            if indexes > INDEXES_AT_ONCE {
+                break;
+            }
+            all.push(summary(storage, shard, stream, &chunk, from, is_detailed)?);
+        }
+        Ok(all)
+    })
+}
+
+fn read(
+    storage: &dyn Storage,
+    shard: ShardId,
+    from: Offset,
+    count: usize,
+) -> Result<Vec<record::Chunk>, Error> {
     let range = keys::chunk(shard, from)..keys::shard(shard).end;
     let limit = ScanLimit { records: count, bytes: BYTES_AT_ONCE };
     let records = storage.scan(Table::Stream, range, Order::Ascending, limit)?;
     let chunks = records.into_iter().map(stream::chunk).collect::<Result<Vec<_>, _>>()?;
-    // Another replica may have cut the stream where this one has a segment.
+    // A cut that was planned before a sealing may end within the segment.
     let is_between = chunks.first().is_none_or(|chunk| chunk.first_offset > from.get());
     let cut = if is_between { stream::chunk_before(storage, shard, from)? } else { None };
     let cut = cut.filter(|chunk| wire::record::chunk_end(chunk) > from);
-    let all = cut.iter().chain(&chunks).take(count);
-    all.map(|chunk| summary(storage, shard, stream, chunk, from)).collect()
+    Ok(cut.into_iter().chain(chunks).take(count).collect())
 }
 
 /// The part of a chunk from an offset on.
@@ -58,9 +95,17 @@ fn summary(
     stream: &Stream,
     chunk: &record::Chunk,
     from: Offset,
+    is_detailed: bool,
 ) -> Result<ChunkSummary, Error> {
     let first = Offset::new(chunk.first_offset);
+    let mut sources = BTreeMap::new();
+    let is_missing = |segment: &Segment<'_>| matches!(segment.messages(), Err(Error::Missing(_)));
     let found: Vec<(DeviceId, Source, u64)> = match Segment::of(storage, shard, chunk) {
+        // Without its file, a part of a segment counts as the whole.
+        Some(segment) if !is_detailed && (from <= first || is_missing(&segment)) => {
+            sources = segment.source_bytes();
+            Vec::new()
+        }
         Some(segment) if first < from => {
             let messages = segment.messages()?;
             let left = messages.iter().filter(|message| message.offset >= from);
@@ -82,7 +127,6 @@ fn summary(
             runs.collect::<Result<_, Error>>()?
         }
     };
-    let mut sources = BTreeMap::new();
     for (_, source, bytes) in &found {
         *sources.entry(*source).or_default() += bytes;
     }
@@ -118,59 +162,39 @@ fn last_offset(chunk: &record::Chunk) -> Offset {
     if chunk.segment.is_some() { Offset::new(end.saturating_sub(1)) } else { first }
 }
 
-/// A part of a history.
-pub struct Runs {
-    pub runs: Vec<(DeviceId, u64)>,
-    /// Where the next part begins; `None` after the last.
-    pub next: Option<Vec<u8>>,
-}
-
-/// The devices and sizes of all runs before an offset. They are read from the history, which is much smaller than the stream.
-pub fn runs(
+/// Where the chunk or segment begins that has the oldest items of a device. It has none before `from`.
+pub fn oldest_chunk(
     storage: &dyn Storage,
     shard: ShardId,
-    before: Offset,
-    from: Option<Vec<u8>>,
-) -> Result<Runs, Error> {
-    let corrupt =
-        || Error::Corrupt { what: format!("the history of shard {shard} cannot be decoded") };
-    let all = keys::shard(shard);
-    let limit = ScanLimit { records: RUNS_AT_ONCE, bytes: BYTES_AT_ONCE };
-    let range = from.unwrap_or(all.start)..all.end;
-    let records = storage.scan(Table::History, range, Order::Ascending, limit)?;
-    let sealed_until = segments::sealed_until(storage, shard)?;
-    let next = records.last().map(|(key, _)| [key, &[0][..]].concat());
-    let mut runs = Vec::with_capacity(records.len());
-    for (key, value) in records {
-        let (_, offset) = keys::history_place(&key).ok_or_else(corrupt)?;
-        // What is sealed may still have the runs of its chunks.
-        if offset < before && (keys::is_sealed(&key) || offset >= sealed_until) {
-            let device = keys::history_device(&key).ok_or_else(corrupt)?;
-            let run = record::HistoryRun::decode(value).map_err(|_| corrupt())?;
-            runs.push((device, run.bytes));
-        }
-    }
-    Ok(Runs { runs, next })
-}
-
-/// The first offset of the chunk that has the oldest messages of these devices.
-pub fn oldest_chunk<'a>(
-    storage: &dyn Storage,
-    shard: ShardId,
-    devices: impl IntoIterator<Item = &'a DeviceId>,
+    device: &DeviceId,
+    from: Offset,
 ) -> Result<Option<Offset>, Error> {
-    let mut oldest = None;
-    let shelves = devices.into_iter().flat_map(|device| Shelf::ALL.map(|shelf| (device, shelf)));
-    for (device, shelf) in shelves {
-        let ever = LogTime::default()..LogTime::new(u64::MAX);
-        let ever = keys::history_between(shard, device, shelf, ever.start, ever.end);
-        let one = ScanLimit { records: 1, bytes: BYTES_AT_ONCE };
-        let found = storage.scan(Table::History, ever, Order::Ascending, one)?;
-        let Some((_, value)) = found.into_iter().next() else { continue };
-        let run = record::HistoryRun::decode(value)
-            .map_err(|error| Error::Corrupt { what: format!("history of {device}: {error}") })?;
-        let chunk = Offset::new(run.chunk);
-        oldest = Some(oldest.map_or(chunk, |oldest: Offset| oldest.min(chunk)));
-    }
-    Ok(oldest)
+    between_cuts(storage, shard, |stream::View { stream, sealed }| {
+        let mut walk = Walk::new(
+            storage,
+            shard,
+            stream,
+            device,
+            Sources::ALL,
+            from..stream.next,
+            Order::Ascending,
+        )?;
+        if let Some((segment, _)) = walk.next(|_| true)? {
+            return Ok(Some(segment.first));
+        }
+        let (since, mut oldest) =
+            (stream::earliest_stamp(storage, shard, stream, sealed.until)?, Vec::new());
+        for shelf in Shelf::ALL {
+            let runs = keys::history_between(shard, device, shelf, since, LogTime::new(u64::MAX));
+            for (_, value) in
+                storage.scan(Table::History, runs, Order::Ascending, ScanLimit::records(1))?
+            {
+                let run = record::HistoryRun::decode(value).map_err(|error| Error::Corrupt {
+                    what: format!("history of {device}: {error}"),
+                })?;
+                oldest.push(Offset::new(run.chunk).max(sealed.until));
+            }
+        }
+        Ok(oldest.into_iter().min())
+    })
 }

@@ -6,10 +6,10 @@
 //! seeded, so that a simulation replays exactly.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use drover_core::ids::{GroupId, Span};
@@ -19,8 +19,9 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::mpsc;
 
+use super::files::Folder;
 use super::{
-    Batch, Chunk, Error, Export, Fence, Import, OnDurable, Order, ReadAhead, Record, ScanLimit,
+    Batch, Chunk, Error, Export, Fence, Files, Import, OnDurable, Order, Record, ScanLimit,
     Storage, Table, Usage, Write, keys,
 };
 
@@ -71,6 +72,8 @@ struct Disk {
     free_bytes: u64,
     durable: Records,
     visible: Records,
+    /// The files of history, by path.
+    files: BTreeMap<String, Bytes>,
     /// Batches that are visible but not durable, oldest first.
     unsynced: Vec<Batch>,
     /// How many batches have become durable in all. A sync computes from it how many it still has to write.
@@ -106,6 +109,7 @@ impl SimulatedDisk {
             free_bytes: u64::MAX,
             durable: Records::new(),
             visible: Records::new(),
+            files: BTreeMap::new(),
             unsynced: Vec::new(),
             synced: 0,
             imported: 0,
@@ -125,7 +129,7 @@ impl SimulatedDisk {
             disk: self.clone(),
             life,
             sees_through_rot: false,
-            read_ahead: Arc::default(),
+            files: Arc::new(Files::new(SimulatedFolder { disk: self.clone(), life })),
         }
     }
 
@@ -158,6 +162,7 @@ impl SimulatedDisk {
         let mut disk = self.lock();
         disk.durable.clear();
         disk.visible.clear();
+        disk.files.clear();
         disk.durable_fences.clear();
     }
 
@@ -185,6 +190,11 @@ impl SimulatedDisk {
     #[cfg(test)]
     pub(crate) fn take_gets(&self, table: Table, key: Vec<u8>) -> usize {
         self.lock().gets.remove(&(table, key)).unwrap_or(0)
+    }
+
+    /// Inspects or damages the files of history.
+    pub fn with_files<T>(&self, work: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T) -> T {
+        work(&mut self.lock().files)
     }
 
     /// Changes the free space.
@@ -261,7 +271,7 @@ pub struct SimulatedStorage {
     disk: SimulatedDisk,
     life: u64,
     sees_through_rot: bool,
-    read_ahead: Arc<ReadAhead>,
+    files: Arc<Files>,
 }
 
 impl SimulatedStorage {
@@ -437,8 +447,58 @@ impl Storage for SimulatedStorage {
         Ok(Usage { total_bytes: free_bytes, free_bytes, reserve_bytes: 1 })
     }
 
-    fn read_ahead(&self) -> &ReadAhead {
-        &self.read_ahead
+    fn files(&self) -> &Files {
+        &self.files
+    }
+}
+
+/// The files of a simulated disk, as one run of a node sees them.
+struct SimulatedFolder {
+    disk: SimulatedDisk,
+    life: u64,
+}
+
+impl SimulatedFolder {
+    /// `work` returns `None` if there is no such file.
+    fn with<T>(
+        &self,
+        work: impl FnOnce(&mut BTreeMap<String, Bytes>) -> Option<T>,
+    ) -> io::Result<T> {
+        let mut disk = self.disk.lock();
+        if disk.life != self.life {
+            return Err(io::Error::other("the node has crashed"));
+        }
+        work(&mut disk.files).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+}
+
+impl Folder for SimulatedFolder {
+    fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        // `0` is the character after the slash.
+        let paths = format!("{folder}/")..format!("{folder}0");
+        self.with(|files| Some(files.range(paths).map(|(path, _)| path.clone()).collect()))
+    }
+
+    fn read(&self, path: &str, range: Range<u64>) -> io::Result<Bytes> {
+        let file = self.with(|files| files.get(path).cloned())?;
+        let [start, end] = [range.start, range.end].map(|at| file.len().min(at as usize));
+        Ok(file.slice(start..end))
+    }
+
+    fn write(&self, path: &str, bytes: &Bytes) -> io::Result<()> {
+        self.with(|files| Some(files.insert(path.to_owned(), bytes.clone()))).map(drop)
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.write(to, &self.with(|files| files.remove(from))?)
+    }
+
+    fn remove(&self, path: &str) -> io::Result<()> {
+        self.with(|files| files.remove(path)).map(drop)
+    }
+
+    fn sync(&self, _: &str) -> io::Result<()> {
+        self.with(|_| Some(()))
     }
 }
 

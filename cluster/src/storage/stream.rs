@@ -11,15 +11,15 @@ use bytes::Bytes;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage, StreamPage};
-use drover_core::stream::Stream;
+use drover_core::stream::{SealState, Stream};
 use drover_proto::record;
 use prost::Message as _;
 
 use super::keys::Shelf;
 use super::segments::history::Sealed;
-use super::segments::{self, SealState, Segment};
+use super::segments::{self, Segment};
 use super::state::decoded;
-use super::{Error, Order, Record, ScanLimit, Storage, Table, keys};
+use super::{Error, Order, Record, ScanLimit, Storage, Table, extents, keys};
 use crate::wire;
 
 /// Chunks read at once: a chunk is at most about a megabyte.
@@ -58,20 +58,20 @@ pub(super) fn between_cuts<T>(
     let mut view = View::of(storage, shard)?;
     loop {
         let found = read(&view);
+        let now = View::of(storage, shard)?;
         // What was sealed during the read may be missing in it.
-        let is_sealed = SealState::of(storage, shard)? != view.sealed;
-        match &found {
-            Ok(_) if !is_sealed => return found,
-            Ok(_) => view = View::of(storage, shard)?,
-            Err(Error::Corrupt { .. }) => {
-                let now = View::of(storage, shard)?;
-                if now.stream.cuts == view.stream.cuts && !is_sealed {
-                    return found;
-                }
-                view = now;
+        let is_sealed = now.sealed != view.sealed;
+        let is_disturbed = match &found {
+            Ok(_) => is_sealed,
+            Err(Error::Corrupt { .. } | Error::Missing(_)) => {
+                is_sealed || now.stream.cuts != view.stream.cuts
             }
-            Err(_) => return found,
+            Err(_) => false,
+        };
+        if !is_disturbed {
+            return found;
         }
+        view = now;
     }
 }
 
@@ -84,7 +84,7 @@ pub(super) struct View {
 impl View {
     fn of(storage: &dyn Storage, shard: ShardId) -> Result<Self, Error> {
         let stream = super::state::stream(storage, shard)?;
-        Ok(Self { stream, sealed: SealState::of(storage, shard)? })
+        Ok(Self { sealed: stream.sealed, stream })
     }
 
     /// Where a page begins that continues after this offset.
@@ -155,7 +155,11 @@ fn read_page(
                 return Err(hole(shard, page.read.next));
             }
             match Segment::of(storage, shard, &chunk) {
-                Some(segment) => page.add_segment(&segment)?,
+                Some(segment) => match page.add_segment(&segment) {
+                    // The reader gets all that comes before a missing file.
+                    Err(Error::Missing(_)) if page.read.next > next => return Ok(page.read),
+                    added => added?,
+                },
                 None => page.add(shard, chunk)?,
             }
             if page.is_full() {
@@ -234,7 +238,7 @@ impl Page {
     }
 }
 
-fn hole(shard: ShardId, offset: Offset) -> Error {
+pub(super) fn hole(shard: ShardId, offset: Offset) -> Error {
     Error::Corrupt {
         what: format!("the stream of shard {shard} has no message at offset {offset}"),
     }
@@ -269,7 +273,7 @@ pub(super) fn chunk((_, value): Record) -> Result<record::Chunk, Error> {
     decode_chunk(value)
 }
 
-pub(crate) fn decode_chunk(value: Bytes) -> Result<record::Chunk, Error> {
+pub fn decode_chunk(value: Bytes) -> Result<record::Chunk, Error> {
     record::Chunk::decode(value)
         .map_err(|error| Error::Corrupt { what: format!("a chunk cannot be decoded: {error}") })
 }
@@ -403,7 +407,7 @@ impl Runs {
             Source::ALL.iter().any(|one| sources.has(*one) && Shelf::of(*one) == *shelf)
         };
         let range = |shelf| keys::history_between(shard, device, shelf, times.start, times.end);
-        let wanted = Shelf::FRESH.into_iter().filter(is_wanted);
+        let wanted = Shelf::ALL.into_iter().filter(is_wanted);
         Self { shelves: wanted.map(|shelf| (range(shelf), VecDeque::new())).collect() }
     }
 
@@ -448,7 +452,7 @@ pub fn newest(
                 return Ok(messages);
             }
         }
-        segments::history::newest(storage, shard, device, stream.first, |message| {
+        segments::history::newest(storage, shard, stream, device, |message| {
             bytes += message.message.0.len();
             messages.push(message);
             messages.len() >= limit.messages || bytes >= limit.bytes
@@ -472,7 +476,9 @@ pub fn newest_at(
     match newest.first().map(|(key, _)| history_place(device, key)).transpose()? {
         // A run of sealed messages may be left over.
         Some((at, offset)) if offset >= segments::sealed_until(storage, shard)? => Ok(Some(at)),
-        Some(_) | None => segments::history::newest_at(storage, shard, device),
+        Some(_) | None => {
+            Ok(extents::get(storage, shard, device, Source::Telemetry)?.map(|it| it.last_at))
+        }
     }
 }
 

@@ -53,24 +53,24 @@ tables! {
     Device = 2, "device", Filtered;
     /// Twins by device id.
     Twin = 3, "twin", Filtered;
-    /// Chunks of telemetry by first offset.
+    /// Chunks of telemetry, and the records of segments, by first offset.
     Stream = 4, "stream", Plain;
-    /// Where a device's messages are in the stream, by device, time and offset.
+    /// Where a device's unsealed messages are in the stream, by device, time and offset.
     History = 5, "history", Plain;
     /// Commands and their bodies by device, the times when mailboxes are due, and feedback by offset. Each new command looks for its
     /// id here.
     Mailbox = 6, "mailbox", Filtered;
     /// Devices by their tags.
     Index = 7, "index", Plain;
-    /// Files of sealed parts of the stream, in pieces. Replicas seal at their own pace.
-    Segment = 8, "segment", Uncompressed;
+    /// For readers of a whole stream: the chunks that may have late samples, and the ids that were reused.
+    StreamNote = 8, "stream_note", Plain;
     /// Alarms, and what rules remember, by device.
     Alarm = 9, "alarm", Plain;
     /// The progress of jobs, and their tasks by device.
     Job = 10, "job", Plain;
     /// Registrations of devices that other hubs have, by device id.
     Registration = 11, "registration", Plain;
-    /// The hourly statistics of readings, by device and day. Replicas add to them when they seal.
+    /// The files with hourly statistics of readings, by first offset.
     Rollup = 12, "rollup", Plain;
     /// Retained messages, MQTT sessions, and publications on their way to other shards.
     Broker = 13, "broker", Filtered;
@@ -78,6 +78,8 @@ tables! {
     Audit = 14, "audit", Plain;
     /// The cursors of shared subscriptions, and their persistent members.
     SharedSubscription = 15, "shared_subscription", Plain;
+    /// The offsets whose files may have a device, by device and source.
+    Extent = 16, "extent", Plain;
 }
 
 impl Table {

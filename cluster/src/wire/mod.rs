@@ -6,6 +6,7 @@ pub(crate) mod conditions;
 pub mod consumer;
 pub mod delivery;
 pub mod device_problem;
+pub mod history;
 pub mod items;
 pub mod message;
 pub mod method;

@@ -63,6 +63,9 @@ pub enum Failure {
     /// The request may have been carried out or not.
     #[n(11)]
     Unknown,
+    /// A read needs a file of history that the node does not have.
+    #[n(100)]
+    Missing(#[n(0)] Box<super::history::HistoryFile>),
 }
 
 #[cfg(test)]

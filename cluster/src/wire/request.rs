@@ -112,6 +112,8 @@ pub struct NodeSummary {
     /// Why a missing or damaged file of firmware cannot be replaced.
     #[n(15)]
     pub firmware_problem: Option<String>,
+    #[n(16)]
+    pub history: super::history::HistorySummary,
 }
 
 /// The state of a store that encrypts its secrets.

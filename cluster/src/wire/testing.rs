@@ -33,8 +33,9 @@ use drover_core::operations::{
 use drover_core::restore::{Jumps, Restore, Restored, Stage};
 use drover_core::secret::{SecretHash, Secrets, Stretching};
 use drover_core::shard_operations::{
-    AddDeadLetter, AdvanceRestore, CommitCursor, ConfigureTwins, DeleteCursor, Erase, ForgetJobs,
-    Log, MoveActions, RemoveDeadLetters, Retain, RetainFeedback, SavePosition, SeekCursor, Thin,
+    AddDeadLetter, AdvanceRestore, CommitCursor, ConfigureTwins, DeleteCursor, Erase, Extent,
+    ForgetJobs, Log, MoveActions, RemoveDeadLetters, Replace, Replacement, Retain, RetainFeedback,
+    SavePosition, SeekCursor, SetExtents, Thin,
 };
 use drover_core::stream::{RulesProgress, Stream};
 use drover_core::time_regressions::{TimeRegression, TimeRegressions};
@@ -307,6 +308,7 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
                 Erase { cuts, thinning, bytes, is_last }.into()
             }
         ),
+        replacement(),
         offset().prop_map(|before| RetainFeedback { before }.into()),
         (".{0,4}", prop::option::of(offset())).prop_map(|(consumer, next)| SavePosition {
             consumer,
@@ -488,6 +490,10 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                 rules,
                 actions: u32::try_from(cuts >> 31).ok(),
                 erased: (cuts % 2 == 0).then(|| CutCount::new(cuts / 2)),
+                sealed: drover_core::stream::SealState {
+                    until: Offset::new(cuts / 3),
+                    changes: cuts / 5,
+                },
                 broker: broker::relays(bytes),
                 restored: (at % 2 == 0).then(|| {
                     Box::new(Restored {
@@ -499,4 +505,29 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
             }
         },
     )
+}
+
+fn replacement() -> impl Strategy<Value = StreamChange> {
+    let offsets =
+        || any::<[u64; 2]>().prop_map(|[first, end]| Offset::new(first)..Offset::new(end));
+    let part = || {
+        prop::option::of(
+            (offsets(), ".{0,4}")
+                .prop_map(|(offsets, record)| Replacement { offsets, record: record.into() }),
+        )
+    };
+    let extent = (offsets(), any::<u64>())
+        .prop_map(|(offsets, ms)| Extent { offsets, last_at: LogTime::new(ms) });
+    prop_oneof![
+        (any::<[u64; 2]>(), part(), part()).prop_map(
+            |([version, lost_bytes], segment, rollups)| {
+                Replace { version, segment, rollups, lost_bytes }.into()
+            }
+        ),
+        (any::<u64>(), prop::option::of(extent)).prop_map(|(version, extent)| {
+            let (device, source) =
+                ("pump".parse().expect("legal"), drover_core::message::Source::Alarms);
+            SetExtents { version, extents: vec![(device, source, extent)] }.into()
+        }),
+    ]
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use drover_cluster::storage::segments::seal::Sealing;
+use drover_cluster::storage::segments::plan::Sealing;
 use drover_core::ids::LogTime;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use tokio::time::Instant;

@@ -12,19 +12,19 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use drover_cluster::raft::state_machine::StateMachine;
 use drover_cluster::raft::types::{Entry, EntryPayload, Proposal, log_id};
-use drover_cluster::storage::segments::rewrite;
-use drover_cluster::storage::segments::seal::{self, Seal, Sealing};
+use drover_cluster::storage::segments::plan::{self, Job, JobKind, Sealing};
+use drover_cluster::storage::segments::seal;
 use drover_cluster::storage::{
-    self, MasterKey, Order, RocksStorage, ScanLimit, Settings, Storage, Table, Write, keys, state,
+    self, MasterKey, Order, RocksStorage, ScanLimit, Settings, Storage, Table, Write, extents,
+    keys, manifest, state,
 };
+use drover_cluster::wire::history::FileKind;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::record;
 use drover_core::change::{Batch, Change, DeviceChange, DeviceSpec, Sender};
 use drover_core::device::{Authentication, Key, Status};
 use drover_core::document::Object;
-use drover_core::ids::{
-    DeviceId, Etag, GenerationId, GroupId, LogTime, Offset, ShardCount, ShardId,
-};
+use drover_core::ids::{DeviceId, Etag, GenerationId, GroupId, LogTime, ShardCount, ShardId};
 use drover_core::operations::{Create, Telemetry};
 use futures::executor::block_on;
 use futures::future::try_join_all;
@@ -73,10 +73,15 @@ pub(super) async fn fill(folder: &Path, traffic: Traffic) -> anyhow::Result<Size
     storage::synced(&*storage).await?;
     let mut sizes = Sizes::default();
     for shard in shards.shards() {
-        for table in [Table::Stream, Table::History, Table::Segment] {
+        for table in [Table::Stream, Table::History, Table::StreamNote, Table::Extent] {
             sizes.messages += bytes(&*storage, shard, table)?;
         }
         sizes.rollups += bytes(&*storage, shard, Table::Rollup)?;
+        for file in manifest::files(&*storage, shard)? {
+            let is_rollups = file.name.kind == FileKind::Rollups;
+            *(if is_rollups { &mut sizes.rollups } else { &mut sizes.messages }) +=
+                file.bytes as usize;
+        }
     }
     Ok(sizes)
 }
@@ -88,8 +93,7 @@ fn fill_shard(
     traffic: Traffic,
 ) -> anyhow::Result<()> {
     let (machine, _) = StateMachine::open(Arc::clone(&storage), GroupId::Shard(shard))?;
-    let mut replica =
-        Replica { storage, shard, machine, index: 0, entries: Vec::new(), merge_round: 0 };
+    let mut replica = Replica { storage, shard, machine, index: 0, entries: Vec::new() };
     let ids = (0..traffic.devices).map(|number| id(number).parse());
     let ids: Vec<DeviceId> = ids.collect::<Result<_, _>>()?;
     let is_here = |number: &usize| ShardId::of(&ids[*number], shards) == shard;
@@ -136,12 +140,15 @@ struct Replica {
     index: u64,
     /// Not applied yet.
     entries: Vec<Entry>,
-    merge_round: u64,
 }
 
 impl Replica {
     fn propose(&mut self, at: LogTime, id: &DeviceId, change: DeviceChange) -> anyhow::Result<()> {
-        let batch = Batch { at, changes: vec![Change::Device(id.clone(), change)] };
+        self.push(at, Change::Device(id.clone(), change))
+    }
+
+    fn push(&mut self, at: LogTime, change: Change) -> anyhow::Result<()> {
+        let batch = Batch { at, changes: vec![change] };
         let payload = EntryPayload::Normal(Proposal(record::encode(&batch)));
         self.index += 1;
         self.entries.push(Entry { log_id: log_id(1, self.index), payload });
@@ -156,29 +163,25 @@ impl Replica {
     /// Seals and merges all that a node would by this time.
     fn seal(&mut self, sealing: &Sealing, now: LogTime) -> anyhow::Result<()> {
         self.apply()?;
-        let (storage, shard) = (&*self.storage, self.shard);
-        while let Some(segment) = seal::next(storage, shard, sealing, now)? {
-            self.put(segment)?;
+        let (shard, ever) = (self.shard, LogTime::default());
+        while let Some(job) = plan::sealing(&*self.storage, shard, sealing, now, 0)? {
+            self.put(&job, now)?;
         }
-        let round = sealing.merge_round(now);
-        let mut from =
-            (std::mem::replace(&mut self.merge_round, round) != round).then(Offset::default);
-        while let Some(offset) = from {
-            let (merged, next) = rewrite::merge(storage, shard, sealing, now, offset)?;
-            merged.into_iter().try_for_each(|segment| self.put(segment))?;
-            from = next;
+        while let [job, ..] = &plan::rewrites(&*self.storage, shard, sealing, now, ever)?[..] {
+            self.put(job, now)?;
         }
-        Ok(())
+        Ok(seal::clean(&*self.storage, shard)?)
     }
 
-    fn put(&self, segment: Seal) -> anyhow::Result<()> {
-        let (storage, shard) = (&*self.storage, self.shard);
-        let stream = state::stream(storage, shard)?;
-        for step in segment.encode(storage)?.steps {
-            let writes = step.writes(storage, &stream)?.context("a segment was refused")?;
-            storage.write(storage::Batch { writes })?;
+    fn put(&mut self, job: &Job, now: LogTime) -> anyhow::Result<()> {
+        let replace = seal::write(&*self.storage, job)?.context("a job was refused")?;
+        if job.kind == JobKind::Seal {
+            for widened in extents::widened(&*self.storage, self.shard, &replace)? {
+                self.push(now, Change::Stream(widened.into()))?;
+            }
         }
-        Ok(seal::clean(storage, shard)?)
+        self.push(now, Change::Stream(replace.into()))?;
+        self.apply()
     }
 }
 

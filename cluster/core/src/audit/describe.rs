@@ -148,8 +148,14 @@ fn of_alarm(handling: &Handling) -> (&'static str, Object) {
     }
 }
 
-/// Only erasures. Requests cause no other change of a whole shard than that of a cursor or a hint.
+/// Only erasures and accepted gaps. Requests cause no other change of a whole shard than that of a cursor or a hint.
 fn of_shard(actor: &Actor, change: &StreamChange) -> Option<Record> {
+    if let StreamChange::Replace(gap) = change {
+        let offsets = &gap.segment.as_ref().or(gap.rollups.as_ref())?.offsets;
+        let what = if gap.segment.is_some() { "messages" } else { "rollups" };
+        let target = format!("{what} at offsets {} to {}", offsets.start, offsets.end);
+        return Some(Record::new(actor.clone(), Category::Registry, "history.accept_gap", &target));
+    }
     let StreamChange::Erase(step) = change else { return None };
     let device = step.thinning.devices.first().filter(|_| step.bytes > 0 || step.is_last)?;
     let detail = members([("bytes", number(step.bytes)), ("last", Value::Bool(step.is_last))]);

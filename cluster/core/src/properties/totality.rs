@@ -33,6 +33,7 @@ fn any_stream() -> impl Strategy<Value = Stream> {
             at: LogTime::new(at),
             actions: None,
             erased: None,
+            sealed: crate::stream::SealState::default(),
             broker: None,
             restored: None,
             device_count,

@@ -92,6 +92,21 @@ impl Day {
         has_room
     }
 
+    /// Adds the same day as later messages have it.
+    pub fn absorb(&mut self, later: Self) {
+        self.until = self.until.max(later.until);
+        self.has_others |= later.has_others;
+        if self.names.is_empty() {
+            self.names = later.names;
+            return;
+        }
+        for name in later.names() {
+            if let Some(hours) = later.hours(name).filter(|_| self.admit(name)) {
+                self.merge(name, hours);
+            }
+        }
+    }
+
     /// Adds the readings of later messages, under a name that was admitted.
     pub fn merge(&mut self, name: &str, later: Hours) {
         let mut hours = self.hours(name).unwrap_or_default();

@@ -25,7 +25,7 @@ pub struct ChunkSummary {
     /// The offset after its last message.
     pub end: Offset,
     pub at: LogTime,
-    /// The devices that have messages in it, and their bytes as `Stream::bytes` counts them.
+    /// The devices that have messages in it, and their bytes as `Stream::bytes` counts them. Empty if they were not asked for.
     pub runs: Vec<(DeviceId, u64)>,
     /// The same bytes by source.
     pub sources: BTreeMap<Source, u64>,
@@ -64,7 +64,7 @@ impl Retention {
             if !self.is_old(chunk.at, now) && !self.is_reached_by(stored) {
                 break;
             }
-            bytes = bytes.saturating_add(bytes_of(&chunk.runs));
+            bytes = bytes.saturating_add(chunk.sources.values().sum());
             dropped = Some(chunk.end);
             taken.extend(chunk.runs);
         }
@@ -115,7 +115,7 @@ mod tests {
             let mut chunk = |(ms, bytes, stored)| {
                 let first = end;
                 (at, end) = (at.plus_ms(ms), end.next());
-                let (runs, sources) = (vec![(pump(), bytes)], BTreeMap::new());
+                let (runs, sources) = (vec![(pump(), bytes)], [(Source::Telemetry, bytes)].into());
                 ChunkSummary { first, end, at, runs, sources, stored }
             };
             steps.into_iter().map(&mut chunk).collect()

@@ -68,6 +68,19 @@ pub struct Stream {
     /// `None`: the shard was never restored or recovered.
     #[n(15)]
     pub restored: Option<Box<Restored>>,
+    #[n(16)]
+    pub sealed: SealState,
+}
+
+/// How far a stream is sealed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+pub struct SealState {
+    /// The first offset that is not sealed. The samples before it are in the rollups.
+    #[n(0)]
+    pub until: Offset,
+    /// How often files were put in place. A read that saw another number may have missed records.
+    #[n(1)]
+    pub changes: u64,
 }
 
 /// How far the rules of a shard are.
@@ -111,6 +124,11 @@ impl Stream {
     /// The offsets that restores have skipped.
     pub fn jumps(&self) -> &Jumps {
         self.restored.as_ref().map_or(Jumps::NONE, |it| &it.offsets)
+    }
+
+    /// Grows with every change of stored items or of the manifest. Appending is no such change.
+    pub fn history_version(&self) -> u64 {
+        self.cuts.get().saturating_add(self.sealed.changes)
     }
 
     pub fn relays(&mut self) -> &mut Relays {

@@ -18,7 +18,7 @@ use super::changes::create;
 use super::sealed::Replica;
 use crate::storage::former::Former;
 use crate::storage::readings::Subject;
-use crate::storage::segments::seal::{self, Sealing};
+use crate::storage::segments::plan::Sealing;
 use crate::storage::segments::{file, sealed_until};
 use crate::storage::{late, measured, rollups, stream};
 use crate::wire::message::Content;
@@ -115,17 +115,10 @@ impl Hub {
                 self.replica.seal_by(Sealing { messages_max, ..Sealing::default() });
             }
             Step::Interrupt => {
-                let Replica { storage, machine, at, .. } = &mut self.replica;
-                let next =
-                    seal::next(&*storage, ShardId::FIRST, &Sealing::default(), LogTime::new(*at));
-                if let Some(seal) = next.expect("readable") {
-                    let mut steps = seal.encode(&*storage).expect("encoded").steps;
-                    steps.pop();
-                    assert!(
-                        steps
-                            .into_iter()
-                            .all(|step| machine.seal(ShardId::FIRST, step).expect("written"))
-                    );
+                if let Some(job) =
+                    self.replica.next_seal(Sealing::default(), LogTime::new(self.replica.at))
+                {
+                    self.replica.prepare(&job);
                 }
             }
         }
@@ -243,10 +236,7 @@ fn a_quiet_week_becomes_one_segment_and_its_rollups_outlive_it() {
     assert_eq!(hub.replica.buckets("room", "t", &EVER, HOUR_MS), hub.expected(0, &EVER, HOUR_MS));
 
     let kept = LogTime::new(START_MS + 6 * DAY_MS)..EVER.end;
-    assert_eq!(
-        rollups::expire(&hub.replica.storage, ShardId::FIRST, kept.start, None).ok(),
-        Some(None)
-    );
+    hub.replica.rewrite(Sealing::default(), kept.start);
     let days = hub.replica.buckets("room", "t", &EVER, DAY_MS);
     assert_eq!(days[1..], hub.expected(0, &kept, DAY_MS), "after the day of the late sample");
 }

@@ -16,7 +16,7 @@ use crate::raft::types::{Entry, EntryPayload, Proposal, log_id};
 
 use crate::storage::simulated::{Behaviour, SimulatedDisk};
 use crate::storage::{
-    Batch, Error, Export, Fence, Import, OnDurable, Order, ReadAhead, Record, ScanLimit, Storage,
+    Batch, Error, Export, Fence, Files, Import, OnDurable, Order, Record, ScanLimit, Storage,
     Table, Usage,
 };
 use crate::wire::record;
@@ -95,8 +95,8 @@ impl Storage for Counting {
         self.storage.usage()
     }
 
-    fn read_ahead(&self) -> &ReadAhead {
-        self.storage.read_ahead()
+    fn files(&self) -> &Files {
+        self.storage.files()
     }
 }
 

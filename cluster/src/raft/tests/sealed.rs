@@ -10,7 +10,8 @@ use drover_core::message::{Source, Sources, StoredMessage, StreamPage};
 use drover_core::operations::Telemetry;
 use drover_core::query::Path;
 use drover_core::readings::{Bucket, Buckets, Grid};
-use drover_core::shard_operations::{Retain, Thin};
+use drover_core::shard_operations::{Replace, Retain, Thin};
+use futures::FutureExt as _;
 use openraft::storage::RaftStateMachine;
 use proptest::prelude::*;
 
@@ -19,11 +20,11 @@ use crate::raft::state_machine::StateMachine;
 use crate::raft::types::{Entry, EntryPayload, Proposal, log_id};
 use crate::storage::buckets::Chart;
 use crate::storage::readings::Subject;
-use crate::storage::segments::rewrite;
-use crate::storage::segments::seal::{self, Seal, Sealing};
+use crate::storage::segments::plan::{self, Job, JobKind, Sealing};
+use crate::storage::segments::seal;
 use crate::storage::simulated::{Behaviour, SimulatedDisk, SimulatedStorage};
 use crate::storage::stream::{self, PageLimit};
-use crate::storage::{shares, state};
+use crate::storage::{extents, shares, state};
 use crate::wire::message::Content;
 use crate::wire::record;
 
@@ -105,7 +106,7 @@ fn sources() -> impl Strategy<Value = Sources> {
 }
 
 pub(super) struct Replica {
-    pub(super) machine: StateMachine,
+    machine: StateMachine,
     pub(super) storage: SimulatedStorage,
     index: u64,
     pub(super) at: u64,
@@ -154,37 +155,49 @@ impl Replica {
 
     /// Seals, rewrites and merges all that is due.
     pub(super) fn seal_by(&mut self, sealing: Sealing) {
-        loop {
+        let now = LogTime::new(self.at);
+        while let Some(job) = self.next_seal(sealing, now) {
             seal::clean(&self.storage, ShardId::FIRST).expect("readable");
-            let next = seal::next(&self.storage, ShardId::FIRST, &sealing, LogTime::new(self.at));
-            let Some(next) = next.expect("readable") else { break };
-            self.put(next);
+            self.put(&job);
         }
-        for is_merge in [false, true] {
-            let mut from = Some(Offset::default());
-            while let Some(offset) = from {
-                let (storage, now) = (&self.storage, LogTime::new(self.at));
-                let found = if is_merge {
-                    rewrite::merge(storage, ShardId::FIRST, &sealing, now, offset)
-                } else {
-                    rewrite::next(storage, ShardId::FIRST, offset)
-                };
-                let (segment, next) = found.expect("readable");
-                if let Some(segment) = segment {
-                    self.put(segment);
-                }
-                from = next;
-            }
+        self.rewrite(sealing, LogTime::default());
+    }
+
+    pub(super) fn rewrite(&mut self, sealing: Sealing, rollups_from: LogTime) {
+        let now = LogTime::new(self.at);
+        while let [job, ..] =
+            &plan::rewrites(&self.storage, ShardId::FIRST, &sealing, now, rollups_from)
+                .expect("readable")[..]
+        {
+            self.put(job);
         }
     }
 
-    fn put(&mut self, segment: Seal) {
-        for step in segment.encode(&self.storage).expect("encoded").steps {
-            assert!(
-                self.machine.seal(ShardId::FIRST, step).expect("written"),
-                "nothing has changed it"
-            );
+    pub(super) fn next_seal(&self, sealing: Sealing, now: LogTime) -> Option<Job> {
+        plan::sealing(&self.storage, ShardId::FIRST, &sealing, now, 0).expect("readable")
+    }
+
+    /// Does all of a job but its last operation.
+    pub(super) fn prepare(&mut self, job: &Job) -> Replace {
+        let replace = seal::write(&self.storage, job).expect("written").expect("current");
+        if job.kind == JobKind::Seal {
+            for widened in
+                extents::widened(&self.storage, ShardId::FIRST, &replace).expect("readable")
+            {
+                self.commit(widened);
+            }
         }
+        replace
+    }
+
+    fn put(&mut self, job: &Job) {
+        let replace = self.prepare(job);
+        self.commit(replace);
+        assert!(self.stream().history_version() > job.version, "nothing has changed it");
+    }
+
+    fn commit(&mut self, change: impl Into<StreamChange>) {
+        self.apply(Change::Stream(change.into())).now_or_never().expect("apply never waits");
     }
 
     pub(super) fn page(&self, from: Offset, messages: usize, sources: Sources) -> StreamPage {
@@ -318,18 +331,31 @@ fn step_is_odd(next: Offset) -> bool {
 }
 
 #[test]
-fn no_record_of_a_segment_is_written_after_another_has_taken_its_place() {
+fn a_segment_is_refused_after_another_has_taken_its_place() {
     let send =
         |later_ms| Step::Send { device: 0, bodies: vec![Content::default().encode()], later_ms };
     let [mut replica, _] = futures::executor::block_on(both(vec![send(1), send(1), send(500)]));
-    let late =
-        seal::next(&replica.storage, ShardId::FIRST, &Sealing::default(), LogTime::new(1 << 40));
-    let late =
-        late.expect("readable").expect("old enough").encode(&replica.storage).expect("encoded");
+    let late = replica.next_seal(Sealing::default(), LogTime::new(1 << 40)).expect("old enough");
+    let late = replica.prepare(&late);
     replica.seal(100);
-    for step in late.steps {
-        assert!(!replica.machine.seal(ShardId::FIRST, step).expect("readable"));
-    }
+    let before = replica.stream();
+    replica.commit(late);
+    assert_eq!(replica.stream(), before);
+}
+
+#[test]
+fn a_cut_in_the_entry_of_a_replacement_does_not_bring_back_its_chunks() {
+    let send =
+        |device| Step::Send { device, bodies: vec![Content::default().encode()], later_ms: 1 };
+    let [mut replica, plain] = futures::executor::block_on(both(vec![send(0), send(1)]));
+    let job = replica.next_seal(Sealing::default(), LogTime::new(1 << 40)).expect("old enough");
+    let (from, before, devices) =
+        (Offset::default(), job.offsets.end, ["meter".parse().unwrap()].into());
+    let thinning = Thinning { from, before, devices, sources: Sources::ALL };
+    let thin = Thin { cuts: replica.stream().cuts, thinning, bytes: 0 };
+    let both = [replica.prepare(&job).into(), thin.into()].map(Change::Stream);
+    futures::executor::block_on(replica.apply_all(both.into()));
+    assert_eq!(replica.page(from, 9, Sources::ALL), plain.page(from, 9, Sources::ALL));
 }
 
 #[test]
@@ -413,11 +439,9 @@ fn a_segment_has_a_limited_number_of_properties() {
     let steps = vec![Step::Send { device: 0, bodies, later_ms: 0 }; 2];
     let [_, mut replica] = futures::executor::block_on(both(steps));
     // The period is over, so only the limit keeps the second half out.
-    let now = LogTime::new(24 * 3_600_000);
-    let seal =
-        seal::next(&replica.storage, ShardId::FIRST, &Sealing::default(), now).expect("readable");
-    replica.put(seal.expect("the messages are old"));
-    let rest =
-        seal::next(&replica.storage, ShardId::FIRST, &Sealing::default(), now).expect("readable");
+    let now = LogTime::new(48 * 3_600_000);
+    let job = replica.next_seal(Sealing::default(), now);
+    replica.put(&job.expect("the messages are old"));
+    let rest = replica.next_seal(Sealing::default(), now);
     assert!(rest.is_some(), "one segment has all messages");
 }

@@ -33,10 +33,11 @@ fn is_secret_table(table: Table) -> bool {
         | Table::History
         | Table::Mailbox
         | Table::Index
-        | Table::Segment
+        | Table::StreamNote
         | Table::Alarm
         | Table::Job
         | Table::Rollup
+        | Table::Extent
         | Table::Broker
         | Table::Audit
         | Table::SharedSubscription => false,

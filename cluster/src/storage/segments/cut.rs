@@ -2,47 +2,15 @@
 //!
 //! A file is never changed. A segment notes which devices and sources have lost messages, and readers leave these out.
 
+use std::ops::Range;
+
 use drover_core::change::Thinning;
-use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::Sources;
 use drover_proto::record;
-use prost::Message as _;
 
-use super::{corrupt, runs_of};
-use crate::storage::keys::Shelf;
-use crate::storage::occupancy::stored_part;
-use crate::storage::{Error, Storage, Table, Write, keys};
-use crate::wire::record::source_from_record;
-
-/// The writes that drop a whole segment, and what unfinished sealings have left before its end.
-pub fn drop_segment(
-    storage: &dyn Storage,
-    shard: ShardId,
-    chunk: &record::Chunk,
-) -> Result<Vec<Write>, Error> {
-    let (first, segment) = segment(shard, chunk)?;
-    let mut writes = delete_runs(shard, &runs_of(storage, shard, first, segment.version)?);
-    writes.push(Write::Delete { table: Table::Stream, key: keys::chunk(shard, first) });
-    let range = keys::segments(shard, Offset::default()..Offset::new(segment.end));
-    writes.push(Write::DeleteRange { table: Table::Segment, range });
-    Ok(writes)
-}
-
-pub(super) fn shelf(run: &record::SegmentRun) -> Shelf {
-    Shelf::of(source_from_record(run.source()))
-}
-
-/// The key of a sealed run in the history of its device.
-pub(super) fn run_key(shard: ShardId, run: &record::SegmentRun) -> Vec<u8> {
-    let (at, first) = (LogTime::new(run.first_at_ms), Offset::new(run.first_offset));
-    keys::history(shard, &run.device, shelf(run).sealed(), at, first)
-}
-
-/// The writes that delete runs from the history.
-pub(super) fn delete_runs(shard: ShardId, runs: &[record::SegmentRun]) -> Vec<Write> {
-    let delete = |run| Write::Delete { table: Table::History, key: run_key(shard, run) };
-    runs.iter().map(delete).collect()
-}
+use super::corrupt;
+use crate::storage::Error;
 
 /// Why messages are removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,62 +20,36 @@ pub enum Cause {
     Erasure,
 }
 
-/// The writes that remove the messages of some devices or sources.
+/// The record of a segment after the messages of some devices or sources are removed. `None`: it stays as it is.
+///
+/// No file outside of `extent` has these messages.
 pub fn thin_segment(
-    storage: &dyn Storage,
-    shard: ShardId,
     chunk: &record::Chunk,
     thinning: &Thinning,
+    extent: &Range<Offset>,
     cause: Cause,
-) -> Result<Vec<Write>, Error> {
-    let (first, segment) = segment(shard, chunk)?;
-    if segment.end <= thinning.from.get() || thinning.before <= first {
-        return Ok(Vec::new());
+) -> Option<record::Chunk> {
+    let (first, mut segment) = (Offset::new(chunk.first_offset), chunk.segment.clone()?);
+    let overlaps =
+        |offsets: &Range<Offset>| offsets.start.get() < segment.end && first < offsets.end;
+    // An erased id must not stay in an earlier removal either.
+    let mut named = segment.removals.iter().flat_map(|removal| &removal.devices);
+    let is_concerned = overlaps(extent) || named.any(|id| thinning.devices.contains(id.as_str()));
+    if !is_concerned || !overlaps(&(thinning.from..thinning.before)) {
+        return None;
     }
-    let is_meant =
-        |run: &record::SegmentRun| thinning.removes(&run.device, source_from_record(run.source()));
-    let runs = runs_of(storage, shard, first, segment.version)?;
-    // Retention may have removed their runs already, and left their rows in the file.
-    let hides_them = |removal: &record::Removal| {
-        let is_theirs = |id: &String| thinning.devices.contains(id.as_str());
-        removal.devices.is_empty() || removal.devices.iter().any(is_theirs)
-    };
-    let has_rows = runs.iter().any(is_meant) || segment.removals.iter().any(hides_them);
-    if cause == Cause::Erasure && !has_rows {
-        return Ok(Vec::new());
-    }
-    let mut segment = segment.clone();
     let mut thinning = thinning.clone();
     if cause == Cause::Erasure {
         segment.has_erased = true;
         // The stream may begin within this segment, whose file still has the earlier rows.
         thinning.from = thinning.from.min(first);
     }
-    let removal = add(&mut segment.removals, &thinning);
-    // What has been removed in several steps has no run any more, either.
-    let is_whole = removal.from <= first.get() && segment.end <= removal.before;
-    let (removed, runs): (Vec<_>, Vec<_>) =
-        runs.into_iter().partition(|run| is_whole && is_meant(run));
-    segment.weight = segment.weight.map(|weight| weight_of(&runs, weight));
-    let mut writes = delete_runs(shard, &removed);
-    let put = |table, key, value: Vec<u8>| Write::Put { table, key, value: value.into() };
-    let index = keys::segment_runs(shard, first, segment.version);
-    writes.push(put(Table::Segment, index, record::SegmentRuns { runs }.encode_to_vec()));
-    let chunk = record::Chunk { segment: Some(segment), ..chunk.clone() };
-    writes.push(put(Table::Stream, keys::chunk(shard, first), chunk.encode_to_vec()));
-    Ok(writes)
+    add(&mut segment.removals, &thinning);
+    Some(record::Chunk { segment: Some(segment), ..chunk.clone() })
 }
 
-/// The runs that are left count with their share of the file, although it shrinks only when it is written anew.
-fn weight_of(runs: &[record::SegmentRun], former: record::Weight) -> record::Weight {
-    let imports = runs.iter().filter(|run| run.source() == record::Source::Imports);
-    let item_bytes = runs.iter().map(|run| run.bytes).sum();
-    let import_bytes = imports.map(|run| run.bytes).sum();
-    record::Weight { stored_bytes: stored_part(former, item_bytes), item_bytes, import_bytes }
-}
-
-/// Notes what is removed, and answers it together with an earlier removal that it continues.
-fn add(removals: &mut Vec<record::Removal>, thinning: &Thinning) -> record::Removal {
+/// Notes what is removed. It extends an earlier removal that it continues.
+fn add(removals: &mut Vec<record::Removal>, thinning: &Thinning) {
     let removal = record::Removal {
         from: thinning.from.get(),
         before: thinning.before.get(),
@@ -118,12 +60,10 @@ fn add(removals: &mut Vec<record::Removal>, thinning: &Thinning) -> record::Remo
         let is_alike = earlier.devices == removal.devices && earlier.sources == removal.sources;
         is_alike && earlier.before >= removal.from && earlier.from <= removal.from
     });
-    if let Some(earlier) = continued {
-        earlier.before = earlier.before.max(removal.before);
-        return earlier.clone();
+    match continued {
+        Some(earlier) => earlier.before = earlier.before.max(removal.before),
+        None => removals.push(removal),
     }
-    removals.push(removal.clone());
-    removal
 }
 
 /// The removals of a segment, as they were asked for.
@@ -138,9 +78,4 @@ pub(super) fn thinnings(shard: ShardId, segment: &record::Segment) -> Result<Vec
         })
     };
     segment.removals.iter().map(thinning).collect()
-}
-
-fn segment(shard: ShardId, chunk: &record::Chunk) -> Result<(Offset, &record::Segment), Error> {
-    let segment = chunk.segment.as_ref().ok_or_else(|| corrupt(shard, "it is a chunk"))?;
-    Ok((Offset::new(chunk.first_offset), segment))
 }

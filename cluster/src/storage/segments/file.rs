@@ -10,22 +10,23 @@ use parquet::data_type::{ByteArray, ByteArrayType, DataType, DoubleType, Int64Ty
 use parquet::errors::ParquetError;
 use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 
-use super::deltas;
 pub use super::reader::Reader;
 use super::readings::{self, Collector, Readings, Series};
 use super::schema::{self, Form};
 use super::shapes::{Known, Shaper};
+use super::{deltas, index};
+use crate::storage::files::blocks;
 use crate::wire::message::{Content, Property};
 use crate::wire::notifications;
 
 /// Limit of the properties in one file, and of its JSON objects. Writing takes more than 100 bytes of memory for each.
 pub(crate) const PROPERTIES_MAX: usize = 512 * 1024;
 
-/// A file, and where its index begins.
+/// A file, and where its parts are.
 pub struct File {
     pub bytes: Bytes,
-    /// Everything from here on describes the columns.
-    pub index_at: usize,
+    /// The directory of the index by device. Everything after it describes the columns.
+    pub(super) directory: Range<usize>,
     /// The rows of each message.
     pub(super) rows: Vec<Range<usize>>,
     /// The time of each row.
@@ -60,15 +61,19 @@ pub(super) fn write_as(
     let decimals = series.iter().map(|series| table.write_reading(&mut group, series));
     let decimals = decimals.collect::<Result<Vec<_>, _>>()?;
     group.close()?;
-    let index_at = file.bytes_written();
+    let rows: Vec<_> = table.items.iter().map(|item| item.rows.clone()).collect();
+    let mut directory = 0..0;
     if form == Form::Segment {
+        let (index, place) =
+            blocks::encode(&index::of(messages, &rows, &table.times), file.bytes_written());
+        file.write_all(&index)?;
+        directory = place;
         for fact in table.readings.metadata(&decimals) {
             file.append_key_value_metadata(fact);
         }
     }
     file.close()?;
-    let rows = table.items.into_iter().map(|item| item.rows).collect();
-    Ok(File { bytes: bytes.into(), index_at, rows, times: table.times })
+    Ok(File { bytes: bytes.into(), directory, rows, times: table.times })
 }
 
 struct Item<'a> {

@@ -1,103 +1,68 @@
 //! Segments: old parts of a shard's stream, each in one Parquet file (`docs/decisions/0017`).
 //!
 //! A segment takes the place of the chunks that it was made from, and has the same first key. A device's messages stand
-//! together, and the history names their rows. Each replica seals on its own. That changes no offset and
-//! no byte that a reader gets.
+//! together, and the file has an index of their rows. Sealing changes no offset and no byte that a reader gets.
 
 pub mod cut;
 mod deltas;
 pub mod file;
-mod footers;
-pub mod history;
+pub(super) mod history;
+pub(super) mod index;
 pub mod numbers;
-mod pages;
+pub(super) mod pages;
 pub mod parts;
 mod pieces;
+pub mod plan;
 mod read_ahead;
 mod reader;
 mod readings;
-pub mod rewrite;
 mod schema;
 pub mod seal;
 mod shapes;
-pub mod steps;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use drover_core::change::Thinning;
 use drover_core::ids::{LogTime, Offset, ShardId};
-use drover_core::message::{Sources, StoredMessage};
+use drover_core::message::{Source, Sources, StoredMessage};
 use drover_proto::record;
-use parquet::errors::ParquetError;
-use prost::Message as _;
+use parquet::file::metadata::ParquetMetaData;
 
-use self::footers::FileId;
-pub use self::footers::Footers;
 use self::pieces::Pieces;
-pub use self::read_ahead::ReadAhead;
+pub(super) use self::read_ahead::ReadAhead;
 use self::reader::Reader;
 pub use self::readings::ReadingColumns;
-use super::{Error, Storage, Table, Write, keys, stream};
+use super::files::Checked;
+use super::files::cache::Cache;
+use super::occupancy::{Weight, stored_part};
+use super::{Error, Storage, state};
+use crate::wire::history::FileKind;
+use crate::wire::record::source_from_record;
 
-/// How far a stream is sealed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct SealState {
-    /// The first offset that is not sealed. The samples before it are in the rollups.
-    pub until: Offset,
-    /// How often a segment was put in place. A read that saw another number may have missed records.
-    changes: u64,
-}
+/// Parsed footers by file: enough for about a thousand full segments.
+pub type Footers = Cache<u64, ParquetMetaData, { 32 << 20 }>;
 
-impl SealState {
-    pub fn of(storage: &dyn Storage, shard: ShardId) -> Result<Self, Error> {
-        let value = storage.get(Table::Segment, &keys::sealed(shard))?;
-        let Some(value) = value else { return Ok(Self::default()) };
-        let (&[until, changes], []) = value.as_chunks::<8>() else {
-            return Err(corrupt(shard, "how far it is sealed cannot be read"));
-        };
-        let [until, changes] = [until, changes].map(u64::from_be_bytes);
-        Ok(Self { until: Offset::new(until), changes })
-    }
-
-    /// The write after a segment with this end was put in place.
-    fn advanced(self, shard: ShardId, end: Offset) -> Write {
-        let numbers = [self.until.max(end).get(), self.changes + 1].map(u64::to_be_bytes);
-        Write::Put {
-            table: Table::Segment,
-            key: keys::sealed(shard),
-            value: numbers.concat().into(),
-        }
-    }
+fn sized(footer: ParquetMetaData) -> (ParquetMetaData, usize) {
+    let bytes = footer.memory_size();
+    (footer, bytes)
 }
 
 /// The first offset that is not sealed.
 pub fn sealed_until(storage: &dyn Storage, shard: ShardId) -> Result<Offset, Error> {
-    Ok(SealState::of(storage, shard)?.until)
-}
-
-fn offset(storage: &dyn Storage, shard: ShardId, key: &[u8]) -> Result<Offset, Error> {
-    let Some(value) = storage.get(Table::Segment, key)? else { return Ok(Offset::default()) };
-    let bytes = value.as_ref().try_into();
-    let bytes = bytes.map_err(|_| corrupt(shard, "how far it is sealed cannot be decoded"))?;
-    Ok(Offset::new(u64::from_be_bytes(bytes)))
+    Ok(state::stream(storage, shard)?.sealed.until)
 }
 
 fn corrupt(shard: ShardId, what: impl std::fmt::Display) -> Error {
     Error::Corrupt { what: format!("a segment of shard {shard}: {what}") }
 }
 
-fn runs_of(
-    storage: &dyn Storage,
-    shard: ShardId,
-    first: Offset,
-    version: u64,
-) -> Result<Vec<record::SegmentRun>, Error> {
-    let value = storage.get(Table::Segment, &keys::segment_runs(shard, first, version))?;
-    let value = value.ok_or_else(|| corrupt(shard, "its runs are missing"))?;
-    let runs = record::SegmentRuns::decode(value).map_err(|error| corrupt(shard, error))?;
-    Ok(runs.runs)
+/// `None`: the chunk is not sealed, or has no messages.
+pub(super) fn file_of(shard: ShardId, chunk: &record::Chunk) -> Option<Checked> {
+    let segment = chunk.segment.as_ref()?;
+    let (offsets, times) = (chunk.first_offset..segment.end, [chunk.at_ms, segment.last_at_ms]);
+    Some(Checked::new(shard, FileKind::Segment, offsets, times, segment.file.as_ref()))
 }
 
 /// A sealed part of a stream.
@@ -107,24 +72,14 @@ pub struct Segment<'a> {
     shard: ShardId,
     pub first: Offset,
     record: record::Segment,
+    file: Checked,
 }
 
 impl<'a> Segment<'a> {
     /// `None`: the chunk is not sealed.
     pub fn of(storage: &'a dyn Storage, shard: ShardId, chunk: &record::Chunk) -> Option<Self> {
         let (first, record) = (Offset::new(chunk.first_offset), chunk.segment.clone()?);
-        Some(Self { storage, shard, first, record })
-    }
-
-    /// The segment that begins at this offset. `None`: there is none, or its sealing has not been finished.
-    pub(super) fn at(
-        storage: &'a dyn Storage,
-        shard: ShardId,
-        first: Offset,
-    ) -> Result<Option<Self>, Error> {
-        let chunk = storage.get(Table::Stream, &keys::chunk(shard, first))?;
-        let chunk = chunk.map(stream::decode_chunk).transpose()?;
-        Ok(chunk.and_then(|chunk| Self::of(storage, shard, &chunk)))
+        Some(Self { storage, shard, first, record, file: file_of(shard, chunk)? })
     }
 
     pub fn end(&self) -> Offset {
@@ -140,17 +95,47 @@ impl<'a> Segment<'a> {
         LogTime::new(self.record.last_at_ms)
     }
 
-    pub fn version(&self) -> u64 {
-        self.record.version
-    }
-
     /// Whether retention has removed no item of these sources.
     pub fn has_all(&self, sources: Sources) -> bool {
         self.record.removals.iter().all(|removal| removal.sources & sources.bits() == 0)
     }
 
-    pub fn weight(&self) -> record::Weight {
-        self.record.weight.unwrap_or_default()
+    /// The removals that reach over all its offsets.
+    fn whole_removals(&self) -> impl Iterator<Item = &record::Removal> {
+        let removals = self.record.removals.iter();
+        removals.filter(|it| it.from <= self.first.get() && self.record.end <= it.before)
+    }
+
+    /// The sources that retention has left, with their bytes in the file.
+    fn sources(&self) -> impl Iterator<Item = (Source, u64)> {
+        let of_all = self.whole_removals().filter(|removal| removal.devices.is_empty());
+        let removed = Sources::from_bits(of_all.fold(0, |all, removal| all | removal.sources));
+        let all = self.record.sources.iter().map(|it| (source_from_record(it.source()), it.bytes));
+        all.filter(move |(source, _)| !removed.has(*source))
+    }
+
+    /// The bytes that are left of each source. While the file is missing, those of removed devices still count.
+    pub(super) fn source_bytes(&self) -> BTreeMap<Source, u64> {
+        let mut left: BTreeMap<_, _> = self.sources().collect();
+        let devices: BTreeSet<_> = self.whole_removals().flat_map(|it| &it.devices).collect();
+        let runs = devices.into_iter().flat_map(|device| self.runs_of(device).unwrap_or_default());
+        for run in runs.filter(|run| self.is_removed(run)) {
+            left.entry(source_from_record(run.source()))
+                .and_modify(|it| *it = it.saturating_sub(run.bytes));
+        }
+        left
+    }
+
+    /// The items that are left count with their share of the file, although it shrinks only when it is written anew.
+    pub fn weight(&self) -> Weight {
+        let left = self.source_bytes();
+        let whole = Weight {
+            stored_bytes: self.file.listed.bytes,
+            item_bytes: self.record.sources.iter().map(|source| source.bytes).sum(),
+            import_bytes: left.get(&Source::Imports).copied().unwrap_or_default(),
+        };
+        let item_bytes = left.values().sum();
+        Weight { stored_bytes: stored_part(whole, item_bytes), item_bytes, ..whole }
     }
 
     pub fn all_rows(&self) -> Range<usize> {
@@ -170,7 +155,7 @@ impl<'a> Segment<'a> {
 
     /// All messages that are left, by offset.
     pub fn messages(&self) -> Result<Arc<Vec<StoredMessage>>, Error> {
-        self.storage.read_ahead().get(self.cache_key(), || {
+        self.storage.files().read_ahead.get(self.cache_key(), || {
             let mut messages = self.rows(self.all_rows())?;
             messages.sort_unstable_by_key(|message| message.offset);
             Ok(messages)
@@ -179,21 +164,12 @@ impl<'a> Segment<'a> {
 
     /// Frees the memory of [`Self::messages`], when a reader has come to the end.
     pub fn forget(&self) {
-        self.storage.read_ahead().forget(self.cache_key());
+        self.storage.files().read_ahead.forget(self.cache_key());
     }
 
     /// A removal adds an entry to the list or extends one, so each changes the key.
     fn cache_key(&self) -> read_ahead::CacheKey {
-        (self.file_id(), self.record.removals.clone())
-    }
-
-    fn file_id(&self) -> FileId {
-        FileId {
-            shard: self.shard,
-            offsets: (self.first, self.end()),
-            version: self.record.version,
-            index: (self.record.index_at, self.record.file_bytes),
-        }
+        (self.file.id(), self.record.removals.clone())
     }
 
     /// The messages that begin in these rows of the file, and are left.
@@ -212,17 +188,16 @@ impl<'a> Segment<'a> {
         Ok(numbers.offsets(&rows)?.into_iter().zip(numbers.received(&rows)?).collect())
     }
 
-    /// Where the messages of each device are.
-    pub fn runs(&self) -> Result<Vec<record::SegmentRun>, Error> {
-        runs_of(self.storage, self.shard, self.first, self.record.version)
+    /// The bytes that describe the file's columns.
+    fn footer(&self) -> Range<usize> {
+        self.file.record.directory_end as usize..self.file.listed.bytes as usize
     }
 
     fn open(&self) -> Result<Reader, Error> {
-        let length = self.record.file_bytes as usize;
-        let mut pieces = Pieces::new(length, self.record.piece_bytes.max(1) as usize);
-        let columns = self.storage.read_ahead().footers.get(self.file_id(), || {
-            self.load(&mut pieces, self.record.index_at as usize..length)?;
-            reader::footer(&pieces).map_err(|error| self.damaged(&error))
+        let mut pieces = Pieces::new(self.footer().end, self.file.piece_bytes());
+        let columns = self.storage.files().read_ahead.footers.get(self.file.id(), || {
+            self.load(&mut pieces, self.footer())?;
+            reader::footer(&pieces).map(sized).map_err(|error| self.file.malformed(error))
         })?;
         Ok(Reader { pieces: Arc::new(pieces), columns })
     }
@@ -234,22 +209,14 @@ impl<'a> Segment<'a> {
     }
 
     fn load(&self, pieces: &mut Pieces, bytes: Range<usize>) -> Result<(), Error> {
-        for number in pieces.numbers(bytes) {
-            if !pieces.has(number) {
-                pieces.add(number, self.piece(number)?);
-            }
+        let mut absent = pieces.numbers(bytes).filter(|number| !pieces.has(*number));
+        let Some(first) = absent.next() else { return Ok(()) };
+        let (end, size) = (absent.next_back().unwrap_or(first) + 1, pieces.piece_bytes);
+        let mut bytes = self.file.read(self.storage.files(), first * size..end * size)?;
+        for number in first..end {
+            pieces.add(number, bytes.split_to(size.min(bytes.len())));
         }
         Ok(())
-    }
-
-    fn piece(&self, number: usize) -> Result<Bytes, Error> {
-        let key = keys::piece(self.shard, self.first, self.record.version, number as u32);
-        let missing = || corrupt(self.shard, format!("piece {number} is missing"));
-        self.storage.get(Table::Segment, &key)?.ok_or_else(missing)
-    }
-
-    fn damaged(&self, error: &ParquetError) -> Error {
-        corrupt(self.shard, format!("the file from offset {}: {error}", self.first))
     }
 }
 

@@ -107,6 +107,6 @@ impl Numbers<'_> {
         for leaf in leaves.into_iter().take_while(|leaf| *leaf < count) {
             self.segment.load_rows(&mut self.file, leaf, rows)?;
         }
-        decode(&self.file, rows).map_err(|error| self.segment.damaged(&error))
+        decode(&self.file, rows).map_err(|error| self.segment.file.malformed(error))
     }
 }

@@ -22,6 +22,14 @@ thread_local! {
     static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
 }
 
+pub(in crate::storage) fn decompress(
+    frame: &[u8],
+    bytes_max: u64,
+) -> std::io::Result<bytes::Bytes> {
+    let bytes = get_frame_content_size(frame).ok().flatten().unwrap_or(u64::MAX).min(bytes_max);
+    Ok(DECOMPRESSOR.with_borrow_mut(|context| context.decompress(frame, bytes as usize))?.into())
+}
+
 pub(super) struct Pages {
     compressed: SerializedPageReader<Pieces>,
     /// The size of the whole column, decompressed.
@@ -49,9 +57,7 @@ impl PageReader for Pages {
         let (Page::DataPage { buf, .. } | Page::DictionaryPage { buf, .. }) = &mut page else {
             return Err(general("a page is not of version 1"));
         };
-        let bytes = get_frame_content_size(buf).ok().flatten().unwrap_or(u64::MAX);
-        let bytes = bytes.min(self.bytes_max) as usize;
-        *buf = DECOMPRESSOR.with_borrow_mut(|context| context.decompress(buf, bytes))?.into();
+        *buf = decompress(buf, self.bytes_max)?;
         Ok(Some(page))
     }
 

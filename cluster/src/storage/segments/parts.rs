@@ -10,11 +10,10 @@ use drover_proto::engine::{self, Projection};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::ParquetMetaData;
 
-use super::footers::{FileId, Footers};
 use super::pieces::Pieces;
 use super::reader::{Reader, footer};
 use super::schema::{LAG, READINGS, TIME};
-use super::{Segment, corrupt};
+use super::{Footers, Segment, corrupt, sized};
 use crate::storage::measured::{Opened, Runs, Wanted};
 use crate::storage::stream::{self, between_cuts};
 use crate::storage::{Error, Storage};
@@ -82,14 +81,8 @@ impl SealedPart {
         }
         let (offsets, rows) = (part.offsets.unwrap_or_default(), part.rows.unwrap_or_default());
         let offsets = Offset::new(offsets.start)..Offset::new(offsets.end);
-        let id = FileId {
-            shard,
-            offsets: (offsets.start, offsets.end),
-            version: part.version,
-            index: (part.index_at, part.file_bytes),
-        };
-        let columns =
-            footers.get(id, || footer(&file).map_err(|error| corrupt(id.shard, error)))?;
+        let parse = || footer(&file).map(sized).map_err(|error| corrupt(shard, error));
+        let columns = footers.get(part.file, parse)?;
         Ok(Self { offsets, rows: rows.start as usize..rows.end as usize, file, columns })
     }
 }
@@ -143,7 +136,7 @@ fn part(
     rows: Range<usize>,
     columns: impl Fn(&[String]) -> bool,
 ) -> Result<Option<engine::SealedPart>, Error> {
-    if segment.record.prompt.is_none() || !segment.has_all(Sources::SAMPLES) {
+    if !segment.has_all(Sources::SAMPLES) {
         return Ok(None);
     }
     let mut file = segment.open()?;
@@ -154,13 +147,12 @@ fn part(
         }
     }
     let (mut pieces, record) = (Arc::unwrap_or_clone(file.pieces), &segment.record);
-    segment.load(&mut pieces, record.index_at as usize..record.file_bytes as usize)?;
+    segment.load(&mut pieces, segment.footer())?;
     Ok(Some(engine::SealedPart {
         offsets: Some(engine::Range { start: segment.first.get(), end: record.end }),
         rows: Some(engine::Range { start: rows.start as u64, end: rows.end as u64 }),
-        version: record.version,
-        index_at: record.index_at,
-        file_bytes: record.file_bytes,
+        file: segment.file.id(),
+        file_bytes: segment.file.listed.bytes,
         piece_bytes: pieces.piece_bytes as u64,
         pieces: pieces.loaded.into_iter().map(|(number, piece)| (number as u64, piece)).collect(),
     }))

@@ -8,9 +8,6 @@ use bytes::{Bytes, BytesMut};
 use parquet::errors::ParquetError;
 use parquet::file::reader::{ChunkReader, Length};
 
-/// The size of each piece but the last. The history of a device needs a few pages of many files, so pieces are small.
-pub(super) const PIECE_BYTES: u32 = 8 * 1024;
-
 /// Pieces of a file by their number.
 #[derive(Debug, Clone)]
 pub struct Pieces {

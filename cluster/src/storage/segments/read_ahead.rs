@@ -4,7 +4,6 @@
 //! each file once.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::sync::Arc;
 
 use drover_core::message::StoredMessage;
@@ -12,27 +11,21 @@ use drover_proto::record;
 use parking_lot::Mutex;
 
 use super::super::Error;
-use super::footers::{FileId, Footers};
+use super::Footers;
 
 /// The memory of all segments that are kept, in bytes.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A file, and what retention has removed from it.
-pub(super) type CacheKey = (FileId, Vec<record::Removal>);
+pub(super) type CacheKey = (u64, Vec<record::Removal>);
 
 type Messages = Arc<Vec<StoredMessage>>;
 
 /// The segments that were read last.
 #[derive(Default)]
-pub struct ReadAhead {
+pub(in crate::storage) struct ReadAhead {
     segments: Mutex<VecDeque<(CacheKey, Messages)>>,
     pub(super) footers: Footers,
-}
-
-impl fmt::Debug for ReadAhead {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ReadAhead({} segments)", self.segments.lock().len())
-    }
 }
 
 impl ReadAhead {

@@ -67,6 +67,7 @@ impl ShardOperation for Erase {
             transaction.writes.push(ShardWrite::Erase(&self.thinning));
         }
         if self.is_last {
+            transaction.writes.push(ShardWrite::EraseRollups(&self.thinning));
             transaction.writes.extend(self.thinning.devices.iter().map(ShardWrite::EraseDerived));
         }
         Ok(())

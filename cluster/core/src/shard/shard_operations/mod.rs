@@ -7,6 +7,7 @@ mod broker;
 mod cursors;
 mod erase;
 mod fleet;
+mod replace;
 mod restore;
 mod retention;
 mod transaction;
@@ -18,6 +19,7 @@ pub use cursors::{
 };
 pub use erase::Erase;
 pub use fleet::{ConfigureTwins, ForgetJobs, MoveActions};
+pub use replace::{Extent, Replace, Replacement, SetExtents};
 pub use restore::AdvanceRestore;
 pub use retention::{Retain, RetainFeedback, Thin};
 pub use transaction::{DeadLetter, ShardWrite, Transaction};
@@ -137,6 +139,8 @@ shard_operations! {
     12 => ConfigureTwins(ConfigureTwins),
     13 => MoveActions(MoveActions),
     14 => Erase(Erase),
+    100 => Replace(Replace),
+    101 => SetExtents(SetExtents),
     15 => Relay(Relay),
     16 => TrimOutboxes(TrimOutboxes),
     17 => RunTimers(RunTimers),

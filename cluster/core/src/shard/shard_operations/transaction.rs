@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
-use super::{SaveShare, TrimAudit};
+use super::{Replace, SaveShare, SetExtents, TrimAudit};
 use crate::audit::Pending;
 use crate::broker::RelayNumber;
 use crate::ids::{DeviceId, LogTime, Offset, ShardId};
@@ -30,11 +30,15 @@ pub struct Transaction<'a> {
 pub enum ShardWrite<'a> {
     /// Removes everything before this offset from the stream and from the history.
     DropMessages(Offset),
-    /// Removes other messages from both.
+    Replace(&'a Replace),
+    Extents(&'a SetExtents),
+    /// Removes the messages of some devices or sources.
     Thin(&'a Thinning),
     /// The same, and has the segments that lose messages written anew.
     Erase(&'a Thinning),
-    /// Removes the rollups and the retained messages of a device.
+    /// Removes the rollups and the extents of the devices, after the last of these.
+    EraseRollups(&'a Thinning),
+    /// Removes the retained messages of a device.
     EraseDerived(&'a DeviceId),
     /// Removes the feedback before this offset.
     DropFeedback(Offset),

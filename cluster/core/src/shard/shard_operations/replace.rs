@@ -1,0 +1,105 @@
+//! The operations that change the manifest of a shard's history (`docs/decisions/0078`).
+//!
+//! Both name the [version of the history](Stream::history_version) that their writer has read, and are refused at any other.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use minicbor::{Decode, Encode};
+
+use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
+use crate::ids::{DeviceId, LogTime, Offset};
+use crate::message::Source;
+use crate::refusal::Refusal;
+use crate::stream::Stream;
+
+/// Puts files in the place of rows or of other files. The leader proposes it when a majority has fsynced the files.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Replace {
+    #[n(0)]
+    pub version: u64,
+    #[n(1)]
+    pub segment: Option<Replacement>,
+    #[n(2)]
+    pub rollups: Option<Replacement>,
+    /// The size of the items that are given up with a lost file.
+    #[n(3)]
+    pub lost_bytes: u64,
+}
+
+/// One record of the manifest, which replaces all that begin at these offsets.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Replacement {
+    #[n(0)]
+    pub offsets: Range<Offset>,
+    /// Encoded as it is stored. Empty: the others are only deleted.
+    #[cbor(n(1), with = "crate::encoding::bytes")]
+    pub record: Bytes,
+}
+
+impl ShardOperation for Replace {
+    type Answer = ();
+
+    fn facts(&self) -> ShardFacts<'_> {
+        ShardFacts { reads_chunks: true, ..ShardFacts::FREES_ROOM }
+    }
+
+    fn apply<'a>(
+        &'a self,
+        stream: &mut Stream,
+        transaction: &mut Transaction<'a>,
+    ) -> Result<(), Refusal> {
+        let end = self.segment.as_ref().map(|segment| segment.offsets.end).unwrap_or_default();
+        if self.version != stream.history_version() || end > stream.next {
+            return Err(Refusal::HistoryChanged);
+        }
+        stream.sealed.until = stream.sealed.until.max(end);
+        stream.sealed.changes = stream.sealed.changes.saturating_add(1);
+        if self.lost_bytes > 0 {
+            stream.cuts = stream.cuts.next();
+            stream.bytes = stream.bytes.saturating_sub(self.lost_bytes);
+        }
+        transaction.writes.push(ShardWrite::Replace(self));
+        Ok(())
+    }
+}
+
+/// The part of a stream whose files may have items of one device and source. Readers open no other files.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Extent {
+    #[n(0)]
+    pub offsets: Range<Offset>,
+    /// The stamp of the last item.
+    #[n(1)]
+    pub last_at: LogTime,
+}
+
+/// Widens extents before a [`Replace`] seals their items, or deletes those without files. A segment may have too many devices for
+/// one log entry, and an extent that is too wide does no harm.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct SetExtents {
+    #[n(0)]
+    pub version: u64,
+    #[n(1)]
+    pub extents: Vec<(DeviceId, Source, Option<Extent>)>,
+}
+
+impl ShardOperation for SetExtents {
+    type Answer = ();
+
+    fn facts(&self) -> ShardFacts<'_> {
+        ShardFacts::FREES_ROOM
+    }
+
+    fn apply<'a>(
+        &'a self,
+        stream: &mut Stream,
+        transaction: &mut Transaction<'a>,
+    ) -> Result<(), Refusal> {
+        if self.version != stream.history_version() {
+            return Err(Refusal::HistoryChanged);
+        }
+        transaction.writes.push(ShardWrite::Extents(self));
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! Gets a checked copy of a file: from a peer, or else from what the file has replaced on this node.
+
+use bytes::{Bytes, BytesMut};
+use drover_core::ids::NodeId;
+use tracing::{debug, info};
+
+use super::requests::FileRequest;
+use super::{History, LANES};
+use crate::metrics;
+use crate::storage::{Error, at_length, files, spill};
+use crate::wire::history::HistoryFile;
+
+impl History {
+    /// Makes sure that this node has a file. [`Error::Missing`]: no node that answers has it.
+    pub(crate) async fn fetch(
+        &self,
+        file: &HistoryFile,
+        first: Option<NodeId>,
+    ) -> Result<(), Error> {
+        let _lane = self.lanes[usize::from(file.name.sha256[0]) % LANES].lock().await;
+        let storage = &*self.storage;
+        if storage.files().has(&file.name) {
+            return Ok(());
+        }
+        files::check_room(storage, file.bytes)?;
+        let bytes = self.find(file, first).await?;
+        at_length(|| files::put(storage, &file.name, &bytes))
+    }
+
+    /// The bytes of a file from any node. This one keeps no copy.
+    pub(crate) async fn read(&self, file: &HistoryFile) -> Result<Bytes, Error> {
+        match at_length(|| self.storage.files().get(&file.name)) {
+            Some(bytes) => Ok(bytes),
+            None => self.find(file, None).await,
+        }
+    }
+
+    async fn find(&self, file: &HistoryFile, first: Option<NodeId>) -> Result<Bytes, Error> {
+        let name = file.name;
+        for node in self.sources(file, first) {
+            match self.download(node, file).await {
+                Ok(bytes) => return Ok(bytes),
+                Err(problem) => debug!(file = %name, problem, "a peer has no copy"),
+            }
+        }
+        // One attempt is enough, because this node's own files do not get better.
+        let storage = &*self.storage;
+        let salvage =
+            || storage.files().get_set_aside(&name).or_else(|| spill::rebuild(storage, &name));
+        let found = if storage.files().is_lost(&name) { None } else { at_length(salvage) };
+        let bytes = found.ok_or_else(|| Error::Missing(Box::new(file.clone())))?;
+        info!(file = %name, "no peer has a file of history: this node has made it again");
+        Ok(bytes)
+    }
+
+    /// The other members, replicas first. The hash of the file spreads the load among them.
+    fn sources(&self, file: &HistoryFile, first: Option<NodeId>) -> Vec<NodeId> {
+        let mut nodes = self.members();
+        nodes.retain(|node| *node != self.node);
+        let turn = usize::from(file.name.sha256[1]) % nodes.len().max(1);
+        nodes.rotate_left(turn);
+        let meta = self.groups.meta().borrow().clone();
+        let placed = meta.as_ref().map_or(&[][..], |meta| meta.placed(file.name.shard));
+        nodes.sort_by_key(|node| (Some(*node) != first, !placed.contains(node)));
+        nodes
+    }
+
+    async fn download(&self, node: NodeId, file: &HistoryFile) -> Result<Bytes, String> {
+        let mut bytes = BytesMut::new();
+        while (bytes.len() as u64) < file.bytes {
+            let part = self.call(node, FileRequest::Read(file.name, bytes.len() as u64)).await?;
+            if part.is_empty() {
+                break;
+            }
+            metrics::history_fetched(part.len());
+            bytes.extend_from_slice(&part);
+        }
+        if at_length(|| file.name.matches(&bytes)) {
+            return Ok(bytes.freeze());
+        }
+        self.call(node, FileRequest::Check(file.name)).await?;
+        Err(format!("node {node} has sent a damaged copy"))
+    }
+}

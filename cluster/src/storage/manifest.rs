@@ -1,0 +1,122 @@
+//! The manifest of a shard: the records that name its files. Those of segments are in the stream, where their chunks were.
+
+use std::ops::Range;
+
+use drover_core::ids::{Offset, ShardId};
+use drover_core::shard_operations::{Replace, Replacement};
+use drover_proto::record;
+
+use super::scan::for_each;
+use super::segments::{self, sealed_until};
+use super::{Chunk, Error, Order, ScanLimit, Storage, Table, Write, keys, late, rollups, stream};
+use crate::wire::history::{FileKind, FileName, HistoryFile, numbered_shard};
+
+/// All files of a shard.
+pub fn files(storage: &dyn Storage, shard: ShardId) -> Result<Vec<HistoryFile>, Error> {
+    let (sealed, mut all) = (Offset::default()..sealed_until(storage, shard)?, Vec::new());
+    for table in [Table::Stream, Table::Rollup] {
+        for_each(storage, table, keys::chunks(shard, &sealed), |(_, value)| {
+            all.extend(named(shard, table, value)?);
+            Ok(())
+        })?;
+    }
+    Ok(all)
+}
+
+/// The files that these records of a snapshot or a backup name.
+pub fn files_in(chunk: &Chunk) -> Result<Vec<HistoryFile>, Error> {
+    let mut all = Vec::new();
+    for (key, value) in &chunk.records {
+        let number =
+            key.first_chunk().and_then(|prefix| u32::from_be_bytes(*prefix).checked_sub(1));
+        if let Some(shard) = number.and_then(numbered_shard) {
+            all.extend(named(shard, chunk.table, value.clone())?);
+        }
+    }
+    Ok(all)
+}
+
+/// The files that an operation adds.
+pub fn added(shard: ShardId, replace: &Replace) -> Result<Vec<HistoryFile>, Error> {
+    let filled = parts(replace).filter(|(_, part)| !part.record.is_empty());
+    filled
+        .filter_map(|(table, part)| named(shard, table, part.record.clone()).transpose())
+        .collect()
+}
+
+fn named(shard: ShardId, table: Table, value: bytes::Bytes) -> Result<Option<HistoryFile>, Error> {
+    let file = if table == Table::Stream {
+        segments::file_of(shard, &stream::decode_chunk(value)?)
+    } else if table == Table::Rollup {
+        Some(rollups::file_of(shard, &rollups::decode(value)?))
+    } else {
+        None
+    };
+    Ok(file.map(|file| file.listed))
+}
+
+pub(super) fn parts(replace: &Replace) -> impl Iterator<Item = (Table, &Replacement)> {
+    let both = [(Table::Stream, &replace.segment), (Table::Rollup, &replace.rollups)];
+    both.into_iter().filter_map(|(table, part)| Some((table, part.as_ref()?)))
+}
+
+/// The chunks and segments that begin at these offsets.
+pub(super) fn chunks(
+    storage: &dyn Storage,
+    shard: ShardId,
+    offsets: &Range<Offset>,
+) -> Result<Vec<record::Chunk>, Error> {
+    let mut all = Vec::new();
+    for_each(storage, Table::Stream, keys::chunks(shard, offsets), |found| {
+        all.push(stream::chunk(found)?);
+        Ok(())
+    })?;
+    Ok(all)
+}
+
+/// The writes of an accepted operation.
+pub fn writes(
+    storage: &dyn Storage,
+    shard: ShardId,
+    replace: &Replace,
+) -> Result<Vec<Write>, Error> {
+    let (mut ranges, mut writes) = (Vec::new(), Vec::new());
+    for (table, Replacement { offsets, record }) in parts(replace) {
+        ranges.push((table, keys::chunks(shard, &(offsets.start.next()..offsets.end))));
+        if table == Table::Stream {
+            ranges.push((Table::StreamNote, late::keys(shard, Offset::default()..offsets.end)));
+        }
+        let value = (!record.is_empty()).then(|| record.clone());
+        writes.push(Write::set(table, keys::chunk(shard, offsets.start), value));
+    }
+    for (table, range) in ranges.into_iter().filter(|(_, range)| range.start < range.end) {
+        // Each deletion of a range slows the reads of its table until it is compacted.
+        if !storage.scan(table, range.clone(), Order::Ascending, ScanLimit::records(1))?.is_empty()
+        {
+            writes.push(Write::DeleteRange { table, range });
+        }
+    }
+    Ok(writes)
+}
+
+/// A file, and the operation that removes it with its items. `None`: the manifest does not name it.
+pub(crate) fn without(
+    storage: &dyn Storage,
+    name: &FileName,
+) -> Result<Option<(HistoryFile, Replace)>, Error> {
+    let (shard, offsets) = (name.shard, name.offsets());
+    stream::between_cuts(storage, shard, |view| {
+        let Some(file) = files(storage, shard)?.into_iter().find(|it| it.name == *name) else {
+            return Ok(None);
+        };
+        let mut replace = Replace { version: view.stream.history_version(), ..Replace::default() };
+        if name.kind == FileKind::Rollups {
+            replace.rollups =
+                Some(Replacement { offsets: offsets.clone(), record: bytes::Bytes::new() });
+        } else if let Some(segment) = stream::segment_at(storage, shard, name.first)? {
+            replace.segment = Some(segments::seal::gap(&offsets, file.times.0));
+            replace.lost_bytes = segment.weight().item_bytes;
+        }
+        Ok(Some((file, replace)))
+    })
+}

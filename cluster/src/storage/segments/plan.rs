@@ -1,0 +1,289 @@
+//! Plans the work on a shard's history: sealing, merging of small files, and rewriting of those that have lost items.
+//!
+//! A file has a few kilobytes of metadata, and a quiet hub has only a few messages in an hour. So the files of a day become one
+//! when the day is over, and those of a week when the week is.
+
+use std::ops::Range;
+
+use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
+use drover_core::stream::Stream;
+use drover_proto::record;
+use minicbor::{Decode, Encode};
+
+use super::seal::Size;
+use super::{Segment, corrupt};
+use crate::storage::shares::last_at;
+use crate::storage::stream::{self, View, between_cuts};
+use crate::storage::{Error, Storage, manifest, rollups};
+use crate::wire::history::FileName;
+use crate::wire::record::{chunk_end, source_from_record};
+
+/// The periods of merged files, in spans of sealing.
+const DAY_SPANS: u64 = 24;
+const WEEK_SPANS: u64 = 7 * DAY_SPANS;
+/// Fewer items and bytes than these are not worth a file of their own.
+const SMALL_ITEMS: u64 = 4_096;
+const SMALL_BYTES: u64 = 1 << 20;
+/// The latest values of a device are read from each file of rollups. So this many are merged even before their day is over.
+const OPEN_ROLLUPS_MAX: usize = 4;
+
+/// When chunks become a segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sealing {
+    /// How old a message must be, in milliseconds.
+    pub after_ms: u64,
+    /// A segment ends with one such period, counted from 1970 on in UTC. It divides a day.
+    pub span_ms: u64,
+    pub messages_max: u64,
+    /// The size of its messages, before they are compressed.
+    pub bytes_max: u64,
+    /// The longest period of a merged segment, in milliseconds. Retention drops whole segments, so it may be late by this much.
+    pub merge_ms_max: u64,
+    /// How long rollups are kept, in milliseconds.
+    pub rollups_ms: u64,
+}
+
+impl Default for Sealing {
+    fn default() -> Self {
+        Self {
+            after_ms: 10 * 60_000,
+            span_ms: HOUR_MS,
+            messages_max: 128 * 1024,
+            bytes_max: 32 * 1024 * 1024,
+            merge_ms_max: 7 * DAY_MS,
+            rollups_ms: 3_653 * DAY_MS,
+        }
+    }
+}
+
+impl Sealing {
+    /// Changes whenever more files can be merged.
+    pub fn merge_round(&self, now: LogTime) -> u64 {
+        now.minus_ms(self.after_ms).get() / (self.span_ms * DAY_SPANS)
+    }
+
+    fn is_old(&self, at: LogTime, now: LogTime) -> bool {
+        at.plus_ms(self.after_ms) <= now
+    }
+
+    /// The period of a segment with this much. A small one may take a day, unless the settings ask for short segments.
+    fn span_for(&self, items: u64, bytes: u64) -> u64 {
+        let is_small = items < SMALL_ITEMS && bytes < SMALL_BYTES;
+        let may_wait = self.span_ms >= HOUR_MS && self.merge_ms_max >= DAY_MS;
+        if is_small && may_wait { DAY_MS } else { self.span_ms }
+    }
+
+    /// The end of the longest period that has this time and is over.
+    fn merged_until(&self, at: LogTime, now: LogTime, ms_max: u64) -> Option<LogTime> {
+        let periods = [WEEK_SPANS, DAY_SPANS].map(|spans| spans * self.span_ms).into_iter();
+        periods
+            .filter(|ms| *ms <= ms_max)
+            .map(|ms| end_of(at, ms))
+            .find(|end| self.is_old(*end, now))
+    }
+}
+
+fn end_of(at: LogTime, period_ms: u64) -> LogTime {
+    LogTime::new(at.get() / period_ms * period_ms).plus_ms(period_ms)
+}
+
+/// Work that any replica can do at one version of the history.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Job {
+    #[n(0)]
+    pub shard: ShardId,
+    #[n(1)]
+    pub version: u64,
+    #[n(2)]
+    pub offsets: Range<Offset>,
+    #[n(3)]
+    pub kind: JobKind,
+    /// The files that it reads.
+    #[n(4)]
+    pub inputs: Vec<FileName>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
+pub enum JobKind {
+    /// Chunks become a segment and its rollups.
+    #[n(0)]
+    Seal,
+    /// Segments become one, without their removed items.
+    #[n(1)]
+    Segments,
+    /// Files of rollups become one, without erased devices and without the days before this one.
+    #[n(2)]
+    Rollups(#[n(0)] u32),
+}
+
+/// The next segment. `None`: the stream is sealed as far as it should be. `unsealed_bytes` may be an estimate.
+pub fn sealing(
+    storage: &dyn Storage,
+    shard: ShardId,
+    sealing: &Sealing,
+    now: LogTime,
+    unsealed_bytes: u64,
+) -> Result<Option<Job>, Error> {
+    between_cuts(storage, shard, |View { stream, .. }| {
+        let offsets = due_chunks(storage, shard, sealing, now, stream, unsealed_bytes)?;
+        let (version, kind) = (stream.history_version(), JobKind::Seal);
+        Ok(offsets.map(|offsets| Job { shard, version, offsets, kind, inputs: Vec::new() }))
+    })
+}
+
+fn due_chunks(
+    storage: &dyn Storage,
+    shard: ShardId,
+    sealing: &Sealing,
+    now: LogTime,
+    stream: &Stream,
+    unsealed_bytes: u64,
+) -> Result<Option<Range<Offset>>, Error> {
+    let start = stream.sealed.until.max(stream.first);
+    if start >= stream.next {
+        return Ok(None);
+    }
+    let Some(oldest) = stream::chunk_before(storage, shard, start.next())? else { return Ok(None) };
+    let at = |chunk: &record::Chunk| {
+        stream.regressions.appended(Offset::new(chunk.first_offset), LogTime::new(chunk.at_ms))
+    };
+    let is_over = |at, span_ms| sealing.is_old(end_of(at, span_ms), now);
+    let (first, count) = (Offset::new(oldest.first_offset), stream.next.get() - start.get());
+    let may_be_full = count > sealing.messages_max || unsealed_bytes > sealing.bytes_max;
+    if !may_be_full && !is_over(at(&oldest), sealing.span_for(count, unsealed_bytes)) {
+        return Ok(None);
+    }
+    let (mut size, mut end, mut last) = (Size::default(), start, at(&oldest));
+    while end < stream.next {
+        let before = end;
+        for chunk in stream::chunks_from(storage, shard, end)? {
+            let at = at(&chunk);
+            let span_ms = sealing.span_for(end.get() - start.get(), size.bytes);
+            let span_ms = if is_over(at, sealing.span_ms) { span_ms } else { sealing.span_ms };
+            for run in &chunk.runs {
+                let source = source_from_record(run.source());
+                run.messages.iter().for_each(|message| size.add(source, message));
+            }
+            let count = chunk_end(&chunk).get().saturating_sub(first.get());
+            let is_full = count > sealing.messages_max || size.exceeds(sealing);
+            if end > start && (is_full || end_of(at, span_ms) != end_of(last, span_ms)) {
+                return Ok(Some(first..end));
+            }
+            if !sealing.is_old(at, now) {
+                return Ok(None);
+            }
+            (end, last) = (chunk_end(&chunk), at);
+        }
+        if end == before {
+            return Err(corrupt(shard, format!("there is no message at offset {before}")));
+        }
+    }
+    Ok(is_over(last, sealing.span_ms).then_some(first..end))
+}
+
+/// All merges and rewrites that are due. Any one of them voids the others. Rollups before `rollups_from` expire.
+pub fn rewrites(
+    storage: &dyn Storage,
+    shard: ShardId,
+    sealing: &Sealing,
+    now: LogTime,
+    rollups_from: LogTime,
+) -> Result<Vec<Job>, Error> {
+    between_cuts(storage, shard, |View { stream, sealed }| {
+        let job = |kind, members: &[Member]| Job {
+            shard,
+            version: stream.history_version(),
+            offsets: members[0].offsets.start..members[members.len() - 1].offsets.end,
+            kind,
+            inputs: members.iter().filter_map(|member| member.file).collect(),
+        };
+        let mut chunks = manifest::chunks(storage, shard, &(Offset::default()..sealed.until))?;
+        chunks.retain(|chunk| chunk_end(chunk) <= sealed.until);
+        let segments: Vec<_> =
+            chunks.iter().map(|it| Member::of_chunk(storage, shard, it)).collect();
+        let (day, rolled) = (rollups::day_of(rollups_from), rollups::manifest(storage, shard)?);
+        let rolled: Vec<_> = rolled.iter().map(|it| Member::of_rollups(shard, it, day)).collect();
+
+        let closed = |at, ms_max| sealing.merged_until(at, now, ms_max).map(|until| (until, 2));
+        let open = |at| (end_of(at, sealing.span_ms * DAY_SPANS), OPEN_ROLLUPS_MAX);
+        let segments = due(&segments, sealing, |at| closed(at, sealing.merge_ms_max));
+        let rolled = due(&rolled, sealing, |at| closed(at, u64::MAX).or(Some(open(at))));
+        let segments = segments.into_iter().map(|members| job(JobKind::Segments, members));
+        Ok(segments.chain(rolled.into_iter().map(|it| job(JobKind::Rollups(day), it))).collect())
+    })
+}
+
+/// A record of the manifest, as merging sees it.
+struct Member {
+    offsets: Range<Offset>,
+    times: (LogTime, LogTime),
+    /// `None`: a range without messages.
+    file: Option<FileName>,
+    rows: u64,
+    size: Size,
+    needs_rewrite: bool,
+}
+
+impl Member {
+    fn of_chunk(storage: &dyn Storage, shard: ShardId, chunk: &record::Chunk) -> Self {
+        let mut member = Self {
+            offsets: Offset::new(chunk.first_offset)..chunk_end(chunk),
+            times: (LogTime::new(chunk.at_ms), last_at(chunk)),
+            file: None,
+            rows: 0,
+            size: Size::default(),
+            needs_rewrite: false,
+        };
+        if let Some(segment) = Segment::of(storage, shard, chunk) {
+            let (record, weight) = (&segment.record, segment.weight());
+            // Retention counts the removed bytes as free, so they must not stay for long.
+            let is_lighter = weight.stored_bytes * 4 <= segment.file.listed.bytes * 3;
+            member.needs_rewrite = record.has_erased || is_lighter && !record.removals.is_empty();
+            (member.file, member.rows) = (Some(segment.file.listed.name), record.rows);
+            member.size = Size { bytes: weight.item_bytes, parts: record.parts };
+        }
+        member
+    }
+
+    fn of_rollups(shard: ShardId, record: &record::Rollups, first_day: u32) -> Self {
+        let file = rollups::file_of(shard, record).listed;
+        Self {
+            offsets: file.name.offsets(),
+            times: file.times,
+            file: Some(file.name),
+            rows: 0,
+            size: Size { bytes: record.day_bytes, parts: 0 },
+            needs_rewrite: !record.erased.is_empty() || record.first_day < first_day,
+        }
+    }
+}
+
+/// The neighbours that fit into one file, and then the single members that need a rewrite. `period` returns the end of the period
+/// that has a time, and how many members are worth a merge.
+fn due<'a>(
+    all: &'a [Member],
+    sealing: &Sealing,
+    period: impl Fn(LogTime) -> Option<(LogTime, usize)>,
+) -> Vec<&'a [Member]> {
+    let (mut due, mut left) = (Vec::new(), all);
+    while let Some(first) = left.first() {
+        let (until, count_min) = period(first.times.0).unwrap_or((LogTime::default(), 2));
+        let (mut rows, mut size) = (first.rows, first.size);
+        let fits = |pair: &&[Member]| {
+            let (last, next) = (&pair[0], &pair[1]);
+            rows += next.rows;
+            size =
+                Size { bytes: size.bytes + next.size.bytes, parts: size.parts + next.size.parts };
+            // After a regression of the log's time, stamps fall.
+            let is_inside = last.times.1 <= next.times.0 && next.times.1 < until;
+            is_inside && rows <= sealing.messages_max && !size.exceeds(sealing)
+        };
+        let (members, rest) = left.split_at(1 + left.windows(2).take_while(fits).count());
+        due.extend((members.len() >= count_min).then_some(members));
+        left = rest;
+    }
+    due.extend(all.chunks(1).filter(|one| one[0].needs_rewrite));
+    due
+}
