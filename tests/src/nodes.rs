@@ -436,6 +436,12 @@ impl Nodes {
         signal("STOP", process.id())
     }
 
+    /// Lets a paused node continue.
+    pub fn thaw(&self, index: usize) -> Result<()> {
+        let process = self.members[index].process.as_ref().context("the node does not run")?;
+        signal("CONT", process.id())
+    }
+
     /// Gives a node a sixth of a CPU, in slices of 50 ms, until the result is dropped.
     pub fn starve(&self, index: usize) -> Result<Starving> {
         let process = self.members[index].process.as_ref().context("the node does not run")?;

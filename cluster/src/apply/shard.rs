@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drover_core::audit::Pending;
-use drover_core::broker::Parcel;
+use drover_core::broker::{BrokerWrite, Parcel};
 use drover_core::change::{
     Batch, Change, DeviceChange, Effect, Outcome, Refusal, StreamChange, Thinning,
 };
@@ -136,6 +136,11 @@ impl ShardState {
         if is_planted(Mutation::LocalClock) {
             at = mutant::local_time(at);
         }
+        if let Some(outages) = &mut self.stream.outages
+            && !batch.changes.iter().all(Change::frees_room)
+        {
+            outages.hear(at);
+        }
         let mut chunk = ChunkBuilder::new(self.stream.next, at);
         let mut outcomes = Vec::with_capacity(batch.changes.len());
         let mut effects = Vec::new();
@@ -266,6 +271,10 @@ impl ShardState {
         let mut applied = apply_device(records, &mut self.stream, id, change, at);
         records.broker = None;
         for write in applied.broker {
+            // A node that stops closes its sessions, and has no time for a first heartbeat.
+            if let BrokerWrite::Timer(_, Some(_)) = write {
+                self.stream.expect_heartbeats();
+            }
             broker::write(&mut self.ledger, id, write)?;
         }
         if is_planted(Mutation::HashOrder) {

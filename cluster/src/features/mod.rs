@@ -73,6 +73,7 @@ reads! {
     9 => streams::GetStreamState,
     10 => streams::OffsetAt,
     11 => streams::ReadHistory [device],
+    130 => streams::GetOutages,
     12 => readings::NewestReadings [0],
     13 => readings::ReadSeries [device],
     14 => mailboxes::ListCommands [device],

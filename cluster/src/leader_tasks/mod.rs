@@ -4,6 +4,7 @@
 
 mod device_shares;
 mod growth_cap;
+mod heartbeats;
 mod retention;
 mod source_limits;
 pub(crate) mod supervisor;
@@ -13,5 +14,6 @@ use crate::hub::cluster::Cluster;
 
 /// Starts the tasks that belong to no feature.
 pub(crate) fn start(cluster: &Cluster) {
+    cluster.supervise(heartbeats::SendHeartbeats::default());
     cluster.supervise(retention::EnforceRetention::default());
 }

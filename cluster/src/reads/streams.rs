@@ -4,11 +4,13 @@ use std::ops::Range;
 
 use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage, StreamPage};
+use drover_core::outages::Outages;
 use drover_core::restore::{Jumps, Restore};
 use drover_core::shard::Stream;
 use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
+use crate::clock::Clock as _;
 use crate::storage::stream::PageLimit;
 use crate::storage::{state, stream};
 use crate::wire::request::{HISTORY_BYTES_MAX, Response};
@@ -125,6 +127,18 @@ impl Read for GetStreamState {
             restore: restored.as_ref().map(|it| it.last),
             jumps: restored.map(|it| it.offsets).unwrap_or_default(),
         })
+    }
+}
+
+/// The outages of a shard until now.
+#[derive(Debug, Clone, Encode, Decode)]
+pub(crate) struct GetOutages;
+
+impl Read for GetOutages {
+    type Answer = Outages;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<Outages, ReadError> {
+        Ok(state::stream(view.store, view.shard)?.outages_at(view.shared.clock.now()))
     }
 }
 

@@ -12,6 +12,7 @@
 //! Answers to heartbeats carry the other node's wall clock, so that the nodes agree on the time (`clock`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use drover_core::ids::{LogTime, NodeId};
 use parking_lot::Mutex;
@@ -26,6 +27,7 @@ pub(crate) struct Liveness {
     /// Where the counts of requests begin: at another number after each start of this node.
     first: u64,
     table: Mutex<BTreeMap<NodeId, Neighbour>>,
+    failures: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -47,7 +49,12 @@ pub(crate) struct Present {
 
 impl Liveness {
     pub(crate) fn new(started: LogTime) -> Self {
-        Self { first: started.get(), table: Mutex::default() }
+        Self { first: started.get(), table: Mutex::default(), failures: AtomicU64::new(0) }
+    }
+
+    /// How often this node has seen another one fail.
+    pub(crate) fn failures(&self) -> u64 {
+        self.failures.load(Ordering::Relaxed)
     }
 
     /// Notes a contact with the node.
@@ -102,6 +109,7 @@ impl Liveness {
             }
             if known.silent == MISSED_MAX + 1 {
                 warn!(%node, "a node has failed: its devices count as disconnected");
+                self.failures.fetch_add(1, Ordering::Relaxed);
                 // It must learn that if it comes back.
                 known.wanted += 1;
             }

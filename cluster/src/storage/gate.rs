@@ -7,6 +7,7 @@ use drover_core::event::Event;
 use drover_core::firmware::gate::{History, Look};
 use drover_core::ids::{LogTime, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
+use drover_core::outages::Outages;
 use drover_core::query::fleet::Row;
 
 use super::state::decoded;
@@ -22,6 +23,7 @@ pub struct StoredHistory<'a> {
     pub storage: &'a dyn Storage,
     pub shard: ShardId,
     pub row: Row<'a>,
+    pub outages: &'a Outages,
 }
 
 impl StoredHistory<'_> {
@@ -67,6 +69,10 @@ impl History for StoredHistory<'_> {
 
     fn last_message(&self) -> Result<Option<LogTime>, Error> {
         stream::newest_at(self.storage, self.shard, &self.row.device.id)
+    }
+
+    fn outages(&self) -> &Outages {
+        self.outages
     }
 
     fn alarms(&self) -> Result<Alarms, Error> {

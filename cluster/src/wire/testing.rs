@@ -30,11 +30,12 @@ use drover_core::operations::{
     ImportVersion, PatchReported, PatchShadow, Subscribe, Supplement, Telemetry, Unsubscribe,
     Update, UpdateTwin,
 };
+use drover_core::outages::Outages;
 use drover_core::restore::{Jumps, Restore, Restored, Stage};
 use drover_core::secret::{SecretHash, Secrets, Stretching};
 use drover_core::shard_operations::{
     AddDeadLetter, AdvanceRestore, CommitCursor, ConfigureTwins, DeleteCursor, Erase, Extent,
-    ForgetJobs, Log, MoveActions, RemoveDeadLetters, Replace, Replacement, Retain, RetainFeedback,
+    ForgetJobs, Heartbeat, Log, MoveActions, RemoveDeadLetters, Replace, Replacement, Retain, RetainFeedback,
     SavePosition, SeekCursor, SetExtents, Thin,
 };
 use drover_core::stream::{RulesProgress, Stream};
@@ -329,6 +330,8 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
             AdvanceRestore { restore, shards: ShardCount::DEFAULT, devices: vec![device] }.into()
         }),
         alarm::run(),
+        prop::sample::select(vec![Heartbeat::Regular, Heartbeat::NodeFailed, Heartbeat::Last])
+            .prop_map(StreamChange::from),
         broker::stream_change(),
         (device_id(), firmware::step()).prop_map(|step| MoveActions { moves: vec![step] }.into()),
     ]
@@ -501,6 +504,10 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                         offsets: jumps(next),
                         feedback: jumps(first),
                     })
+                }),
+                outages: (at % 2 == 0).then(|| Outages {
+                    heard: Some(LogTime::new(at)),
+                    periods: vec![LogTime::new(first)..LogTime::new(next); 2],
                 }),
             }
         },

@@ -213,6 +213,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Connection<S> {
             }
         }
         let mut transport = self.client.transport.lock();
+        transport.excuse_stall(now);
         transport.handle_time(now);
         self.timer.as_mut().reset(transport.deadline().min(self.next_check));
         true

@@ -118,6 +118,7 @@ impl<S: Stream> Connection<S> {
             }
             let event = poll_fn(|context| self.poll_event(context)).await;
             now = self.shared.now();
+            self.session.excuse_stall(now);
             self.handle(event, now);
         }
     }

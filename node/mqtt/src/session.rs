@@ -18,6 +18,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_base::clock::has_stalled;
 use drover_cluster::Error;
 use drover_core::change::Message;
 use drover_core::delivery::Delivery;
@@ -352,6 +353,13 @@ impl Session {
     /// Closes the connection for a reason that was found elsewhere, such as a device that does not read.
     pub fn handle_failure(&mut self, reason: CloseReason) {
         self.close(reason);
+    }
+
+    /// Restarts the keep-alive timer if this node has stalled past the deadline: packets may wait unread.
+    pub fn excuse_stall(&mut self, now: Now) {
+        if self.deadline().is_some_and(|deadline| has_stalled(deadline, now.instant)) {
+            self.last_contact = now.instant;
+        }
     }
 
     /// Call it when [`Session::deadline`] has passed.

@@ -350,7 +350,7 @@ fn watch(rule: &rule_condition::Condition) {
         let message = Cached::new(&message);
         rule.update(&mut memory, Some(&message), at).ok();
         rule.holds(&memory, Some(&message), at).ok();
-        rule.due(&memory, at);
+        rule.due(&memory, at.into());
     }
 }
 

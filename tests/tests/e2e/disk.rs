@@ -91,7 +91,7 @@ async fn on_a_file_system_that_is_really_full_nothing_acknowledged_is_lost() -> 
 }
 
 /// Fills a file system except for two megabytes.
-fn fill_up(filler: &Path) -> Result<()> {
+pub(crate) fn fill_up(filler: &Path) -> Result<()> {
     const BLOCK: usize = 1 << 20;
     let mut file = fs::File::create(filler)?;
     let block = vec![0; BLOCK];

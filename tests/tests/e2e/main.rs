@@ -61,6 +61,7 @@ mod oddities;
 mod open_files;
 mod other_back_ends;
 mod other_sdks;
+mod outages;
 mod overload;
 mod past;
 mod pitfalls;

@@ -6,6 +6,7 @@ use minicbor::{Decode, Encode};
 
 use super::post::Post;
 use crate::ids::{Etag, LogTime, ShardCount};
+use crate::outages::Outages;
 
 /// What a connection of the broker asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -59,17 +60,25 @@ pub struct SessionState {
     pub is_gateway: bool,
     #[n(4)]
     pub login: Option<Login>,
+    /// The time to which an outage has moved its timer.
+    #[n(5)]
+    pub postponed: Option<LogTime>,
 }
 
 impl SessionState {
     /// When it expires, if its connection has ended at this time.
-    pub fn expires(self, ended: LogTime) -> LogTime {
-        ended.plus_ms(u64::from(self.expiry_s) * 1_000)
+    pub fn expires(self, ended: LogTime, outages: &Outages) -> LogTime {
+        outages.deadline(ended, u64::from(self.expiry_s) * 1_000)
     }
 
     /// When its will is published: after the delay, or at the end of the session (MQTT 5.0, section 3.1.2.5).
-    pub(crate) fn will_due(self, ended: LogTime) -> Option<LogTime> {
-        Some(ended.plus_ms(u64::from(self.will_delay_s?.min(self.expiry_s)) * 1_000))
+    pub(crate) fn will_due(self, ended: LogTime, outages: &Outages) -> Option<LogTime> {
+        Some(outages.deadline(ended, u64::from(self.will_delay_s?.min(self.expiry_s)) * 1_000))
+    }
+
+    /// When it publishes its will, or else expires.
+    pub(crate) fn due(self, ended: LogTime, outages: &Outages) -> LogTime {
+        self.will_due(ended, outages).unwrap_or(self.expires(ended, outages))
     }
 }
 

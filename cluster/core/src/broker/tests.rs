@@ -127,6 +127,24 @@ fn a_will_is_published_once_after_its_delay_or_at_the_end_of_its_session() {
     }
 }
 
+#[test]
+fn an_outage_postpones_the_will_and_the_expiry_of_a_session() {
+    for returns in [true, false] {
+        let mut shard = Shard::of(topic::key_of("pump"));
+        let will = vec![post("gone")];
+        shard.join(0, false, Terms { will, will_delay_s: 3, expiry_s: 60, ..Terms::default() });
+        shard.lose(1);
+        shard.stream.expect_heartbeats();
+        shard.apply(100, RunSessionTimer).expect("it exists");
+        let device = shard.records[&shard.id].device.as_ref().expect("it exists");
+        assert_eq!(device.presence.session_due(), Some(LogTime::new(103_000)));
+        shard.stream.outages.as_mut().expect("there was one").hear(LogTime::new(100_000));
+        assert!(!returns || shard.join(102, false, Terms::default()));
+        shard.apply(103, RunSessionTimer).expect("it exists");
+        assert_eq!(shard.appended, Vec::from_iter((!returns).then(|| ("gone".to_owned(), 103))));
+    }
+}
+
 fn leave(shard: &mut Shard, publish_will: bool, expiry_s: Option<u32>) {
     shard.apply(1, Leave { epoch: shard.epoch, publish_will, expiry_s }).expect("it is live");
 }

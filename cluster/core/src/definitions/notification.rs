@@ -15,6 +15,7 @@ use crate::alarm::{Alarm, Severity, hub};
 use crate::document::{Object, Value, Violation};
 use crate::ids::LogTime;
 use crate::meta::MetaRefusal;
+use crate::outages::Outages;
 use crate::query::fleet::Row;
 use crate::query::{Target, window};
 
@@ -106,6 +107,11 @@ impl Stage {
 }
 
 impl Notification {
+    /// Whether a step waits for an acknowledgement.
+    pub fn has_timers(&self) -> bool {
+        self.is_enabled && self.steps.iter().any(|step| step.after_ms > 0)
+    }
+
     fn contacts(&self) -> impl Iterator<Item = &String> {
         self.steps.iter().flat_map(|step| &step.contacts)
     }
@@ -153,7 +159,7 @@ impl Definition {
 
     /// The next step of this notification for an alarm, with the time at which it is due. The caller must also ask
     /// [`Notification::selects`].
-    pub fn next_call(&self, alarm: &Alarm, now: LogTime) -> Option<Call> {
+    pub fn next_call(&self, alarm: &Alarm, now: LogTime, outages: &Outages) -> Option<Call> {
         let it = self.notification().filter(|it| it.is_enabled && alarm.is_unattended())?;
         if alarm.severity < it.severity || !it.reports(&alarm.rule) {
             return None;
@@ -173,7 +179,7 @@ impl Definition {
         let since = last.map_or(alarm.noticed(), |last| last.at);
         // Waiting for a time that a wrong clock has stamped would hide the alarm.
         let is_wrong = since > now.plus_ms(LogTime::AHEAD_MS_MAX);
-        let due = if is_wrong { now } else { since.plus_ms(*after_ms) };
+        let due = if is_wrong { now } else { outages.deadline(since, *after_ms) };
         let at = due.max(alarm.shelved_until.unwrap_or_default());
         let (notification, contacts) = (self.name.clone(), contacts.clone());
         Some(Call { notification, step, contacts, at, is_lapsed: false })
@@ -229,7 +235,9 @@ mod tests {
         /// Takes the step that is due, and delivers what is pending.
         fn at(&mut self, number: u64) -> String {
             let at = second(number);
-            if let Some(call) = self.night.next_call(&self.alarm, at).filter(|call| call.at <= at) {
+            if let Some(call) =
+                self.night.next_call(&self.alarm, at, Outages::none()).filter(|call| call.at <= at)
+            {
                 let call = Call { at, ..call };
                 assert!(self.alarm.call(call.clone(), &Details::default()));
                 assert!(!self.alarm.call(call, &Details::default()), "a repeat has no effect");

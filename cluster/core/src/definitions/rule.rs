@@ -154,6 +154,11 @@ fn rules<'a>(all: &Existing<'a>) -> impl Iterator<Item = (&'a str, &'a Rule)> {
 }
 
 impl Rule {
+    /// Whether it decides when a sample or an acknowledgement does not come.
+    pub fn has_timers(&self) -> bool {
+        self.escalation.is_some() || self.conditions().any(Condition::has_timers)
+    }
+
     /// Only readings have latest values. Each event stands for itself.
     fn with_latest_values(self) -> Self {
         if !self.reads_samples() {

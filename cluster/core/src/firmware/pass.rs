@@ -13,6 +13,7 @@ use super::window::LocalTime;
 use crate::definitions::{Campaign, Definition, Firmware, Kind, Plan};
 use crate::ids::{LogTime, ShardCount, ShardId};
 use crate::operations::{ActionStep, MoveAction, NewOffer};
+use crate::outages::Outages;
 
 /// What a pass needs from outside the core.
 pub trait Environment {
@@ -47,6 +48,7 @@ pub struct Pass<'a, E> {
     state: &'a State,
     shard_count: ShardCount,
     now: LogTime,
+    outages: Outages,
     windows: Option<Windows>,
     /// The devices that the gate has in reserve get no offers yet.
     holds_reserve: bool,
@@ -100,6 +102,7 @@ impl<'a, E: Environment> Pass<'a, E> {
             state,
             shard_count,
             now,
+            outages: Outages::default(),
             windows,
             holds_reserve: last.is_some_and(|last| {
                 // A pass in which the gate was off has not looked for a queue.
@@ -112,6 +115,11 @@ impl<'a, E: Environment> Pass<'a, E> {
     /// When the gate observes devices in this pass.
     pub fn windows(&self) -> Option<&Windows> {
         self.windows.as_ref().filter(|windows| windows.are_open())
+    }
+
+    /// Takes the outages of the shard whose devices come next. They count neither towards the deadline nor as soak time.
+    pub fn set_outages(&mut self, outages: Outages) {
+        self.outages = outages;
     }
 
     /// Counts a device, and returns the change that is due. If that cannot be committed, drop the pass.
@@ -218,8 +226,8 @@ impl<'a, E: Environment> Pass<'a, E> {
     ) {
         let former = if of.update.offer.is_some() { &of.previous } else { &device.version };
         let can_roll_back = self.rollback_image(former.as_deref()).is_some();
-        let has_soaked = self.now.since_ms(of.update.changed) >= self.plan.soak_ms()
-            && !device.observed.is_awaited;
+        let has_soaked =
+            self.has_passed(of.update.changed, self.plan.soak_ms()) && !device.observed.is_awaited;
         let counts = &mut self.tally.counts;
         counts.without_rollback += u32::from(self.plan.rolls_back() && !can_roll_back);
         if is_rollback {
@@ -243,7 +251,7 @@ impl<'a, E: Environment> Pass<'a, E> {
             (ActionState::Offered, false) => ActionState::Cancelled,
             (ActionState::Offered, true) if !self.is_in_window(device) => ActionState::Waiting,
             (ActionState::Working, false) => ActionState::Cancelling,
-            _ if self.now.since_ms(since) >= self.plan.deadline_ms() => ActionState::Lost,
+            _ if self.has_passed(since, self.plan.deadline_ms()) => ActionState::Lost,
             _ => return None,
         };
         Some(Move::To(to, None))
@@ -366,6 +374,10 @@ impl<'a, E: Environment> Pass<'a, E> {
         matches!(state, Some(ActionState::Skipped | ActionState::Cancelled))
             && Self::needs_rollback(device, membership)
             && self.chosen_image(device, membership, true).is_ok()
+    }
+
+    fn has_passed(&self, since: LogTime, length_ms: u64) -> bool {
+        self.outages.deadline(since, length_ms) <= self.now.max(since)
     }
 
     fn has_retry(&self, action: &Action) -> bool {

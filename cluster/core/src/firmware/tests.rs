@@ -71,6 +71,17 @@ fn failures_stop_it_and_each_device_returns_to_its_own_former_version() {
 }
 
 #[test]
+fn an_outage_counts_neither_towards_the_deadline_nor_as_soak_time() {
+    let mut fleet = started(2, "{phases:[100%],deadline:100s,onHarm:pause}");
+    fleet.install(&[1]);
+    let seen = |fleet: &Fleet| (fleet.action(0).state, fleet.state("spring").counts.total().soaked);
+    fleet.wait_in_outage(500);
+    assert_eq!(seen(&fleet), (ActionState::Offered, 0));
+    fleet.wait(100);
+    assert_eq!(seen(&fleet), (ActionState::Lost, 1));
+}
+
+#[test]
 fn a_silent_device_is_lost_at_the_deadline_and_a_retry_is_a_new_action() {
     let mut fleet = started(1, "{phases:[100%],deadline:100s,retries:1,onHarm:pause}");
     let (first, _) = fleet.offer(0).expect("an offer");

@@ -36,6 +36,7 @@ fn any_stream() -> impl Strategy<Value = Stream> {
             sealed: crate::stream::SealState::default(),
             broker: None,
             restored: None,
+            outages: None,
             device_count,
             disabled_count,
             retired,

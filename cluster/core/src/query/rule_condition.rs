@@ -55,10 +55,28 @@ struct View<'a> {
     message: Given<'a>,
     windows: &'a [State],
     latest: &'a [State],
-    moment: Moment,
+    moment: Moment<'a>,
+    /// Counts that an outage may have lowered are taken to be very high.
+    assumes_lost_samples: bool,
 }
 
 impl View<'_> {
+    /// `None` also if the result depends on how many samples were lost in an outage.
+    #[inline]
+    fn truth(&self, expression: &Expression<Signal>) -> Result<Option<bool>, OverBudget> {
+        let truth = expression.truth(self)?;
+        if !self.is_in_doubt() {
+            return Ok(truth);
+        }
+        let other = expression.truth(&View { assumes_lost_samples: true, ..*self })?;
+        Ok(truth.filter(|_| truth == other))
+    }
+
+    #[inline]
+    fn is_in_doubt(&self) -> bool {
+        self.condition.parsed.windows.iter().any(|it| it.doubt_until(self.moment).is_some())
+    }
+
     /// The latest value of a name, unless it has expired. A twin property does not expire.
     fn kept(&self, signal: &Signal) -> Option<&Kept> {
         let place = self.condition.kept.binary_search_by_key(&signal.key, |kept| kept.key).ok()?;
@@ -91,7 +109,12 @@ impl Scope<Signal> for View<'_> {
 
     fn window(&self, place: usize) -> Datum<'_> {
         let window = self.condition.parsed.windows.get(place).zip(self.windows.get(place));
-        window.map_or(Datum::Undefined, |(window, state)| window.value(state, self.moment))
+        window.map_or(Datum::Undefined, |(window, state)| {
+            if self.assumes_lost_samples && window.doubt_until(self.moment).is_some() {
+                return Datum::Number(u32::MAX.into());
+            }
+            window.value(state, self.moment)
+        })
     }
 }
 
@@ -208,10 +231,15 @@ impl Condition {
         self.parsed.windows.iter().any(|window| window.function == Function::Missing)
     }
 
-    /// Whether one of its `missing` is true at this time of the log.
-    pub(crate) fn is_silent(&self, memory: &[State], now: LogTime) -> bool {
+    /// Whether the absence of samples can make it true or false.
+    pub(crate) fn has_timers(&self) -> bool {
+        self.parsed.windows.iter().any(|window| !window.function.takes_numbers())
+    }
+
+    /// Whether one of its `missing` is true.
+    pub(crate) fn is_silent(&self, memory: &[State], moment: Moment<'_>) -> bool {
         self.parsed.windows.iter().zip(memory).any(|(window, state)| {
-            matches!(state, State::Seen(last) if last.plus_ms(window.length_ms) <= now)
+            matches!(state, State::Seen(_)) && window.silence_due(state, moment).is_none()
         })
     }
 
@@ -264,7 +292,7 @@ impl Condition {
     }
 
     /// The same memory after a correction of the time. Latest values that had not expired at the `former` time count from now.
-    pub(crate) fn begin_anew(&self, memory: &mut [State], former: LogTime, moment: Moment) {
+    pub(crate) fn begin_anew(&self, memory: &mut [State], former: LogTime, moment: Moment<'_>) {
         for (window, state) in self.parsed.windows.iter().zip(&mut *memory) {
             // The clock of a device does not concern `missing`.
             if !matches!(state, State::Seen(last) if *last <= moment.received) {
@@ -287,11 +315,11 @@ impl Condition {
     }
 
     /// Takes in a sample, or that time has passed. A function whose argument is over the budget takes in an undefined value.
-    pub fn update(
+    pub fn update<'m>(
         &self,
         memory: &mut [State],
         message: Given<'_>,
-        moment: impl Into<Moment>,
+        moment: impl Into<Moment<'m>>,
     ) -> Result<(), OverBudget> {
         let moment = moment.into();
         if let Some(sample) = message {
@@ -313,7 +341,7 @@ impl Condition {
         &self,
         memory: &mut [State],
         sample: &dyn Scope<Signal>,
-        moment: Moment,
+        moment: Moment<'_>,
     ) -> Result<(), OverBudget> {
         let windows = &mut memory[..self.states()];
         self.feed(windows, Some(sample), moment, |window| window.function == Function::Missing)
@@ -332,7 +360,7 @@ impl Condition {
         &self,
         memory: &mut [State],
         message: Given<'_>,
-        moment: Moment,
+        moment: Moment<'_>,
         is_fed: impl Fn(&Window<Signal>) -> bool,
     ) -> Result<(), OverBudget> {
         let (states, latest) = memory.split_at_mut(self.states());
@@ -342,7 +370,20 @@ impl Condition {
                 continue;
             }
             let (windows, rest) = states.split_at_mut(place);
-            let view = View { condition: self, message, windows, latest, moment };
+            let view = View {
+                condition: self,
+                message,
+                windows,
+                latest,
+                moment,
+                assumes_lost_samples: false,
+            };
+            if view.is_in_doubt()
+                && has_window(&window.argument)
+                && view.truth(&window.argument) == Ok(None)
+            {
+                continue;
+            }
             let value = window.argument.evaluate(&view).inspect_err(|over| result = Err(*over));
             window.update(&mut rest[0], moment, &value.unwrap_or(Datum::Undefined));
         }
@@ -351,36 +392,34 @@ impl Condition {
 
     /// `None`: it is undefined, so nothing follows from it.
     #[inline]
-    pub fn holds(
+    pub fn holds<'m>(
         &self,
         memory: &[State],
         message: Given<'_>,
-        moment: impl Into<Moment>,
+        moment: impl Into<Moment<'m>>,
     ) -> Result<Option<bool>, OverBudget> {
         let (windows, latest) = memory.split_at(self.states().min(memory.len()));
-        let view = View { condition: self, message, windows, latest, moment: moment.into() };
-        self.parsed.expression.truth(&view)
+        let view = View {
+            condition: self,
+            message,
+            windows,
+            latest,
+            moment: moment.into(),
+            assumes_lost_samples: false,
+        };
+        view.truth(&self.parsed.expression)
     }
 
-    /// When to evaluate it again, even if no sample comes. Both times are those of the device, so `missing` does not count.
-    pub fn due(&self, memory: &[State], time: LogTime) -> Option<LogTime> {
-        self.first_due(memory, time, |function| function != Function::Missing)
-    }
-
-    /// The same for `missing`, in the time of the log.
-    pub(crate) fn silence_due(&self, memory: &[State], now: LogTime) -> Option<LogTime> {
-        self.first_due(memory, now, |function| function == Function::Missing)
-    }
-
-    fn first_due(
-        &self,
-        memory: &[State],
-        at: LogTime,
-        is_wanted: impl Fn(Function) -> bool,
-    ) -> Option<LogTime> {
+    /// When to evaluate it again, even if no sample comes. The time is that of the device, so `missing` does not count.
+    pub fn due(&self, memory: &[State], moment: Moment<'_>) -> Option<LogTime> {
         let states = self.parsed.windows.iter().zip(memory);
-        let wanted = states.filter(|(window, _)| is_wanted(window.function));
-        wanted.filter_map(|(window, state)| window.due(state, at)).min()
+        states.filter_map(|(window, state)| window.due(state, moment)).min()
+    }
+
+    /// The same in the time of the log: for `missing`, and for `count` after an outage.
+    pub(crate) fn silence_due(&self, memory: &[State], moment: Moment<'_>) -> Option<LogTime> {
+        let states = self.parsed.windows.iter().zip(memory);
+        states.filter_map(|(window, state)| window.silence_due(state, moment)).min()
     }
 }
 

@@ -15,6 +15,7 @@ use super::latest::Latest;
 use super::{Datum, Expression};
 use crate::duration;
 use crate::ids::LogTime;
+use crate::outages::Outages;
 
 /// Parts of a window. With more, a rule would need more than 200 bytes for each device.
 pub const PARTS: usize = 8;
@@ -27,18 +28,43 @@ pub const WINDOWS_MAX: usize = 8;
 
 /// The times of an evaluation.
 #[derive(Debug, Clone, Copy)]
-pub struct Moment {
+pub struct Moment<'a> {
     /// The time of the device, which windows use. It never falls.
     pub time: LogTime,
     /// The time of the sample. It is earlier than `time` if another name has a newer value.
     pub measured: LogTime,
     /// The time of the log, which `missing` uses.
     pub received: LogTime,
+    /// The time of the latest sample.
+    pub latest: LogTime,
+    /// How far the time of the device is behind that of the log.
+    pub lag_s: i32,
+    pub outages: &'a Outages,
 }
 
-impl From<LogTime> for Moment {
+impl From<LogTime> for Moment<'_> {
     fn from(at: LogTime) -> Self {
-        Self { time: at, measured: at, received: at }
+        Self {
+            time: at,
+            measured: at,
+            received: at,
+            latest: at,
+            lag_s: 0,
+            outages: Outages::none(),
+        }
+    }
+}
+
+impl Moment<'_> {
+    /// When a value has lasted for a length, in the time of the device. Unless a sample has shown that, an outage postpones it:
+    /// the hub may have missed a change.
+    fn lasted(self, since: LogTime, length_ms: u64) -> LogTime {
+        let due = since.plus_ms(length_ms);
+        if due <= self.latest {
+            return due;
+        }
+        let in_log = LogTime::new(since.get().saturating_add_signed(i64::from(self.lag_s) * 1_000));
+        since.plus_ms(self.outages.deadline(in_log, length_ms).since_ms(in_log))
     }
 }
 
@@ -203,7 +229,7 @@ impl<N> Window<N> {
     }
 
     /// Takes the present value of the argument. An undefined one changes nothing, and neither does null, which stands for `nan`.
-    pub(super) fn update(&self, state: &mut State, moment: Moment, given: &Datum<'_>) {
+    pub(super) fn update(&self, state: &mut State, moment: Moment<'_>, given: &Datum<'_>) {
         if matches!(given, Datum::Undefined | Datum::Null) {
             return;
         }
@@ -245,18 +271,20 @@ impl<N> Window<N> {
         }
     }
 
-    pub(super) fn value(&self, state: &State, moment: Moment) -> Datum<'static> {
+    pub(super) fn value(&self, state: &State, moment: Moment<'_>) -> Datum<'static> {
         let at = moment.time;
-        let has_passed = |since: LogTime| since.plus_ms(self.length_ms) <= at;
+        let has_passed = |since: LogTime| moment.lasted(since, self.length_ms) <= at;
         match state {
             State::Held(None) => Datum::Bool(false),
             State::Held(Some(since)) if has_passed(*since) => Datum::Bool(true),
-            State::Seen(last) => Datum::Bool(last.plus_ms(self.length_ms) <= moment.received),
+            State::Seen(last) => {
+                Datum::Bool(moment.outages.deadline(*last, self.length_ms) <= moment.received)
+            }
             State::Constant { value: Some(_), since, .. } if has_passed(*since) => {
                 Datum::Bool(false)
             }
             State::Constant { value: Some(_), is_changed: true, .. } => Datum::Bool(true),
-            State::Rate(rate) if !has_passed(rate.numbers.at) => rate.value(),
+            State::Rate(rate) if at < rate.numbers.at.plus_ms(self.length_ms) => rate.value(),
             State::Unknown
             | State::Held(Some(_))
             | State::Constant { .. }
@@ -274,17 +302,31 @@ impl<N> Window<N> {
         baseline.explain(&name)
     }
 
-    /// When the value changes next without a sample. For `missing` both times are the log's, otherwise the device's.
-    pub(super) fn due(&self, state: &State, at: LogTime) -> Option<LogTime> {
+    /// If it is a count that an outage may have lowered: until when, in the time of the log.
+    pub(super) fn doubt_until(&self, moment: Moment<'_>) -> Option<LogTime> {
+        let is_count = self.function == Function::Count;
+        is_count.then(|| moment.outages.doubt_until(moment.received, self.length_ms))?
+    }
+
+    /// When the time of the log changes the value next.
+    pub(super) fn silence_due(&self, state: &State, moment: Moment<'_>) -> Option<LogTime> {
+        let State::Seen(last) = state else { return self.doubt_until(moment) };
+        Some(moment.outages.deadline(*last, self.length_ms)).filter(|due| *due > moment.received)
+    }
+
+    /// When the time of the device changes the value next.
+    pub(super) fn due(&self, state: &State, moment: Moment<'_>) -> Option<LogTime> {
+        let at = moment.time;
         let due = match state {
             State::Unknown
+            | State::Seen(_)
             | State::Held(None)
             | State::Constant { value: None, .. }
             | State::Baseline(_)
             | State::Rate(_)
             | State::Latest(_) => None,
-            State::Held(Some(since)) | State::Seen(since) | State::Constant { since, .. } => {
-                Some(since.plus_ms(self.length_ms))
+            State::Held(Some(since)) | State::Constant { since, .. } => {
+                Some(moment.lasted(*since, self.length_ms))
             }
             // Of the others, only the count means something while nothing comes.
             State::Numbers(numbers) if self.function == Function::Count => {

@@ -14,6 +14,7 @@ use super::{Needs, Transition};
 use crate::alarm::Spending;
 use crate::definitions::{Rule, Share, Zones};
 use crate::ids::{DeviceId, LogTime};
+use crate::outages::Outages;
 use crate::query::Scope;
 use crate::query::budget::OverBudget;
 use crate::query::fleet::Row;
@@ -129,9 +130,15 @@ impl Sorted {
 }
 
 impl TestedDevice {
-    fn new(id: DeviceId, mut instance: Instance, rule: &Rule, at: LogTime, since: LogTime) -> Self {
+    fn new(
+        id: DeviceId,
+        mut instance: Instance,
+        version: &Version,
+        at: LogTime,
+        since: LogTime,
+    ) -> Self {
         let is_replay = at < since;
-        instance.schedule(rule, at, is_replay);
+        instance.schedule(version, at, is_replay);
         Self {
             id,
             instance,
@@ -167,6 +174,11 @@ impl Backtester {
         }
     }
 
+    /// Takes the outages of the shard whose devices come next.
+    pub fn set_outages(&mut self, outages: Outages) {
+        self.version.outages = outages.into();
+    }
+
     pub fn needs(&self) -> Needs {
         self.version.needs
     }
@@ -185,7 +197,7 @@ impl Backtester {
             let rule = &self.version.rule;
             let mut instance = Instance::begin(0, rule, None, at);
             instance.read_zone(rule, row.twin);
-            TestedDevice::new(row.device.id.clone(), instance, rule, at, self.since)
+            TestedDevice::new(row.device.id.clone(), instance, &self.version, at, self.since)
         })
     }
 
@@ -230,7 +242,7 @@ impl Backtester {
     fn restart(&self, device: &mut TestedDevice, at: LogTime) -> Backtest {
         let rule = &self.version.rule;
         let fresh = device.instance.fresh(rule, at);
-        let fresh = TestedDevice::new(device.id.clone(), fresh, rule, at, self.since);
+        let fresh = TestedDevice::new(device.id.clone(), fresh, &self.version, at, self.since);
         mem::replace(device, fresh).report
     }
 

@@ -14,6 +14,7 @@ use crate::alarm::{Alarm, Common};
 use crate::definitions::{Definition, GroupBy, Rule};
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
 use crate::operations::{Decide, Gather, Verdict};
+use crate::outages::Outages;
 
 /// Devices that the alarm of a group names. All are counted.
 const NAMED_MAX: usize = 10;
@@ -26,6 +27,8 @@ pub struct Survey {
     groups: BTreeMap<(DeviceId, String), Group>,
     /// Some alarms are missing, because their shard did not answer.
     is_partial: bool,
+    /// Those of one shard, which stands for the hub. They postpone escalations.
+    pub outages: Outages,
 }
 
 #[derive(Debug, Default)]
@@ -139,7 +142,8 @@ impl Group {
         };
         let terms = terms.filter(|terms| terms.origin == alarm.origin);
         if let Some((after_ms, severity)) = terms.and_then(|terms| terms.rule.escalation)
-            && has_passed(after_ms, alarm.raised, now)
+            && let due = survey.outages.deadline(alarm.raised, after_ms)
+            && has_passed(due.since_ms(alarm.raised), alarm.raised, now)
             && alarm.escalates_to(severity)
         {
             return Some((alarm.origin, Verdict::Escalate(severity)));

@@ -177,16 +177,18 @@ impl Instance {
     }
 
     /// The time of the log was wrong and has gone back to `at`.
-    pub(super) fn begin_anew(&mut self, rule: &Rule, at: LogTime, is_replay: bool) {
+    pub(super) fn begin_anew(&mut self, version: &Version, at: LogTime, is_replay: bool) {
         let former = self.latest;
-        self.change(rule, |condition, states| condition.begin_anew(states, former, at.into()));
+        self.change(&version.rule, |condition, states| {
+            condition.begin_anew(states, former, at.into())
+        });
         (self.latest, self.lag_s) = (LogTime::default(), 0);
         if let Some(rare) = &mut self.rare {
             rare.since = rare.since.map(|since| since.min(at));
             rare.wait = rare.wait.map(|_| Wait::resumed(at));
             rare.disorder = Disorder::default();
         }
-        self.schedule(rule, at, is_replay);
+        self.schedule(version, at, is_replay);
     }
 
     fn change(&mut self, rule: &Rule, mut change: impl FnMut(&Condition, &mut [State])) {
@@ -205,9 +207,10 @@ impl Instance {
         shifted(now, -i64::from(self.lag_s)).max(self.latest)
     }
 
-    fn moment(&self, now: LogTime) -> Moment {
+    fn moment<'v>(&self, version: &'v Version, now: LogTime) -> Moment<'v> {
         let time = self.time_at(now);
-        Moment { time, measured: time, received: now }
+        let (latest, lag_s, outages) = (self.latest, self.lag_s, &*version.outages);
+        Moment { time, measured: time, received: now, latest, lag_s, outages }
     }
 
     /// Takes a sample, or that time has passed. `at` is the time of both the log and the device, as in a back-test.
@@ -219,8 +222,11 @@ impl Instance {
         is_replay: bool,
         steps: &mut Steps,
     ) {
-        self.step(version, message, at.into(), is_replay, steps);
-        self.schedule(&version.rule, at, is_replay);
+        if message.is_some() {
+            self.latest = at;
+        }
+        self.step(version, message, self.moment(version, at), is_replay, steps);
+        self.schedule(version, at, is_replay);
     }
 
     /// Its timer is due.
@@ -231,7 +237,7 @@ impl Instance {
         is_replay: bool,
         steps: &mut Steps,
     ) {
-        self.step(version, None, self.moment(now), is_replay, steps);
+        self.step(version, None, self.moment(version, now), is_replay, steps);
         let place = self.place();
         if let Some(rare) = &mut self.rare {
             if let Some(wait) = &mut rare.wait {
@@ -245,7 +251,7 @@ impl Instance {
                 steps.push(Transition::Backlog { place, stretch: Box::new(stretch) });
             }
         }
-        self.schedule(&version.rule, now, is_replay);
+        self.schedule(version, now, is_replay);
     }
 
     /// Ends a replay. A new rule decides from its memory alone, because a condition may have lasted long enough already.
@@ -260,21 +266,21 @@ impl Instance {
             rare.wait = rare.wait.map(|_| Wait::resumed(now));
         }
         if is_new && self.remembers() {
-            let is_silent = version.rule.when.is_silent(&self.states, now);
-            self.decide(version, None, self.moment(now), is_silent, steps);
+            let is_silent = version.rule.when.is_silent(&self.states, self.moment(version, now));
+            self.decide(version, None, self.moment(version, now), is_silent, steps);
         }
-        self.schedule(&version.rule, now, false);
+        self.schedule(version, now, false);
     }
 
     fn step(
         &mut self,
         version: &Version,
         message: Given<'_>,
-        moment: Moment,
+        moment: Moment<'_>,
         is_replay: bool,
         steps: &mut Steps,
     ) {
-        let was_silent = version.rule.when.is_silent(&self.states, moment.received);
+        let was_silent = version.rule.when.is_silent(&self.states, moment);
         self.change(&version.rule, |condition, states| {
             steps.is_over_budget |= condition.update(states, message, moment).is_err();
         });
@@ -288,7 +294,7 @@ impl Instance {
         &self,
         rule: &Rule,
         message: Given<'_>,
-        moment: Moment,
+        moment: Moment<'_>,
         steps: &mut Steps,
     ) -> (Option<bool>, bool) {
         let (of_when, of_until) = self.states.split_at(rule.when.memory_len());
@@ -316,7 +322,7 @@ impl Instance {
         &mut self,
         version: &Version,
         message: Given<'_>,
-        moment: Moment,
+        moment: Moment<'_>,
         was_silent: bool,
         steps: &mut Steps,
     ) {
@@ -344,7 +350,7 @@ impl Instance {
             (Phase::Escalated, Some(false)) => (Phase::Deescalated, Transition::Deescalate),
             // A second escalation needs the condition and the whole time again, so that a value near the limit does not flap.
             (Phase::Raised, _) | (Phase::Deescalated, Some(true)) => {
-                let due = self.escalation_due(rule).filter(|due| *due <= now);
+                let due = self.escalation_due(version).filter(|due| *due <= now);
                 let Some((_, (_, severity))) = due.zip(rule.escalation) else { return };
                 (Phase::Escalated, Transition::Escalate(severity))
             }
@@ -374,24 +380,24 @@ impl Instance {
         }
     }
 
-    fn escalation_due(&self, rule: &Rule) -> Option<LogTime> {
-        Some(self.rare.as_ref()?.since?.plus_ms(rule.escalation?.0))
+    fn escalation_due(&self, version: &Version) -> Option<LogTime> {
+        Some(version.outages.deadline(self.rare.as_ref()?.since?, version.rule.escalation?.0))
     }
 
-    /// When a function or the schedule changes next. Both times are those of the device.
-    fn due_by_device(&self, rule: &Rule, time: LogTime, is_replay: bool) -> Option<LogTime> {
+    /// When a function or the schedule changes next, in the time of the device.
+    fn due_by_device(&self, rule: &Rule, moment: Moment<'_>, is_replay: bool) -> Option<LogTime> {
         let (of_when, of_until) = self.states.split_at(rule.when.memory_len());
-        let until = rule.until.as_ref().and_then(|until| until.due(of_until, time));
+        let until = rule.until.as_ref().and_then(|until| until.due(of_until, moment));
         let minute = (self.phase == Phase::Muted && !is_replay)
-            .then(|| LogTime::new(time.get() / MINUTE_MS * MINUTE_MS).plus_ms(MINUTE_MS));
-        earlier(earlier(rule.when.due(of_when, time), until), minute)
+            .then(|| LogTime::new(moment.time.get() / MINUTE_MS * MINUTE_MS).plus_ms(MINUTE_MS));
+        earlier(earlier(rule.when.due(of_when, moment), until), minute)
     }
 
     /// Sets [`Instance::due`] to a time after `now`.
     #[inline]
-    pub(super) fn schedule(&mut self, rule: &Rule, now: LogTime, is_replay: bool) {
+    pub(super) fn schedule(&mut self, version: &Version, now: LogTime, is_replay: bool) {
         if self.remembers() || self.rare.is_some() || self.phase == Phase::Muted {
-            let due = self.next_due(rule, now, is_replay).map(|due| due.max(now.next()));
+            let due = self.next_due(version, now, is_replay).map(|due| due.max(now.next()));
             self.due_ms = due.and_then(|due| NonZeroU64::new(due.get()));
             self.rare.take_if(|rare| **rare == Rare::default());
         } else {
@@ -399,15 +405,16 @@ impl Instance {
         }
     }
 
-    fn next_due(&self, rule: &Rule, now: LogTime, is_replay: bool) -> Option<LogTime> {
+    fn next_due(&self, version: &Version, now: LogTime, is_replay: bool) -> Option<LogTime> {
+        let (rule, moment) = (&version.rule, self.moment(version, now));
         let (of_when, of_until) = self.states.split_at(rule.when.memory_len());
-        let until = rule.until.as_ref().and_then(|until| until.silence_due(of_until, now));
-        let silence = earlier(rule.when.silence_due(of_when, now), until);
-        let by_device = self.due_by_device(rule, self.time_at(now), is_replay);
+        let until = rule.until.as_ref().and_then(|until| until.silence_due(of_until, moment));
+        let silence = earlier(rule.when.silence_due(of_when, moment), until);
+        let by_device = self.due_by_device(rule, moment, is_replay);
         let due = earlier(silence, by_device.map(|due| shifted(due, self.lag_s.into())));
         let Some(rare) = &self.rare else { return due };
         // An escalation may be overdue after a failover.
-        let escalation = self.escalation_due(rule).filter(|due| {
+        let escalation = self.escalation_due(version).filter(|due| {
             self.phase == Phase::Raised || self.phase == Phase::Deescalated && *due > now
         });
         let of_alarm = earlier(escalation, rare.wait.map(|wait| wait.due)).filter(|_| !is_replay);

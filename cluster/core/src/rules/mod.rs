@@ -28,6 +28,7 @@ use crate::alarm::{Alarm, Alarms};
 use crate::definitions::{ACTIONS_BYTES_MAX, Definition, Rule, Zones};
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
 use crate::message::{Source, Sources};
+use crate::outages::Outages;
 use crate::query::fleet::Row;
 use crate::query::routing::Message;
 use crate::query::rule_condition::Condition;
@@ -145,7 +146,7 @@ impl Active {
         if let Some(saved) = saved {
             instance.remember(self.rule(), saved);
         }
-        instance.schedule(self.rule(), saved.map_or(at, |saved| saved.at), is_replay);
+        instance.schedule(&self.version, saved.map_or(at, |saved| saved.at), is_replay);
         instance
     }
 
@@ -199,6 +200,17 @@ impl Engine {
             active.version.acts_from = now.plus_ms(timeline::QUIET_MS);
         }
         self
+    }
+
+    /// Takes the outages of the shard. The engine must know them before it advances into one. A timer that they postpone still
+    /// fires, and is then set again.
+    pub fn set_outages(&mut self, outages: &Outages) {
+        if self.rules.first().is_some_and(|it| it.version.outages.periods != outages.periods) {
+            let outages = Arc::new(outages.clone());
+            for active in &mut self.rules {
+                active.version.outages = Arc::clone(&outages);
+            }
+        }
     }
 
     /// The rules that concern a device as it is now.
@@ -363,7 +375,7 @@ impl Engine {
             let active = &self.rules[instance.place()];
             if active.rule().devices.is_some() && saved.contains(&active.definition.etag) {
                 *instance = instance.fresh(active.rule(), at);
-                instance.schedule(active.rule(), at, true);
+                instance.schedule(&active.version, at, true);
                 watched.has_unsaved |= instance.is_worth_saving();
             }
         }
@@ -496,7 +508,7 @@ impl Engine {
         for watched in self.devices.values_mut() {
             for instance in &mut watched.instances {
                 watched.has_unsaved |= instance.is_worth_saving();
-                instance.begin_anew(self.rules[instance.place()].rule(), at, self.is_replay);
+                instance.begin_anew(&self.rules[instance.place()].version, at, self.is_replay);
             }
         }
         self.collect_timers();

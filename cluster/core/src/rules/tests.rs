@@ -2,6 +2,7 @@
 
 mod device_time;
 mod latest_values;
+mod outages;
 mod shard;
 
 use proptest::prelude::*;

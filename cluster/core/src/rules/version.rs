@@ -6,6 +6,7 @@ use super::Needs;
 use crate::definitions::{Rule, Share, Zones};
 use crate::device::Status;
 use crate::ids::LogTime;
+use crate::outages::Outages;
 use crate::query::budget::OverBudget;
 use crate::query::fleet::{Attribute, Row};
 use crate::query::rule_condition::Condition;
@@ -21,6 +22,8 @@ pub(super) struct Version {
     pub(super) zones: Zones,
     /// The actions of late alarms wait at least until then.
     pub(super) acts_from: LogTime,
+    /// Those of the shard.
+    pub(super) outages: Arc<Outages>,
     /// The names of the body in its conditions.
     readings: Vec<Signal>,
     share: Share,
@@ -46,6 +49,7 @@ impl Version {
             reads_samples,
             zones,
             acts_from: LogTime::default(),
+            outages: Arc::default(),
             readings,
             share,
             devices,

@@ -59,6 +59,16 @@ pub enum Change {
 }
 
 impl Change {
+    /// Whether it is accepted even when the disk is full.
+    pub fn frees_room(&self) -> bool {
+        match self {
+            Self::Device(_, change) | Self::AuditedDevice(_, change, _) => {
+                change.facts().frees_room
+            }
+            Self::Stream(change) | Self::AuditedStream(change, _) => change.facts().frees_room,
+        }
+    }
+
     /// The feature level that must be active before this may be proposed.
     pub fn level(&self) -> FeatureLevel {
         match self {

@@ -18,6 +18,7 @@ pub mod message;
 pub mod method;
 pub mod module;
 pub mod operations;
+pub mod outages;
 pub(crate) mod payload;
 pub mod presence;
 pub mod provisioning;

@@ -10,6 +10,7 @@ use minicbor::{Decode, Encode};
 use crate::broker::SessionState;
 use crate::ids::{LogTime, NodeId, SessionEpoch};
 use crate::mutants::{Mutation, is_planted};
+use crate::outages::Outages;
 use crate::refusal::Refusal;
 
 /// Which connection is live, and what it has subscribed to.
@@ -110,10 +111,10 @@ impl Presence {
         self.changed.filter(|_| self.connected_since.is_none())
     }
 
-    /// When the session of the broker publishes its will, or else expires.
+    /// The time under which the timer of the broker's session is stored.
     pub(crate) fn session_due(&self) -> Option<LogTime> {
         let (session, ended) = (self.session?, self.ended()?);
-        Some(session.will_due(ended).unwrap_or(session.expires(ended)))
+        session.postponed.max(Some(session.due(ended, Outages::none())))
     }
 
     /// Drops the will of the broker's session. Its record goes with the session, or with the next will.

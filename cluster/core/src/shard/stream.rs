@@ -11,6 +11,7 @@ use crate::broker::Relays;
 use crate::device::{Device, Status};
 use crate::feedback::FeedbackLog;
 use crate::ids::{CutCount, DeviceId, LogTime, Offset};
+use crate::outages::Outages;
 use crate::restore::{Jumps, Restore, Restored};
 use crate::shard::effect::Effect;
 use crate::shard::payload::Message;
@@ -70,6 +71,9 @@ pub struct Stream {
     pub restored: Option<Box<Restored>>,
     #[n(16)]
     pub sealed: SealState,
+    /// `None`: the shard has never had a timer on absence.
+    #[n(17)]
+    pub outages: Option<Outages>,
 }
 
 /// How far a stream is sealed.
@@ -101,8 +105,28 @@ impl Stream {
     pub fn advance(&mut self, stamp: LogTime) -> LogTime {
         let at = self.at.followed_by(stamp);
         self.regressions.follow(self.next, self.at, at);
+        if let Some(outages) = &mut self.outages {
+            outages.follow(self.at, at);
+        }
         self.at = at;
         at
+    }
+
+    /// The outages up to the log's time.
+    pub fn outages(&self) -> &Outages {
+        self.outages.as_ref().unwrap_or(Outages::none())
+    }
+
+    /// The same for a timer that runs on the cluster's clock: it includes an outage that no entry has shown yet.
+    pub fn outages_at(&self, now: LogTime) -> Outages {
+        let mut outages = self.outages().clone();
+        outages.follow(self.at, now.max(self.at));
+        outages
+    }
+
+    /// From now on, a pause in the log is an outage.
+    pub fn expect_heartbeats(&mut self) {
+        self.outages.get_or_insert_default().heard.get_or_insert(self.at);
     }
 
     /// Adds messages to the end of the stream's counts. Returns the effect, if there was any message. Events of devices are in

@@ -10,6 +10,7 @@ use drover_core::device::Device;
 use drover_core::document::{Object, json_size};
 use drover_core::ids::{DeviceId, GenerationId, LogTime, NodeId, Offset, ShardId};
 use drover_core::operations::{Create, CreateChild, Publish, Published};
+use drover_core::outages::Outages;
 use drover_core::shard_operations::PutHint;
 use drover_core::twin::check_reported;
 use futures::future::try_join_all;
@@ -54,7 +55,10 @@ impl ClientSession {
             connected_since: presence.connected_since,
             node: presence.node,
             expiry_s: session.expiry_s,
-            expires: presence.ended().map(|ended| session.expires(ended)),
+            expires: presence
+                .ended()
+                .map(|ended| session.expires(ended, Outages::none()))
+                .max(session.postponed),
         })
     }
 }

@@ -8,11 +8,13 @@ use drover_core::firmware::action::CampaignKey;
 use drover_core::firmware::candidate::Candidate;
 use drover_core::firmware::gate::{Windows, observe};
 use drover_core::ids::DeviceId;
+use drover_core::outages::Outages;
 use drover_core::query::Collection;
 use drover_core::query::fleet::Row;
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
+use crate::clock::Clock as _;
 use crate::reads::{Page, Read, ReadError, ShardView};
 use crate::storage::gate::StoredHistory;
 use crate::storage::{self, at_length, state, stream};
@@ -35,19 +37,20 @@ pub(crate) struct ListCandidates {
 }
 
 impl Read for ListCandidates {
-    type Answer = Page<Candidate>;
+    type Answer = (Page<Candidate>, Outages);
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         let campaign = self.campaign.campaign();
         let campaign = campaign.ok_or_else(|| ReadError::invalid("campaign", "it is none"))?;
         let (key, until) = (campaign.key(&self.campaign.name), Instant::now() + TIME_MAX);
+        let outages = state::stream(view.store, view.shard)?.outages_at(view.shared.clock.now());
         at_length(|| {
             let after = self.after.as_ref();
             let devices = state::identities_after(view.store, view.shard, after, SCANNED_MAX)?;
             let mut page = Page { items: Vec::new(), next: None };
             for device in devices {
                 page.next = Some(device.id.clone());
-                page.items.extend(self.candidate(view, campaign, &key, device)?);
+                page.items.extend(self.candidate(view, campaign, &key, &outages, device)?);
                 if Instant::now() >= until {
                     break;
                 }
@@ -56,7 +59,7 @@ impl Read for ListCandidates {
             if state::identities_after(view.store, view.shard, page.next.as_ref(), 1)?.is_empty() {
                 page.next = None;
             }
-            Ok(page)
+            Ok((page, outages))
         })
     }
 }
@@ -67,6 +70,7 @@ impl ListCandidates {
         view: &ShardView<'_>,
         campaign: &Campaign,
         key: &CampaignKey,
+        outages: &Outages,
         mut device: Device,
     ) -> Result<Option<Candidate>, storage::Error> {
         let query = campaign.plan.target.query();
@@ -88,7 +92,7 @@ impl ListCandidates {
         let observed = self.windows.as_ref().zip(membership);
         if let Some(window) = observed.and_then(|(windows, member)| windows.of(&candidate, member))
         {
-            let history = StoredHistory { storage: view.store, shard: view.shard, row };
+            let history = StoredHistory { storage: view.store, shard: view.shard, row, outages };
             candidate.observed = observe(campaign, row, window, &history)?;
         }
         Ok(Some(candidate))

@@ -170,7 +170,8 @@ impl Runner {
             loop {
                 let (campaign, windows) = (definition.clone(), pass.windows().cloned());
                 let read = self.cluster.read(shard, ListCandidates { campaign, after, windows });
-                let page = self.pace.paced(read).await?;
+                let (page, outages) = self.pace.paced(read).await?;
+                pass.set_outages(outages);
                 let look = |device: &_| pass.look(device);
                 let moves = page.items.iter().map(look).zip(&page.items);
                 let moves: Vec<_> =

@@ -12,6 +12,7 @@ use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::{DeviceId, Etag, LogTime};
 use drover_core::message::{Source, Sources};
 use drover_core::operations::Notify;
+use drover_core::outages::Outages;
 use futures::future::{BoxFuture, join_all};
 use tokio::time::sleep;
 use tracing::debug;
@@ -22,8 +23,8 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::leader_tasks::supervisor::{ACTIVE_INTERVAL, LeaderTask, Plan};
 use crate::shard::leader::ShardLeader;
-use crate::storage::rules;
 use crate::storage::stream::{self, PageLimit};
+use crate::storage::{rules, state};
 
 /// The alarms of a deleted device end without an event of their own.
 const SOURCES: Sources = Sources::of(Source::Alarms).and(Sources::of(Source::Lifecycle));
@@ -116,7 +117,10 @@ impl Caller {
         let (mut timers, mut after, now) = (BTreeMap::new(), None, self.cluster.now());
         let has_steps = |alarm: &Alarm| {
             relies_on(alarm).is_some()
-                || self.notifications.iter().any(|it| it.next_call(alarm, now).is_some())
+                || self
+                    .notifications
+                    .iter()
+                    .any(|it| it.next_call(alarm, now, Outages::none()).is_some())
         };
         loop {
             let page = self.leader.read(|store, shard| {
@@ -175,10 +179,11 @@ impl Caller {
         alarms: &Alarms,
     ) -> Result<Option<LogTime>, Error> {
         let (now, mut timers) = (self.cluster.now(), Vec::new());
+        let outages = self.outages(now)?;
         for alarm in alarms.values().filter(|it| it.common().is_none() || !it.is_open()) {
             let mut due = Vec::new();
             for definition in &self.notifications {
-                match definition.notification().zip(definition.next_call(alarm, now)) {
+                match definition.notification().zip(definition.next_call(alarm, now, &outages)) {
                     Some((_, call)) if call.at > now => timers.push(call.at),
                     step => due.extend(step),
                 }
@@ -198,6 +203,10 @@ impl Caller {
             timers.push(now.plus_ms(RETRY_MS));
         }
         Ok(timers.into_iter().min())
+    }
+
+    pub(super) fn outages(&self, now: LogTime) -> Result<Outages, Error> {
+        Ok(self.leader.read(state::stream)?.outages_at(now))
     }
 
     /// Commits steps. One that was taken already has no effect.

@@ -78,7 +78,9 @@ impl Caller {
         let alarm = self.cluster.alarm_of_group(group, rule).await?;
         let Some(alarm) = alarm else { return Ok(()) };
         let now = self.cluster.now();
-        let calls = notifications.iter().map(|it| self.notifications[*it].next_call(&alarm, now));
+        let outages = self.outages(now)?;
+        let calls =
+            notifications.iter().map(|it| self.notifications[*it].next_call(&alarm, now, &outages));
         let due: Vec<_> = calls.flatten().filter(|call| call.at <= now).collect();
         if due.is_empty() {
             return Ok(());

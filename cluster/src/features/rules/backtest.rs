@@ -14,6 +14,7 @@ pub use self::names::NameCheck;
 use self::replay::Replay;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::reads::streams::GetOutages;
 use crate::wire::zones;
 
 /// What two versions of a rule decide about the same messages.
@@ -85,6 +86,7 @@ impl Cluster {
     async fn try_out(&self, rule: &Rule, share: Share, period: &Period) -> Result<Backtest, Error> {
         let mut tester = Backtester::new(rule, share, period.since, zones::local_time);
         for (shard, end) in &period.ends {
+            tester.set_outages(self.read(*shard, GetOutages).await?);
             Replay::new(self, *shard, (*end, period.until), rule, &mut tester).run().await?;
         }
         Ok(tester.finish())

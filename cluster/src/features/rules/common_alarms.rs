@@ -21,6 +21,7 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::leader_tasks::supervisor::{LeaderTask, MetaLeader, Plan};
 use crate::reads::alarms::ListAlarms;
+use crate::reads::streams::GetOutages;
 use crate::sessions::LiveReader;
 
 /// The shortest pause between two rounds.
@@ -124,6 +125,9 @@ async fn round(cluster: &Cluster, leader: &MetaLeader) -> bool {
 }
 
 async fn read(cluster: &Cluster, shard: ShardId, survey: &mut Survey) -> Result<(), Error> {
+    if shard == ShardId::FIRST {
+        survey.outages = cluster.read(shard, GetOutages).await?;
+    }
     let mut after = None;
     loop {
         let page = cluster.read(shard, ListAlarms { after, limit: DEVICES_AT_ONCE }).await?;

@@ -118,8 +118,9 @@ impl<'s> Reading<'s> {
         progress: RulesProgress,
         now: LogTime,
     ) -> Result<Self, Error> {
-        let engine = Engine::new(rules.definitions.iter().cloned(), true, zones::local_time)
+        let mut engine = Engine::new(rules.definitions.iter().cloned(), true, zones::local_time)
             .starting_at(now);
+        engine.set_outages(state::stream(storage, shard)?.outages());
         let (live_from, noticed) = (progress.next.unwrap_or_default(), progress.until);
         let looks_back_to = noticed.minus_ms(engine.reach_ms(&[]));
         let saved = rules::saved(storage, shard)?;
@@ -236,6 +237,7 @@ impl<'s> Reading<'s> {
     /// Reads on. Answers whether there may be more to read.
     pub(super) fn step(&mut self) -> Result<bool, Error> {
         let now = state::stream(self.storage, self.shard)?;
+        self.engine.set_outages(now.outages());
         let before = self.next;
         self.read_tail(now.next.min(before.plus(ITEMS_AT_ONCE as u64)))?;
         if self.next == before && self.next != now.next {
@@ -291,6 +293,8 @@ impl<'s> Reading<'s> {
             sources: self.engine.sources(),
         };
         let page = stream::read(self.storage, self.shard, self.next, limit)?;
+        // The page may end after an outage that this step has not seen yet.
+        self.engine.set_outages(state::stream(self.storage, self.shard)?.outages());
         self.in_vain += self.left(page.next) as usize;
         for stored in &page.messages {
             if !self.is_live && stored.offset >= self.live_from {

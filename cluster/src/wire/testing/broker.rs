@@ -124,8 +124,14 @@ pub(super) fn stream_change() -> BoxedStrategy<StreamChange> {
 pub(super) fn session(seed: u64) -> Option<SessionState> {
     let (expiry_s, will_delay_s) = (seed as u32, Some((seed >> 32) as u32));
     let login = seed.is_multiple_of(4).then(|| login(seed));
-    let session =
-        SessionState { shards: shards(), expiry_s, will_delay_s, is_gateway: true, login };
+    let session = SessionState {
+        shards: shards(),
+        expiry_s,
+        will_delay_s,
+        is_gateway: true,
+        login,
+        postponed: login.map(|_| LogTime::new(seed)),
+    };
     seed.is_multiple_of(2).then_some(session)
 }
 

@@ -21,6 +21,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use drover_base::clock::has_stalled;
 use tokio::time::Instant;
 
 pub use self::links::{Attach, LinkId, Terms};
@@ -391,6 +392,13 @@ impl Transport {
     fn next_heartbeat(&self) -> Option<Instant> {
         let is_needed = self.phase == Phase::Opened && self.output.is_empty();
         self.heartbeat.filter(|_| is_needed).map(|interval| self.wrote + interval)
+    }
+
+    /// Restarts the idle timer if this node has stalled past the deadline: frames may wait unread.
+    pub fn excuse_stall(&mut self, now: Instant) {
+        if has_stalled(self.deadline(), now) {
+            self.heard = now;
+        }
     }
 
     pub fn handle_time(&mut self, now: Instant) {

@@ -221,6 +221,7 @@ impl Connection {
     }
 
     fn respond(&mut self, now: Now) {
+        self.client.session.excuse_stall(now);
         self.client.session.handle_time(now);
         if self.unread_deadline().is_some_and(|deadline| deadline <= now.instant) {
             self.client.session.abort(CloseReason::Unread.into());

@@ -12,6 +12,7 @@ use crate::alarm::Alarms;
 use crate::definitions::Campaign;
 use crate::event::Event;
 use crate::ids::LogTime;
+use crate::outages::Outages;
 use crate::query::fleet::Row;
 use crate::query::routing::Message;
 use crate::query::rule_condition::Condition;
@@ -62,6 +63,9 @@ pub trait History {
     fn last_message(&self) -> Result<Option<LogTime>, Self::Error>;
 
     fn alarms(&self) -> Result<Alarms, Self::Error>;
+
+    /// Those of its shard.
+    fn outages(&self) -> &Outages;
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Encode, Decode)]
@@ -125,7 +129,8 @@ impl<H: History> Observer<'_, H> {
         if device.presence.changed.is_none() {
             return Ok(None);
         }
-        let mut connects = self.connects_since(from)?;
+        let forced = self.history.outages().after(from).len() as u64;
+        let mut connects = self.connects_since(from)?.saturating_sub(forced);
         if connects >= first_level.into() {
             let until = self.campaign.state.start;
             let since = until.minus_ms(USUAL_MS).max(device.status_updated);
@@ -165,11 +170,12 @@ impl<H: History> Observer<'_, H> {
         };
         let Some(sleep_ms) = self.sleep_ms()? else { return Ok(None) };
         let patience_ms = sleep_ms * 3 / 2 + (plan.soak_ms() / 2).min(LATE_MS_MAX);
-        if now.since_ms(start) < patience_ms {
+        let is_overdue = |since| self.history.outages().deadline(since, patience_ms) <= now;
+        if !is_overdue(start) {
             *is_awaited = contact < start.plus_ms(sleep_ms / 2);
             return Ok(None);
         }
-        Ok(Some((now.since_ms(contact) >= patience_ms).into()))
+        Ok(Some(is_overdue(contact).into()))
     }
 
     /// How long the device is usually absent: 0 if it stays connected, `None` if that is unknown.

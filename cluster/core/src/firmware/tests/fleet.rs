@@ -109,6 +109,12 @@ impl Fleet {
         }
     }
 
+    /// The same while the hub is off.
+    pub(super) fn wait_in_outage(&mut self, seconds: u64) {
+        self.stream.outages.get_or_insert_default().add(self.now..self.now.plus_ms(seconds * 1000));
+        self.wait(seconds);
+    }
+
     fn pass(&mut self, definition: &Definition) {
         let Some(campaign) = definition.campaign().filter(|it| !it.state.status.has_ended()) else {
             return;
@@ -116,6 +122,7 @@ impl Fleet {
         let (name, shards) = (&definition.name, ShardCount::new(1).expect("a legal count"));
         let last = self.last.get(name);
         let mut pass = Pass::new(self, (name, campaign), last, u32::MAX, shards, self.now);
+        pass.set_outages(self.stream.outages().clone());
         let candidate = |(_, records): &(_, Records)| {
             Some(Candidate::new(records.device.as_ref()?, records.twin.as_ref()?, true))
         };

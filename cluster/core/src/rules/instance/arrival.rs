@@ -53,13 +53,13 @@ impl Instance {
         for timed @ (time, sample) in touching {
             let is_recent = || self.pause_ms(received) <= version.rule.stale_ms;
             if is_aside(timed) && self.lag_s != 0 && is_recent() {
-                self.step(version, Some(sample), self.moment(received), is_replay, steps);
+                self.step(version, Some(sample), self.moment(version, received), is_replay, steps);
             } else {
                 let time = if is_trusted { *time } else { received };
                 self.take_sample(version, sample, time, arrival, steps);
             }
         }
-        self.schedule(&version.rule, received, is_replay);
+        self.schedule(version, received, is_replay);
     }
 
     /// Learns of a sample that came before the engine began to read.
@@ -141,7 +141,7 @@ impl Instance {
 
     /// The windows begin again, at this time of the device.
     fn restart(&mut self, version: &Version, time: LogTime, received: LogTime) {
-        let (former, moment) = (self.time_at(received), Moment { time, measured: time, received });
+        let (former, moment) = (self.time_at(received), Moment { received, ..time.into() });
         self.change(&version.rule, |condition, states| {
             condition.begin_anew(states, former, moment);
         });
@@ -167,7 +167,7 @@ impl Instance {
         if let Some(wait) = self.rare.as_mut().and_then(|rare| rare.wait.as_mut()) {
             wait.note(received.since_ms(measured), received);
         }
-        let moment = Moment { time: self.latest, measured, received };
+        let moment = Moment { time: self.latest, measured, ..self.moment(version, received) };
         self.step(version, Some(sample), moment, is_replay, steps);
     }
 
@@ -180,13 +180,13 @@ impl Instance {
         steps: &mut Steps,
     ) {
         let Arrival { received, is_replay, .. } = *arrival;
-        let mut time = self.time_at(received);
-        while time < until
-            && let Some(due) = self.due_by_device(&version.rule, time, is_replay)
+        let mut moment = self.moment(version, received);
+        while moment.time < until
+            && let Some(due) = self.due_by_device(&version.rule, moment, is_replay)
             && due <= until
         {
-            time = due;
-            self.step(version, None, Moment { time, measured: time, received }, is_replay, steps);
+            (moment.time, moment.measured) = (due, due);
+            self.step(version, None, moment, is_replay, steps);
         }
     }
 
@@ -214,7 +214,7 @@ impl Instance {
         steps: &mut Steps,
     ) {
         let Arrival { received, offset, is_replay, .. } = *arrival;
-        let (latest, moment) = (self.latest, self.moment(received));
+        let (latest, moment) = (self.latest, self.moment(version, received));
         self.rare().disorder.defer(latest, measured, (offset, received));
         if version.rule.conditions().any(Condition::notices_silence) {
             self.change(&version.rule, |condition, states| {

@@ -50,6 +50,7 @@ pub(super) struct Shard {
     pub(super) engine: Engine,
     definition: Arc<Definition>,
     id: DeviceId,
+    outages: Outages,
     records: BTreeMap<DeviceId, Records>,
     messages: Vec<(LogTime, Vec<Sample>)>,
     /// The saved state, and how many messages it includes.
@@ -78,6 +79,7 @@ impl Shard {
             definition,
             records: [(id.clone(), records)].into(),
             id,
+            outages: Outages::default(),
             messages: Vec::new(),
             saved: (Vec::new(), 0),
             events: Vec::new(),
@@ -109,6 +111,11 @@ impl Shard {
         self.messages.push((time(at), samples));
         let decisions = self.read(self.messages.len() - 1);
         self.commit(decisions);
+    }
+
+    pub(super) fn add_outage(&mut self, start: i64, end: i64) {
+        self.outages.add(time(start)..time(end));
+        self.engine.set_outages(&self.outages);
     }
 
     pub(super) fn pass(&mut self, until: i64) {
@@ -163,6 +170,7 @@ impl Shard {
     pub(super) fn fail_over_at(&mut self, at: i64) {
         let engine = Engine::new([Arc::clone(&self.definition)], true, zones).starting_at(time(at));
         let now = mem::replace(&mut self.engine, engine).now();
+        self.engine.set_outages(&self.outages);
         self.choose(time(0));
         for place in self.saved.1..self.messages.len() {
             assert_eq!(self.engine.advance(self.messages[place].0, Offset::default()), []);
@@ -219,6 +227,7 @@ impl Shard {
     pub(super) fn backtest(&self, since: i64, until: i64) -> Backtest {
         let (rule, row) = (self.definition.rule().expect("a rule"), self.row());
         let mut tester = Backtester::new(rule, Share::ALL, time(since), zones);
+        tester.set_outages(self.outages.clone());
         let mut device = tester.meet(row, time(until)).expect("any device");
         let mut sorted = Sorted::new(rule);
         for (at, samples) in &self.messages {

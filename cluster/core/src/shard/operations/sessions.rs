@@ -63,7 +63,14 @@ impl Operation for Box<Join> {
         let connected = Connect { clean_session: true, ..connect.clone() }.open(subject);
         let Terms { ref will, will_delay_s, expiry_s, is_gateway, login, .. } = *terms;
         let will_delay_s = (!will.is_empty()).then_some(will_delay_s);
-        let session = SessionState { shards: *shards, expiry_s, will_delay_s, is_gateway, login };
+        let session = SessionState {
+            shards: *shards,
+            expiry_s,
+            will_delay_s,
+            is_gateway,
+            login,
+            postponed: None,
+        };
         subject.device_mut().presence.session = Some(session);
         subject.stream.relays();
         if had_will || !will.is_empty() {
@@ -266,13 +273,22 @@ impl Subject<'_> {
     /// Does what is due for a session without a connection.
     pub(super) fn run_session_timer(&mut self) {
         if !self.has_expired() {
-            return self.publish_will_if_due();
+            self.publish_will_if_due();
+            return self.postpone_session_timer();
         }
         self.end_broker_session();
         if self.id.is_client() {
             let epoch = self.device_mut().presence.epoch;
             self.stream.retired = self.stream.retired.max(epoch.get());
             self.set_client(None);
+        }
+    }
+
+    fn postpone_session_timer(&mut self) {
+        let Some(session) = self.session() else { return };
+        let postponed = Some(session.due(self.ended(), self.stream.outages()));
+        if self.device().is_ok_and(|device| device.presence.session_due() < postponed) {
+            self.device_mut().presence.session = Some(SessionState { postponed, ..session });
         }
     }
 
@@ -295,11 +311,14 @@ impl Subject<'_> {
     }
 
     fn has_expired(&self) -> bool {
-        self.session().is_none_or(|session| session.expires(self.ended()) <= self.at)
+        self.session()
+            .is_none_or(|session| session.expires(self.ended(), self.stream.outages()) <= self.at)
     }
 
     fn publish_will_if_due(&mut self) {
-        let due = self.session().and_then(|session| session.will_due(self.ended()));
+        let due = self
+            .session()
+            .and_then(|session| session.will_due(self.ended(), self.stream.outages()));
         if due.is_some_and(|due| due <= self.at) {
             self.publish_posts_of_will();
             self.write_broker(BrokerWrite::Will(Vec::new()));

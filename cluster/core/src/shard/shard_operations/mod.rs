@@ -7,6 +7,7 @@ mod broker;
 mod cursors;
 mod erase;
 mod fleet;
+mod heartbeat;
 mod replace;
 mod restore;
 mod retention;
@@ -19,6 +20,7 @@ pub use cursors::{
 };
 pub use erase::Erase;
 pub use fleet::{ConfigureTwins, ForgetJobs, MoveActions};
+pub use heartbeat::Heartbeat;
 pub use replace::{Extent, Replace, Replacement, SetExtents};
 pub use restore::AdvanceRestore;
 pub use retention::{Retain, RetainFeedback, Thin};
@@ -149,4 +151,5 @@ shard_operations! {
     30 => AppendAudit(AppendAudit),
     31 => TrimAudit(TrimAudit),
     120 => AdvanceRestore(AdvanceRestore),
+    130 => Heartbeat(Heartbeat),
 }

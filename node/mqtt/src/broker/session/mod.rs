@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_base::clock::has_stalled;
 use drover_cluster::wire::publication::Publication;
 use drover_core::broker::topic::check_topic;
 use drover_core::ids::{DeviceId, LogTime};
@@ -247,6 +248,13 @@ impl Session {
         let ending = self.ending.get_or_insert_with(|| Box::new(Ending { end, give_up: None }));
         ending.give_up = None;
         ending.end.publishes_will &= publishes_will;
+    }
+
+    /// Restarts the keep-alive timer if this node has stalled past the deadline: packets may wait unread.
+    pub fn excuse_stall(&mut self, now: Now) {
+        if has_stalled(self.deadline(), now.instant) {
+            self.last_contact = now.instant;
+        }
     }
 
     /// Call it when [`Session::deadline`] has passed.

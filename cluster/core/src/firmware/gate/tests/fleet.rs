@@ -24,6 +24,7 @@ use crate::ids::{DeviceId, Etag, GenerationId, LogTime, ShardCount, stable_hash}
 use crate::json::parse_object;
 use crate::message::{Item, Source};
 use crate::operations::{Connect, Create, DeviceChange, Disconnect, PatchReported};
+use crate::outages::Outages;
 use crate::query::Datum;
 use crate::query::fleet::Row;
 use crate::query::routing::Message;
@@ -424,6 +425,10 @@ impl History for Device {
 
     fn alarms(&self) -> Result<Alarms, Infallible> {
         Ok(Alarms::new())
+    }
+
+    fn outages(&self) -> &Outages {
+        Outages::none()
     }
 }
 

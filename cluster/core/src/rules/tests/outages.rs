@@ -1,0 +1,78 @@
+//! Tests of rules across an outage of the hub (P12).
+
+use super::shard::{Shard, array, seconds};
+
+/// The device sends `t` every ten seconds. The hub hears nothing from the second 105 to 400.
+fn after_an_outage(rule: &str, t: impl Fn(i64) -> i64, fails_over: bool) -> Shard {
+    let mut shard = Shard::new(rule, "{}");
+    for at in (10..=100).step_by(10) {
+        shard.send(at, &format!(r#"{{"t":{}}}"#, t(at)));
+        if at == 90 {
+            shard.save();
+        }
+    }
+    shard.pass(105);
+    shard.events.clear();
+    shard.add_outage(105, 400);
+    if fails_over {
+        shard.fail_over_at(400);
+    }
+    shard.pass(410);
+    if fails_over {
+        shard.fail_over();
+    }
+    shard
+}
+
+#[test]
+fn an_outage_raises_no_alarm_and_a_device_that_stays_silent_is_found_afterwards() {
+    let conditions = [
+        ("missing(t, '60s')", 460),
+        ("missing(t, '60s') for '10s'", 470),
+        ("count(t, '80s') < 3", 480),
+        ("NOT changed(t, '60s')", 460),
+        ("t = 100 for '60s'", 460),
+    ];
+    for ((when, found), fails_over) in
+        conditions.into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let rule = format!(r#"{{"when":"{when}"}}"#);
+        let [mut healthy, mut silent] =
+            [(); 2].map(|()| after_an_outage(&rule, |at| at, fails_over));
+        for at in (420..=600).step_by(10) {
+            healthy.send(at, &format!(r#"{{"t":{at}}}"#));
+        }
+        silent.pass(600);
+        assert_eq!(healthy.story(), "", "{when}");
+        assert_eq!(silent.story(), format!("+{found} !{found}"), "{when}");
+        let tested = [healthy, silent].map(|it| it.backtest(100, 600).alarms.pop());
+        assert_eq!(tested.map(|it| Some(seconds(it?.raised))), [None, Some(found)], "{when}");
+    }
+}
+
+#[test]
+fn an_outage_neither_clears_nor_escalates_an_alarm() {
+    let rules = [
+        r#"{"when":"count(t, '80s') > 3"}"#,
+        r#"{"when":"t > 8","until":"missing(t, '60s')"}"#,
+        r#"{"when":"t > 8","escalation":{"after":"2m","to":"critical"}}"#,
+    ];
+    for rule in rules {
+        let mut shard = after_an_outage(rule, |_| 9, true);
+        assert!(shard.events.is_empty(), "{rule}");
+        shard.pass(600);
+        assert_eq!(shard.events.len(), 1, "{rule}");
+    }
+}
+
+#[test]
+fn samples_count_at_once_after_an_outage() {
+    let mut shard = after_an_outage(r#"{"when":"count(t, '80s') > 9"}"#, |_| 1, false);
+    for at in 411..=420 {
+        shard.send(at, r#"{"t":1}"#);
+    }
+    assert_eq!(shard.story(), "+420 !420");
+    let mut shard = after_an_outage(r#"{"when":"t > 8 for '60s'"}"#, |_| 1, false);
+    shard.send(411, &array([(200, 9), (230, 9), (260, 9), (290, 1), (410, 1)]));
+    assert_eq!(shard.story(), "+260L -290");
+}

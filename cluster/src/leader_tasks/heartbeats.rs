@@ -1,0 +1,117 @@
+//! Commits heartbeats in idle shards while timers on absence exist, so that a pause in the log means an outage (decision 81).
+
+use std::time::Duration;
+
+use drover_core::broker::Wakeup;
+use drover_core::definitions::{Definition, Kind, Notification, Rule};
+use drover_core::shard_operations::Heartbeat;
+use futures::future::BoxFuture;
+use tokio::time::sleep;
+use tracing::debug;
+
+use super::supervisor::{LeaderTask, Plan};
+use crate::clock::Clock as _;
+use crate::hub::cluster::Cluster;
+use crate::shard::leader::ShardLeader;
+use crate::storage::broker::Ledger;
+use crate::storage::{self, state};
+
+const INTERVAL_MS: u64 = 2_000;
+/// A new leader must begin before its pause counts as an outage.
+const PLAN_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Default)]
+pub(super) struct SendHeartbeats {
+    /// A version of the definitions, and whether they have timers.
+    known: Option<(u64, bool)>,
+}
+
+/// The shards that need heartbeats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Need {
+    None,
+    WithBrokerTimers,
+    All,
+}
+
+impl LeaderTask for SendHeartbeats {
+    type Leader = ShardLeader;
+    type Key = Need;
+
+    fn plan(&mut self, cluster: &Cluster) -> Plan<Need> {
+        let version = cluster.definitions_version();
+        self.known.take_if(|(known, _)| *known != version);
+        let (_, has_any) = *self.known.get_or_insert_with(|| {
+            let kinds = [Kind::Rule, Kind::Campaign, Kind::Notification].into_iter();
+            (version, kinds.flat_map(|it| cluster.all_definitions(it)).any(|it| has_timers(&it)))
+        });
+        let need = if has_any {
+            Need::All
+        } else if cluster.shared.wakeups.used().contains(&Wakeup::Timers) {
+            Need::WithBrokerTimers
+        } else {
+            Need::None
+        };
+        Plan { keys: [need].into(), interval: PLAN_INTERVAL }
+    }
+
+    fn run(&self, _: Cluster, leader: ShardLeader, need: Need) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut failures = leader.shared.liveness.failures();
+            loop {
+                let seen = leader.shared.liveness.failures();
+                match due(&leader, need) {
+                    Ok(Due::Never) if need == Need::None => return,
+                    Ok(Due::Never) => failures = seen,
+                    Ok(Due::Later) if seen == failures => {}
+                    Ok(Due::Now) if seen == failures => _ = send(&leader, Heartbeat::Regular).await,
+                    Ok(Due::Now | Due::Later) => {
+                        if send(&leader, Heartbeat::NodeFailed).await {
+                            failures = seen;
+                        }
+                    }
+                    Ok(Due::Last) => _ = send(&leader, Heartbeat::Last).await,
+                    Err(error) => leader.report_unreadable("heartbeats", &error),
+                }
+                // The shards of a group wake together, and share a log entry.
+                let passed_ms = leader.shared.clock.now().get() % INTERVAL_MS;
+                sleep(Duration::from_millis(INTERVAL_MS - passed_ms)).await;
+            }
+        })
+    }
+}
+
+fn has_timers(definition: &Definition) -> bool {
+    definition.rule().into_iter().flat_map(Rule::versions).any(|(rule, _)| rule.has_timers())
+        || definition.campaign().is_some_and(|it| !it.state.status.has_ended())
+        || definition.notification().is_some_and(Notification::has_timers)
+}
+
+/// When a shard needs its next heartbeat.
+enum Due {
+    Now,
+    /// Other changes have taken its place.
+    Later,
+    Last,
+    Never,
+}
+
+fn due(leader: &ShardLeader, need: Need) -> Result<Due, storage::Error> {
+    let stream = state::stream(leader.storage(), leader.shard)?;
+    let timers = || Ledger::new(&leader.shared.storage, leader.shard).timers(1);
+    let is_needed = need == Need::All || stream.broker.is_some() && !timers()?.is_empty();
+    let now = leader.shared.clock.now().get();
+    Ok(match (is_needed, stream.outages().heard) {
+        (true, Some(heard)) if now.abs_diff(heard.get()) < INTERVAL_MS / 4 => Due::Later,
+        (true, _) => Due::Now,
+        (false, Some(_)) => Due::Last,
+        (false, None) => Due::Never,
+    })
+}
+
+/// Returns whether it is committed.
+async fn send(leader: &ShardLeader, heartbeat: Heartbeat) -> bool {
+    let sent = leader.commit(heartbeat).await;
+    sent.inspect_err(|error| debug!(shard = %leader.shard, %error, "a heartbeat has failed"))
+        .is_ok()
+}

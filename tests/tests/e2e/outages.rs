@@ -1,0 +1,114 @@
+//! Tests that an outage of the hub is not the silence of its devices (P12).
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use drover_tests::clients::Device;
+use drover_tests::nodes::Nodes;
+use drover_tests::{needs, until};
+use tokio::time::{sleep, timeout};
+
+use crate::backup::restore;
+use crate::disk::fill_up;
+use crate::rules::alarms;
+
+const WHEN: &str = "missing(n, '15s')";
+/// Longer than the rule allows.
+const OUTAGE: Duration = Duration::from_secs(16);
+
+/// Both devices send before the outage, and only one of them afterwards.
+async fn only_the_dead_device_is_found(
+    mut nodes: Nodes,
+    outage: impl AsyncFnOnce(&mut Nodes) -> Result<()>,
+) -> Result<()> {
+    let put = ["rules", "put", "silent", "--when", WHEN, "--command", r#""reboot""#, "--enable"];
+    nodes.drover(0, &put).await?;
+    nodes.drover(0, &["rules", "put", "running", "--when", "ready = 1", "--enable"]).await?;
+    let send = async |nodes: &Nodes, id: &str, key: &str, body: &str| {
+        let sent = async { Device::connect(nodes.mqtt(0), id, key).await?.send(body).await };
+        timeout(Duration::from_secs(5), sent).await?
+    };
+    let admin = nodes.admin(0)?;
+    let (dead, healthy) =
+        (admin.create_device("dead").await?, admin.create_device("healthy").await?);
+    let before = async || {
+        send(&nodes, "healthy", &healthy, r#"{"n":1}"#).await?;
+        send(&nodes, "dead", &dead, r#"{"n":1,"ready":1}"#).await?;
+        alarms(&nodes, "dead").await
+    };
+    until("the rules to run", before, |seen| seen.as_ref().is_ok_and(|it| !it.is_empty())).await?;
+
+    outage(&mut nodes).await?;
+
+    let admin = nodes.admin(0)?;
+    let after = async || {
+        send(&nodes, "healthy", &healthy, r#"{"n":2}"#).await?;
+        anyhow::Ok(admin.mailbox("dead").await?.len())
+    };
+    until("the reboot of the dead device", after, |seen| matches!(seen, Ok(1))).await?;
+    assert_eq!(alarms(&nodes, "healthy").await?, [""; 0]);
+    assert_eq!(admin.mailbox("healthy").await?, []);
+    let tested = nodes.drover(0, &["rules", "test", "silent", "--since", "1h", "--json"]).await?;
+    assert!(tested.contains("dead") && !tested.contains("healthy"), "{tested}");
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_hub_that_was_off_reboots_no_healthy_device() -> Result<()> {
+    only_the_dead_device_is_found(Nodes::start(1).await?, async |nodes| {
+        nodes.kill(0)?;
+        sleep(OUTAGE).await;
+        nodes.restart(0)?;
+        nodes.until_ready().await;
+        Ok(())
+    })
+    .await
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_paused_majority_and_then_a_failover_reboot_no_healthy_device() -> Result<()> {
+    only_the_dead_device_is_found(Nodes::start(3).await?, async |nodes| {
+        nodes.freeze(0)?;
+        nodes.freeze(1)?;
+        sleep(OUTAGE).await;
+        nodes.thaw(0)?;
+        nodes.thaw(1)?;
+        nodes.until_ready().await;
+        nodes.kill(2)
+    })
+    .await
+}
+
+#[needs("namespaces", "time")]
+#[tokio::test]
+async fn a_full_disk_reboots_no_healthy_device() -> Result<()> {
+    let nodes = Nodes::start_on_a_small_disk("192m", &[("storage.reserve", "16MiB")]).await?;
+    only_the_dead_device_is_found(nodes, async |nodes| {
+        let filler = nodes.store(0)?.join("filler");
+        fill_up(&filler)?;
+        sleep(OUTAGE).await;
+        Ok(fs::remove_file(&filler)?)
+    })
+    .await
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_restore_reboots_no_healthy_device() -> Result<()> {
+    only_the_dead_device_is_found(Nodes::start(1).await?, async |nodes| {
+        let (folder, key) = (tempfile::tempdir()?, nodes.admin_key()?);
+        let backup = folder.path().join("backup");
+        let path = backup.to_str().context("a path")?;
+        nodes.drover(0, &["cluster", "backup", "create", path, "--unencrypted"]).await?;
+        *nodes = Nodes::start_without_cluster(1)?;
+        sleep(OUTAGE).await;
+        let made = restore(nodes, 1, &backup).await?;
+        ensure!(made.status.success(), "{made:?}");
+        nodes.until_ready().await;
+        nodes.keep_admin_key(&key)
+    })
+    .await
+}
