@@ -65,6 +65,13 @@ groups:
           summary: "A receiver has refused the events of a route at {{ $labels.instance }} for more than an hour"
           action: "drover routes list shows which, and why. Events wait until retention deletes them."
 
+      - alert: DroverReaderAtRisk
+        expr: drover_consumers_at_risk > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Retention is about to overtake a reader at {{ $labels.instance }}"
+          action: "drover messages gaps shows which. Let it catch up, or keep messages for longer."
+
       - alert: DroverDeadLetters
         expr: increase(drover_consumers_dead_letters_total[15m]) > 0
         labels: { severity: warning }

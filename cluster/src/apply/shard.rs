@@ -231,6 +231,16 @@ impl ShardState {
             ShardWrite::DropDeadLetters(name, offsets) => {
                 writes.push(dead_letters::remove(shard, name, &offsets));
             }
+            ShardWrite::Gap(gap) => {
+                storage::gaps::change(&*self.storage, writes, shard, |all| {
+                    all.add(&gap, &self.stream)
+                })?;
+            }
+            ShardWrite::ForgetGaps(reader) => {
+                storage::gaps::change(&*self.storage, writes, shard, |all| {
+                    all.0.remove(&reader).is_some()
+                })?;
+            }
             ShardWrite::Rules(run) => writes.extend(rules::run_writes(shard, run)),
             ShardWrite::Job(job, progress, tasks) => {
                 writes.extend(jobs::writes(shard, job, &progress, &tasks));

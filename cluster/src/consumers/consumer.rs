@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::definitions::{Delivery, Enrichment};
+use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{LogTime, Offset};
-use drover_core::message::{Sources, StoredMessage};
+use drover_core::message::{Sources, StoredMessage, StreamPage};
 use drover_core::query::budget::OverBudget;
 use drover_core::shard_operations::{SavePosition, ShardOperation};
 use tokio::sync::watch;
@@ -57,6 +58,7 @@ pub(super) struct Page {
     is_full: bool,
     /// When the first one was stored, even if the route does not want it.
     oldest: Option<LogTime>,
+    gap: Option<Gap>,
 }
 
 impl Consumer {
@@ -109,6 +111,9 @@ impl Consumer {
                 continue;
             }
             has_waited = wait.is_zero();
+            if let Some(gap) = page.gap.clone() {
+                self.leader.record_gap(gap).await?;
+            }
             courier.set_aside(&page.undecided).await?;
             let was_refused = courier.deliver(&page.messages).await?;
             let is_behind = self.report(next, &page, was_refused || catch_up.is_some());
@@ -153,30 +158,31 @@ impl Consumer {
         self.leader.skip(from, sources).filter(|_| !consumers::reads_audit(&self.name))
     }
 
-    /// Items of its source from an offset on, and where to read on.
-    fn items(
-        &self,
-        from: Offset,
-        limit: PageLimit,
-    ) -> Result<(Vec<StoredMessage>, Offset), storage::Error> {
+    /// Items of its source from an offset on.
+    fn items(&self, from: Offset, limit: PageLimit) -> Result<StreamPage, storage::Error> {
         let (store, shard) = (self.leader.storage(), self.leader.shard);
-        if let Some(end) = self.skip(from, limit.sources) {
-            return Ok((Vec::new(), end));
+        if let Some(next) = self.skip(from, limit.sources) {
+            return Ok(StreamPage { messages: Vec::new(), next, first: from, removed: 0 });
         }
         if !consumers::reads_audit(&self.name) {
-            return stream::read(store, shard, from, limit).map(|page| (page.messages, page.next));
+            return stream::read(store, shard, from, limit);
         }
         let (entries, next) =
             storage::audit::in_order(store, shard, audit::number(from), limit.messages)?;
-        let (mut messages, mut bytes) = (Vec::new(), 0);
+        let (mut messages, mut next, mut bytes) = (Vec::new(), audit::offset(next), 0);
         for message in entries.into_iter().map(audit::message) {
             if bytes >= limit.bytes {
-                return Ok((messages, message.offset));
+                next = message.offset;
+                break;
             }
             bytes += message.message.0.len();
             messages.push(message);
         }
-        Ok((messages, audit::offset(next)))
+        let [start, end] = [from, next].map(audit::number).map(Offset::new);
+        let issued =
+            storage::audit::head(store, shard)?.jumps.unwrap_or_default().count(start..end);
+        let removed = issued.saturating_sub(messages.len() as u64);
+        Ok(StreamPage { messages, next, first: from, removed })
     }
 
     /// Reads one batch, and no more than `most` events.
@@ -187,13 +193,16 @@ impl Consumer {
             bytes,
             sources: Sources::of(self.outlet.route.source),
         };
-        let (items, next) = self.items(next, limit)?;
+        let read = self.items(next, limit)?;
+        let gap = Gap::in_page(&read, next, limit.sources, || ReaderKind::Route.named(&self.name));
+        let StreamPage { messages: items, next, .. } = read;
         let mut page = Page {
             messages: Vec::new(),
             undecided: Vec::new(),
             next,
             is_full: limit.is_reached_by(&items),
             oldest: items.first().map(|first| first.at),
+            gap,
         };
         let (mut properties, mut added_bytes) = (0, 0);
         for stored in items.into_iter().filter(|it| self.outlet.is_concerned(it)) {
@@ -242,7 +251,7 @@ impl Consumer {
     /// Reads an event, whether or not the route's condition still holds for it. `None`: retention has deleted it.
     pub(super) fn read_one(&self, offset: Offset) -> Result<Option<Routed>, storage::Error> {
         let limit = PageLimit { messages: 1, bytes: usize::MAX, sources: Sources::ALL };
-        let mut found = self.items(offset, limit)?.0.into_iter();
+        let mut found = self.items(offset, limit)?.messages.into_iter();
         let found = found.find(|stored| stored.offset == offset);
         found.map(|stored| self.enrich(stored, None)).transpose()
     }

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use drover_core::definitions::Health;
+use drover_core::gaps::ReaderKind;
 use metrics::{counter, gauge, histogram};
+
+use crate::wire::consumer::Loss;
 
 crate::declare_metrics! {
     /// Messages that routes of this node's shards have sent and that were taken.
@@ -16,6 +19,12 @@ crate::declare_metrics! {
     const CONSUMERS_RUNNING: Measured = "drover_consumers_running";
     /// The age of the oldest message of a batch when a receiver took it.
     const CONSUMERS_DELAY: Histogram = "drover_consumers_delay_seconds";
+    /// Messages and events that a route has not read yet, in the shards that this node leads.
+    const BACKLOG: Measured = "drover_consumers_backlog_messages";
+    /// Messages that were deleted before readers of a kind got to them, in the shards that this node leads.
+    const MISSED: Measured = "drover_consumers_missed_messages";
+    /// 1 if the backlog of a reader of this kind has reached half of a limit of retention.
+    const AT_RISK: Measured = "drover_consumers_at_risk";
     /// Decisions of the rules of this node's shards.
     const RULES_DECIDED: Counter = "drover_rules_decisions_total";
     /// Messages that at least one rule has looked at.
@@ -47,6 +56,17 @@ pub(crate) fn consumer_health(consumers: &[Health]) {
         let count = consumers.iter().filter(|one| **one == health).count();
         gauge!(CONSUMERS_RUNNING, "health" => health.name()).set(count as u32);
     }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
+pub(crate) fn backlog(route: &str, messages: u64) {
+    gauge!(BACKLOG, "route" => route.to_owned()).set(messages as f64);
+}
+
+#[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
+pub(crate) fn loss(kind: ReaderKind, loss: Loss) {
+    gauge!(MISSED, "kind" => kind.name()).set(loss.missed as f64);
+    gauge!(AT_RISK, "kind" => kind.name()).set(u32::from(loss.is_at_risk));
 }
 
 pub(crate) fn rules_decided(decisions: usize) {

@@ -4,6 +4,7 @@
 //! type, from `Shared::state`. Its rules are in the core, and its records in `storage`. This file lists all tasks and reads.
 
 pub mod audit;
+mod backlogs;
 pub mod broker;
 mod campaigns;
 pub mod configurations;
@@ -20,8 +21,8 @@ use drover_core::ids::{DeviceId, ShardId};
 
 use crate::hub::cluster::Cluster;
 use crate::reads::{
-    Listed, alarms, consumers, devices, history, mailboxes, positions, readings, registrations,
-    scopes, serve_encoded, streams, summaries,
+    Listed, alarms, consumers, devices, gaps, history, mailboxes, positions, readings,
+    registrations, scopes, serve_encoded, streams, summaries,
 };
 use crate::shard::shared::Shared;
 use crate::wire::record;
@@ -80,6 +81,7 @@ reads! {
     15 => mailboxes::ReadFeedback,
     16 => consumers::GetConsumer,
     17 => consumers::ListDeadLetters,
+    131 => gaps::ListLosses,
     18 => alarms::GetAlarms [0],
     19 => alarms::ListAlarms,
     20 => drover_core::job::Read,

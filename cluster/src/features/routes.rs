@@ -24,6 +24,7 @@ use crate::storage::dead_letters::replay_cursor;
 impl Cluster {
     /// Lets this node run the consumers of routes, for the shards that it leads. `hub` is the host name of this hub.
     pub fn follow_routes(&self, hub: &str, make: MakeSink) {
+        self.spawn(super::backlogs::measure(self.detached()));
         self.supervise(RunRoutes { hub: hub.into(), make, outlets: BTreeMap::new() });
     }
 }
@@ -93,7 +94,26 @@ impl LeaderTask for RunRoutes {
     }
 }
 
+/// Saves where new routes start. That is found by time, so it would move with retention and hide the gap of a route that is stuck.
+async fn save_starts(leader: &ShardLeader) -> Result<(), Error> {
+    for definition in leader.shared.groups.definitions().all_of(Kind::Route) {
+        let consumer = cursor(&definition);
+        if definition.route().is_some_and(|route| route.receiver != Receiver::BuiltIn)
+            && leader.read(|store, shard| consumers::position(store, shard, &consumer))?.is_none()
+        {
+            leader.catch_up().await?;
+            let next = Some(leader.read(|store, shard| consumers::next(store, shard, &consumer))?);
+            leader.commit(SavePosition { consumer, next }).await?;
+        }
+    }
+    Ok(())
+}
+
 async fn clean_up(leader: ShardLeader) {
+    while let Err(error) = save_starts(&leader).await {
+        debug!(shard = %leader.shard, %error, "the cursors of new routes will be saved later");
+        sleep(IDLE_INTERVAL).await;
+    }
     while let Err(error) = forget_deleted(&leader).await {
         debug!(shard = %leader.shard, %error, "the cursors of deleted routes will be removed later");
         sleep(IDLE_INTERVAL).await;

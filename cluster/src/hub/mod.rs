@@ -13,6 +13,7 @@ mod device_types;
 pub mod erasure;
 pub mod fleet_history;
 mod founding;
+mod gaps;
 pub mod history;
 pub mod imports;
 pub mod initial;

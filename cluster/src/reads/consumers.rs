@@ -2,12 +2,15 @@
 
 use drover_core::change::DeadLetter;
 use drover_core::definitions::{Kind, Receiver};
+use drover_core::gaps::ReaderKind;
 use drover_core::ids::Offset;
+use drover_core::message::{Source, Sources};
 use minicbor::{Decode, Encode};
 
+use super::gaps::Readers;
 use super::view::{Read, ReadError, ShardView};
 use crate::shard::consumer_states::RULES;
-use crate::storage::{audit, consumers, dead_letters, state};
+use crate::storage::{self, audit, consumers, dead_letters, state};
 use crate::wire;
 use crate::wire::consumer::ConsumerSummary;
 
@@ -20,39 +23,48 @@ impl Read for GetConsumer {
     type Answer = ConsumerSummary;
 
     fn run(&self, view: &ShardView<'_>) -> Result<ConsumerSummary, ReadError> {
-        let (name, states) = (self.0.as_str(), &view.shared.consumer_states);
-        let stream = state::stream(view.store, view.shard)?;
-        let end = if consumers::reads_audit(name) {
-            wire::audit::offset(audit::head(view.store, view.shard)?.last + 1)
-        } else {
-            stream.next
-        };
-        // All rules share one position.
-        let is_rule = name.starts_with(Kind::Rule.name());
-        let mut state = states.get(view.shard, if is_rule { RULES } else { name });
-        states.add_skip(view.shard, name, &mut state);
-        let next = if is_rule {
-            stream.rules.next.unwrap_or(end).max(state.delays.end()).min(end)
-        } else if is_built_in(view, name) {
-            end
-        } else {
-            consumers::next(view.store, view.shard, name)?
-        };
-        let backlog = if consumers::reads_audit(name) {
-            let [next, end] = [next, end].map(wire::audit::number).map(Offset::new);
-            audit::head(view.store, view.shard)?.jumps.unwrap_or_default().count(next..end)
-        } else {
-            stream.jumps().count(next..end)
-        };
-        Ok(ConsumerSummary { next, end, state, backlog })
+        Ok(summary(&Readers::of(view.shared, view.shard)?, &self.0)?)
     }
 }
 
-/// Whether this is the cursor of a route to the built-in endpoint. A message is there as soon as it is stored.
-fn is_built_in(view: &ShardView<'_>, cursor: &str) -> bool {
-    let name = cursor.split('/').nth(1).unwrap_or_default();
-    let definition = view.shared.groups.definitions().get(Kind::Route, name);
-    definition.is_some_and(|it| it.route().is_some_and(|route| route.receiver == Receiver::BuiltIn))
+/// The progress of the consumer with this cursor.
+pub(crate) fn summary(
+    readers: &Readers<'_>,
+    name: &str,
+) -> Result<ConsumerSummary, storage::Error> {
+    let Readers { shared, shard, ref stream, .. } = *readers;
+    let (store, states) = (&*shared.storage, &shared.consumer_states);
+    // All rules share one position.
+    let is_rule = name.starts_with(Kind::Rule.name());
+    let mut state = states.get(shard, if is_rule { RULES } else { name });
+    states.add_skip(shard, name, &mut state);
+    let route_name = name.split('/').nth(1).unwrap_or_default();
+    let definition = shared.groups.definitions().get(Kind::Route, route_name);
+    let route =
+        definition.as_ref().filter(|it| consumers::cursor(it) == name).and_then(|it| it.route());
+    let head = consumers::reads_audit(name).then(|| audit::head(store, shard)).transpose()?;
+    let end = head.as_ref().map_or(stream.next, |head| wire::audit::offset(head.last + 1));
+    let next = if is_rule {
+        stream.rules.next.unwrap_or(end).max(state.delays.end()).min(end)
+    } else if route.is_some_and(|route| route.receiver == Receiver::BuiltIn) {
+        // A message is at the built-in endpoint as soon as it is stored.
+        end
+    } else {
+        consumers::next(store, shard, name)?
+    };
+    let (reader, done) = (ReaderKind::Route.named(name), next.max(state.delays.end()));
+    state.loss = match route.map(|route| route.source).filter(|it| *it != Source::Audit) {
+        Some(source) => readers.loss(reader, Sources::of(source), done)?,
+        None if is_rule => readers.loss(ReaderKind::Rules.named(""), Sources::TELEMETRY, done)?,
+        None => readers.recorded(&reader),
+    };
+    let backlog = if let Some(head) = head {
+        let [next, end] = [next, end].map(wire::audit::number).map(Offset::new);
+        head.jumps.unwrap_or_default().count(next..end)
+    } else {
+        stream.jumps().count(next.max(stream.first)..end)
+    };
+    Ok(ConsumerSummary { next, end, state, backlog })
 }
 
 #[derive(Debug, Encode, Decode)]

@@ -5,6 +5,7 @@
 pub(crate) mod alarms;
 pub(crate) mod consumers;
 pub(crate) mod devices;
+pub(crate) mod gaps;
 pub(crate) mod history;
 pub(crate) mod mailboxes;
 pub(crate) mod positions;

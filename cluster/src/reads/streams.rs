@@ -57,7 +57,9 @@ impl Read for ReadStream {
         // Each attempt begins where the last one ended, so unwanted items are skipped only once. It never begins earlier: the
         // reader may come from a follower that has applied more than this leader.
         let read = || view.run(&rest).inspect(|page| rest.from = rest.from.max(page.next));
-        let is_empty = |page: &StreamPage, end| page.messages.is_empty() && page.next >= end;
+        let is_empty = |page: &StreamPage, end| {
+            page.messages.is_empty() && page.removed == 0 && page.next >= end
+        };
         view.long_poll(self.limits.wait_ms, |growth| growth.messages, read, is_empty).await
     }
 }

@@ -1,11 +1,14 @@
 //! A shard that this node leads, as the tasks that work in it see it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_core::change::{Change, StreamChange};
+use drover_core::gaps::Gap;
 use drover_core::ids::{Offset, ShardId};
 use drover_core::message::Sources;
 use tokio::sync::watch;
+use tokio::time::sleep;
 use tracing::warn;
 
 use crate::apply::stream_tail::StreamTail;
@@ -13,7 +16,9 @@ use crate::error::{Error, error_of, failure_of, unreadable};
 use crate::raft::shard_group::ShardGroup;
 use crate::shard::serve::change_own;
 use crate::shard::shared::Shared;
-use crate::storage::{self, Storage, at_length};
+use crate::storage::{self, Storage, at_length, state};
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// It may outlive the leadership. Then its changes are refused, and its reads may be stale.
 #[derive(Debug, Clone)]
@@ -78,6 +83,19 @@ impl ShardLeader {
     pub(crate) fn report_unreadable(&self, task: &str, error: &storage::Error) {
         warn!(shard = %self.shard, task, %error, "a task cannot read its shard");
         self.group.note_unreadable(error);
+    }
+
+    /// Returns when the gap is durable, so that its reader may continue.
+    pub(crate) async fn record_gap(&self, gap: Gap) -> Result<(), storage::Error> {
+        let missed = gap.count(&state::stream(self.storage(), self.shard)?, gap.offsets.start);
+        if missed > 0 {
+            let (kind, reader) = (gap.reader.kind.name(), &gap.reader.name);
+            warn!(shard = %self.shard, kind, %reader, missed, "messages were deleted before they were read");
+            while self.commit(gap.clone()).await.is_err() {
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+        Ok(())
     }
 
     /// Never forwards the change, because it was planned from this node's records.

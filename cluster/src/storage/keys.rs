@@ -11,6 +11,7 @@
 //! | `Group` | `0x03`, kind, `0x00`, name | `Definition` (the meta group) |
 //! | `Group` | `0x04`, name of a consumer | where it is, 8 bytes (shards) |
 //! | `Group` | `0x05`, name of a consumer, `0x00`, offset | `DeadLetter` (shards) |
+//! | `Group` | `0x10` | `Gaps` (shards) |
 //! | `Group` | `0xffffffff` in place of the prefix | the store's own id |
 //! | `Group` | the same, then `0x00` | `cluster_time::Checkpoint` |
 //! | `Group` | the same, then `0x01`, number of a shard | the shard, and `erasure::Scrubbed` |
@@ -124,6 +125,10 @@ pub fn consumers(shard: ShardId) -> Range<Vec<u8>> {
 
 pub fn dead_letter(shard: ShardId, consumer: &str, offset: Offset) -> Vec<u8> {
     with(shard, &[&[5], consumer.as_bytes(), &[0], &offset.get().to_be_bytes()])
+}
+
+pub fn gaps(shard: ShardId) -> Vec<u8> {
+    with(shard, &[&[0x10]])
 }
 
 /// The name of a consumer, from its key.

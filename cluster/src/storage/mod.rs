@@ -32,6 +32,7 @@ mod fence;
 pub mod files;
 pub mod fleet;
 pub mod former;
+pub(crate) mod gaps;
 pub mod gate;
 mod identity;
 mod import;

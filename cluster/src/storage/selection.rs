@@ -28,7 +28,10 @@ pub(crate) fn read(
         PageLimit { messages: messages.max(1), bytes: BYTES_MAX, sources: selection.sources };
     let keys = &selection.keys;
     // A history is sorted by time. After a wrong clock that is not the order of the offsets.
-    let mut page = if keys.is_empty() || keys.len() > KEYS_MAX || !stream.regressions.is_empty() {
+    // Only a scan counts the items that are missing.
+    let must_scan = !stream.regressions.is_empty()
+        || stream.may_lack(selection.sources, within.start.max(stream.first));
+    let mut page = if keys.is_empty() || keys.len() > KEYS_MAX || must_scan {
         stream::read(storage, shard, within.start, limit)?
     } else {
         let removed = stream.jumps().count(within.start..stream.first);

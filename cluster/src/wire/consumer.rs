@@ -63,11 +63,48 @@ pub struct ConsumerState {
     pub delays: Delays,
     #[n(4)]
     pub dead_letters: u64,
+    /// It is not kept in memory: a read adds it from the store.
+    #[n(5)]
+    pub loss: Loss,
+}
+
+/// What retention, or the loss of a file, has cost a reader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
+pub struct Loss {
+    #[n(0)]
+    pub missed: u64,
+    /// When it has passed its last gap. The present time, if a gap is before it.
+    #[n(1)]
+    pub at: Option<LogTime>,
+    /// Its backlog has reached half of a limit of retention.
+    #[n(2)]
+    pub is_at_risk: bool,
+}
+
+impl Loss {
+    /// For how long a gap is a warning. The count stays.
+    const WARNING_MS: u64 = 24 * 3_600_000;
+
+    pub fn warning(self, now: LogTime) -> Option<&'static str> {
+        if self.at.is_some_and(|at| now.since_ms(at) < Self::WARNING_MS) {
+            return Some("messages were deleted before they were read");
+        }
+        self.is_at_risk.then_some(
+            "the backlog is over half of what retention keeps: let it catch up, or keep more",
+        )
+    }
+
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.missed = self.missed.saturating_add(other.missed);
+        self.at = self.at.max(other.at);
+        self.is_at_risk |= other.is_at_risk;
+    }
 }
 
 impl ConsumerState {
     pub fn health(&self, now: LogTime) -> Health {
-        Health::of(self.since, self.delivery, now)
+        let health = Health::of(self.since, self.delivery, now);
+        if self.loss.warning(now).is_some() { health.max(Health::Degraded) } else { health }
     }
 
     /// Ends a problem. `delivery`: how the last messages have arrived.

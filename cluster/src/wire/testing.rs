@@ -20,11 +20,12 @@ use drover_core::device::{
 };
 use drover_core::document::{Object, Value};
 use drover_core::event::{Event, TwinChange, Written};
+use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{
     CutCount, DeviceId, Etag, GenerationId, LogTime, ModuleId, NodeId, Offset, SessionEpoch,
     ShardCount, Version,
 };
-use drover_core::message::Sources;
+use drover_core::message::{Source, Sources};
 use drover_core::operations::{
     Configure, Connect, Create, Delete, Disconnect, EndConnection, FollowRestore, Import,
     ImportVersion, PatchReported, PatchShadow, Subscribe, Supplement, Telemetry, Unsubscribe,
@@ -35,8 +36,8 @@ use drover_core::restore::{Jumps, Restore, Restored, Stage};
 use drover_core::secret::{SecretHash, Secrets, Stretching};
 use drover_core::shard_operations::{
     AddDeadLetter, AdvanceRestore, CommitCursor, ConfigureTwins, DeleteCursor, Erase, Extent,
-    ForgetJobs, Heartbeat, Log, MoveActions, RemoveDeadLetters, Replace, Replacement, Retain, RetainFeedback,
-    SavePosition, SeekCursor, SetExtents, Thin,
+    ForgetJobs, Heartbeat, Log, MoveActions, RemoveDeadLetters, Replace, Replacement, Retain,
+    RetainFeedback, SavePosition, SeekCursor, SetExtents, Thin,
 };
 use drover_core::stream::{RulesProgress, Stream};
 use drover_core::time_regressions::{TimeRegression, TimeRegressions};
@@ -330,6 +331,8 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
             AdvanceRestore { restore, shards: ShardCount::DEFAULT, devices: vec![device] }.into()
         }),
         alarm::run(),
+        (prop::sample::select(ReaderKind::ALL.to_vec()), offset(), offset())
+            .prop_map(|(kind, first, next)| Gap::before(first, next, kind.named("a")).into()),
         prop::sample::select(vec![Heartbeat::Regular, Heartbeat::NodeFailed, Heartbeat::Last])
             .prop_map(StreamChange::from),
         broker::stream_change(),
@@ -505,6 +508,7 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                         feedback: jumps(first),
                     })
                 }),
+                holes: (at % 3 == 0).then(|| [(Source::Telemetry, Offset::new(first))].into()),
                 outages: (at % 2 == 0).then(|| Outages {
                     heard: Some(LogTime::new(at)),
                     periods: vec![LogTime::new(first)..LogTime::new(next); 2],

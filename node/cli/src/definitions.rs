@@ -176,6 +176,9 @@ pub(super) async fn warn_of_skips(client: &Client, kind: &str, name: &str) {
     if let Some(shard) = shards.iter().find(|shard| !shard.problem.is_empty()) {
         eprintln!("warning: {}", shard.problem);
     }
+    if let Some(shard) = shards.iter().find(|shard| !shard.warning.is_empty()) {
+        eprintln!("warning: {} (see drover messages gaps)", shard.warning);
+    }
 }
 
 pub(super) async fn all(client: &Client, kind: &str) -> Result<Vec<Definition>, Failure> {

@@ -4,8 +4,8 @@ use clap::{Args, Subcommand};
 use drover_base::clock;
 use drover_proto::admin::read_stream_request::From as Start;
 use drover_proto::admin::{
-    CommitCursorRequest, GetHubRequest, Message, Property, ReadHistoryRequest, ReadStreamRequest,
-    ReadStreamResponse, TailRequest,
+    CommitCursorRequest, GetHubRequest, ListGapsRequest, Message, Property, ReadHistoryRequest,
+    ReadStreamRequest, ReadStreamResponse, TailRequest,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost_types::Timestamp;
@@ -32,6 +32,8 @@ pub(super) enum Command {
     History(History),
     /// Trace a message through consumers and rules, or find out why a device sends none.
     Trace(super::trace::Trace),
+    /// List the readers that have missed messages, or that retention is about to overtake.
+    Gaps,
 }
 
 #[derive(Debug, Args)]
@@ -114,7 +116,21 @@ pub(super) async fn call(
         Command::Read(arguments) => read(arguments, client, out).await,
         Command::History(arguments) => history(arguments, client, out).await,
         Command::Trace(arguments) => super::trace::call(arguments, client, out).await,
+        Command::Gaps => gaps(client, out).await,
     }
+}
+
+async fn gaps(client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
+    let readers = client.call(ListGapsRequest {}).await?.readers;
+    out.list(
+        &readers,
+        json::of,
+        &["KIND", "READER", "MISSED", "LAST GAP", "WARNING"],
+        |it, table| {
+            let (missed, last) = (it.missed.to_string(), json::time_cell(it.last_gap));
+            table.row([&it.kind, &it.name, &missed, &last, &it.warning]);
+        },
+    )
 }
 
 async fn tail(arguments: Tail, client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {

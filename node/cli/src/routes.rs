@@ -141,13 +141,19 @@ async fn dead_letters(client: &Client, route: String, out: &mut Output<'_>) -> R
     })
 }
 
-/// The present problem, or else a hint at dead letters.
+/// The present problem, or else a hint at dead letters. Missed messages come before both.
 pub(super) fn problem(shards: &[ShardProgress]) -> String {
     let letters: u64 = shards.iter().map(|shard| shard.dead_letters).sum();
-    match worst(shards).map_or("", |shard| &shard.problem) {
+    let missed: u64 = shards.iter().map(|shard| shard.missed).sum();
+    let problem = match worst(shards).map_or("", |shard| &shard.problem) {
         "" if letters > 0 => format!("{letters} rejected: see drover routes dead-letters"),
         problem => problem.to_owned(),
-    }
+    };
+    let missed = if missed > 0 { format!("{missed} missed") } else { String::new() };
+    let warning = shards.iter().map(|shard| shard.warning.as_str()).find(|it| !it.is_empty());
+    let mut parts = vec![missed.as_str(), warning.unwrap_or_default(), problem.as_str()];
+    parts.retain(|part| !part.is_empty());
+    parts.join("; ")
 }
 
 /// The shard whose receiver has been refusing for the longest time; else one that is late, or one that has sent anything.

@@ -126,6 +126,8 @@ impl Definitions for Service {
         let shards = shards.map(|(shard, progress)| ShardProgress {
             shard: shard.number(),
             dead_letters: progress.state.dead_letters,
+            missed: progress.state.loss.missed,
+            warning: progress.state.loss.warning(now).unwrap_or_default().to_owned(),
             next_offset: progress.next.get(),
             end_offset: progress.end.get(),
             backlog: progress.backlog,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use drover_cluster::Error;
 use drover_cluster::wire::request::HISTORY_BYTES_MAX;
+use drover_core::gaps::ReaderKind;
 use drover_core::ids::Offset;
 use drover_core::message::{StoredMessage, StreamPage};
 use drover_core::shard_operations::Log;
@@ -20,12 +21,15 @@ use tonic::{Code, Request, Response, Status};
 
 use super::auth::caller;
 use super::convert::messages::{self, Cursor, ReadHistory};
+use super::convert::timestamp;
 use super::service::{Reply, Responses, Service, shard_count};
 use super::{cursors, status};
 use crate::bus::Filter;
 
 /// Pause between two reads of a history while a caller waits for new messages.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// With this many readers of each kind, a list of gaps fits into one response.
+const READERS_MAX: usize = 400;
 
 impl Service {
     /// Reads a page of a history. If it is empty and the caller wants to wait, it is read again until the deadline.
@@ -91,6 +95,25 @@ impl Messages for Service {
         let Cursor { shard, group, .. } = cursor;
         self.cluster.delete_cursor(shard, group).await.map_err(status::of)?;
         Ok(Response::new(DeleteCursorResponse {}))
+    }
+
+    async fn list_gaps(
+        &self,
+        _: Request<admin::ListGapsRequest>,
+    ) -> Reply<admin::ListGapsResponse> {
+        let (losses, now) = (self.cluster.losses().await.map_err(status::of)?, self.cluster.now());
+        let of_kind = |kind: ReaderKind| {
+            losses.iter().filter(move |(it, _)| it.kind == kind).take(READERS_MAX)
+        };
+        let readers =
+            ReaderKind::ALL.into_iter().flat_map(of_kind).map(|(reader, loss)| admin::ReaderGaps {
+                kind: reader.kind.name().to_owned(),
+                name: reader.name.clone(),
+                missed: loss.missed,
+                last_gap: loss.at.map(timestamp),
+                warning: loss.warning(now).unwrap_or_default().to_owned(),
+            });
+        Ok(Response::new(admin::ListGapsResponse { readers: readers.collect() }))
     }
 
     async fn read_history(

@@ -93,7 +93,7 @@ REFUSED = {
     "Jobs": "CancelJob GetJob ListJobs ScheduleJob",
     "Members": """CancelMoves CreateJoinToken DrainNode FinishUpgrade HoldUpgrade Join PauseMoves RebuildReplica RemoveNode RenameCluster
         ResumeMoves SetReplicas SplitGroup UndrainNode""",
-    "Messages": "CommitCursor DeleteCursor ListCursors SeekCursor",
+    "Messages": "CommitCursor DeleteCursor ListCursors ListGaps SeekCursor",
     "Mqtt": "DeleteMqttUser ExplainTopic ListDenials ListMqttSessions ListMqttUsers ListRetained PutMqttUser",
     "Registrations": "DeleteRegistration GetRegistration ListRegistrations",
     "Sql": "QuerySql",

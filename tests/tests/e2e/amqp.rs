@@ -61,7 +61,9 @@ async fn events_read_alike_fresh_and_sealed_until_retention_removes_them() -> Re
     assert!(fresh.is_some());
     assert_eq!(read(&nodes, "sealed").await?, fresh);
     restart_with(&mut nodes, &[("retention.age", "5s")]).await?;
-    read(&nodes, "removed").await.map(drop)
+    read(&nodes, "removed").await?;
+    assert!(crate::gaps::gaps(&nodes).await["event-hubs late"] > 0);
+    Ok(())
 }
 
 async fn restart_with(nodes: &mut Nodes, settings: &[(&str, &str)]) -> Result<()> {

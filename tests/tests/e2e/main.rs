@@ -41,6 +41,7 @@ mod firmware_devices;
 mod fixtures;
 mod formation;
 mod founders;
+mod gaps;
 mod gateways;
 mod generic_clients;
 mod groups;

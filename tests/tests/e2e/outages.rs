@@ -85,7 +85,11 @@ async fn a_paused_majority_and_then_a_failover_reboot_no_healthy_device() -> Res
 #[needs("namespaces", "time")]
 #[tokio::test]
 async fn a_full_disk_reboots_no_healthy_device() -> Result<()> {
-    let nodes = Nodes::start_on_a_small_disk("192m", &[("storage.reserve", "16MiB")]).await?;
+    let nodes = Nodes::start_on_a_small_disk(
+        "192m",
+        &[("storage.reserve", "32MiB"), ("storage.memtables", "8MiB")],
+    )
+    .await?;
     only_the_dead_device_is_found(nodes, async |nodes| {
         let filler = nodes.store(0)?.join("filler");
         fill_up(&filler)?;

@@ -37,6 +37,7 @@ fn any_stream() -> impl Strategy<Value = Stream> {
             broker: None,
             restored: None,
             outages: None,
+            holes: None,
             device_count,
             disabled_count,
             retired,

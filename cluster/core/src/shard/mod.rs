@@ -11,6 +11,7 @@ pub(crate) mod effect;
 pub(crate) mod ending;
 pub mod event;
 pub mod feedback;
+pub mod gaps;
 pub mod job;
 mod lazy;
 pub mod mailbox;

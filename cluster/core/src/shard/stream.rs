@@ -11,6 +11,7 @@ use crate::broker::Relays;
 use crate::device::{Device, Status};
 use crate::feedback::FeedbackLog;
 use crate::ids::{CutCount, DeviceId, LogTime, Offset};
+use crate::message::{Source, Sources};
 use crate::outages::Outages;
 use crate::restore::{Jumps, Restore, Restored};
 use crate::shard::effect::Effect;
@@ -74,6 +75,9 @@ pub struct Stream {
     /// `None`: the shard has never had a timer on absence.
     #[n(17)]
     pub outages: Option<Outages>,
+    /// For each source, the offset before which thinning or the loss of a file has removed items.
+    #[n(18)]
+    pub holes: Option<BTreeMap<Source, Offset>>,
 }
 
 /// How far a stream is sealed.
@@ -110,6 +114,20 @@ impl Stream {
         }
         self.at = at;
         at
+    }
+
+    /// Notes that items after the first offset are removed, which readers must count as a gap.
+    pub(crate) fn note_holes(&mut self, sources: Sources, before: Offset) {
+        for source in Source::ALL.into_iter().filter(|source| sources.has(*source)) {
+            let end = self.holes.get_or_insert_default().entry(source).or_default();
+            *end = before.max(*end);
+        }
+    }
+
+    /// Whether such items of these sources may follow an offset. The audit log is in no stream, so it may always lack some.
+    pub fn may_lack(&self, sources: Sources, from: Offset) -> bool {
+        let mut holes = self.holes.iter().flatten();
+        sources.has(Source::Audit) || holes.any(|(source, end)| sources.has(*source) && from < *end)
     }
 
     /// The outages up to the log's time.

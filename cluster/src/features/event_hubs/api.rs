@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use drover_core::definitions::Kind;
+use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{Etag, LogTime, Offset, ShardId};
 use drover_core::message::StoredMessage;
 use drover_core::refusal::{Class, Refuse as _};
@@ -66,14 +67,15 @@ impl BuiltInEndpoint {
         Self { cluster, hub: hub.to_owned(), twins: Twins::default(), searches: Mutex::default() }
     }
 
-    /// Reads from an offset on. At the end of the stream it waits up to `wait_ms`.
+    /// Reads from an offset on for a consumer group, and records its gap. At the end of the stream it waits up to `wait_ms`.
     pub async fn read(
         &self,
         shard: ShardId,
+        group: &str,
         from: Offset,
         wait_ms: u32,
     ) -> Result<EventPage, Error> {
-        self.read_up_to(shard, from, PAGE_MESSAGES_MAX, wait_ms).await
+        self.read_up_to(shard, Some(group), from, PAGE_MESSAGES_MAX, wait_ms).await
     }
 
     /// The first offset of a shard, and the last message of the endpoint.
@@ -105,8 +107,9 @@ impl BuiltInEndpoint {
             let start = jumps.back(end, width).max(within.start);
             let (mut next, mut last) = (start, None);
             while next < end {
-                let page =
-                    self.read_up_to(shard, next, PAGE_MESSAGES_MAX.min(width as u32), 0).await?;
+                let page = self
+                    .read_up_to(shard, None, next, PAGE_MESSAGES_MAX.min(width as u32), 0)
+                    .await?;
                 last = page.events.last().map(|it| (it.stored.offset, it.stored.at)).or(last);
                 next = if page.next > next { page.next } else { end };
             }
@@ -121,6 +124,7 @@ impl BuiltInEndpoint {
     async fn read_up_to(
         &self,
         shard: ShardId,
+        group: Option<&str>,
         from: Offset,
         messages_max: u32,
         wait_ms: u32,
@@ -128,6 +132,12 @@ impl BuiltInEndpoint {
         let sources = self.routing()?.sources();
         let limits = ReadLimits { messages_max, bytes_max: PAGE_BYTES_MAX, wait_ms, sources };
         let read = self.cluster.read_stream(shard, from, limits).await?;
+        if let Some(group) = group
+            && let Some(gap) =
+                Gap::in_page(&read, from, sources, || ReaderKind::EventHubs.named(group))
+        {
+            self.cluster.record_gap(shard, gap).await?;
+        }
         let is_full = limits.page().is_reached_by(&read.messages);
         let mut page =
             EventPage { events: Vec::new(), next: read.next, first: read.first, is_full };

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use drover_core::definitions::Definition;
+use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::StoredMessage;
 use drover_core::query::fleet::Row;
@@ -64,6 +65,8 @@ pub(super) struct Reading<'s> {
     passed: Passed,
     decisions: Vec<Decision>,
     unmet: Option<Unmet>,
+    /// That of the last step. Record it before the position is committed.
+    pub(super) gap: Option<Gap>,
 }
 
 /// Where [`Reading::meet`] continues.
@@ -153,6 +156,7 @@ impl<'s> Reading<'s> {
             in_vain: 0,
             passed: Passed::from(live_from),
             decisions: Vec::new(),
+            gap: None,
             unmet: Some(Unmet { among: Among::Remembered, after: None, at: looks_back_to }),
         })
     }
@@ -295,6 +299,9 @@ impl<'s> Reading<'s> {
         let page = stream::read(self.storage, self.shard, self.next, limit)?;
         // The page may end after an outage that this step has not seen yet.
         self.engine.set_outages(state::stream(self.storage, self.shard)?.outages());
+        // The rules have decided on the items of a replay already.
+        let from = self.next.max(self.live_from);
+        self.gap = Gap::in_page(&page, from, limit.sources, || ReaderKind::Rules.named(""));
         self.in_vain += self.left(page.next) as usize;
         for stored in &page.messages {
             if !self.is_live && stored.offset >= self.live_from {

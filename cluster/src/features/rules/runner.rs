@@ -97,6 +97,9 @@ impl Runner {
             } else {
                 reading.step()
             }?;
+            if let Some(gap) = reading.gap.take() {
+                self.leader.record_gap(gap).await?;
+            }
             let is_old = reading.is_ahead() && note_at <= Instant::now();
             while reading.has_decided() || is_old && reading.is_ahead() {
                 if !self.commit(&mut reading).await? {

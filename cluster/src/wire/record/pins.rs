@@ -17,6 +17,7 @@ use drover_core::definitions::Definition;
 use drover_core::device::Device;
 use drover_core::event::Event;
 use drover_core::feedback::Feedback;
+use drover_core::gaps::{Gaps, Missed, ReaderKind};
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::job::{Progress, Task};
 use drover_core::mailbox::Command;
@@ -137,6 +138,8 @@ fn the_pinned_bytes_of_every_record_keep_their_meaning() {
         "remembered",
         drawn(100, testing::remembered().prop_map(|it| vec![it])),
     );
+    let missed = Missed { count: 1, until: Offset::new(2), at: LogTime::new(3) };
+    samples.check("gaps", [Gaps([(ReaderKind::Route.named("a"), missed)].into())]);
     samples.check::<Saved>("saved", drawn(1, testing::saved()));
     samples.check::<Box<Registration>>(
         "registration",

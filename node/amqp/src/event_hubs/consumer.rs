@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use drover_cluster::features::event_hubs::{Access, Denial, EventPage, Mark};
+use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{LogTime, Offset, ShardId};
 use tokio::task::consume_budget;
 use tokio::time::Instant;
@@ -103,6 +104,8 @@ impl Consumer<'_> {
                 Ok(offset.max(state.first))
             }
             Position::Offset(offset) => {
+                let gap = Gap::before(state.first, offset, ReaderKind::EventHubs.named(self.group));
+                retrying(|| cluster.record_gap(shard, gap.clone())).await?;
                 self.check_gap(offset, state.first).map(|()| offset.max(state.first))
             }
         }
@@ -134,7 +137,7 @@ impl Consumer<'_> {
         let mut has_begun = false;
         loop {
             let EventPage { events, next, first, is_full } =
-                retrying(|| hub.endpoint.read(shard, from, WAIT_MS)).await?;
+                retrying(|| hub.endpoint.read(shard, self.group, from, WAIT_MS)).await?;
             if std::mem::replace(&mut has_begun, true) {
                 self.check_gap(from, first)?;
             }

@@ -103,6 +103,7 @@
               <span class="mid">to {short(members.contact.to?.join(', ') ?? receiver(members), 200)}</span>
             </p>
             {#if now?.problem}<p class="mid">{short(now.problem, 400)}</p>{/if}
+            {#if now?.warning}<p class="mid">Warning: {now.warning}.</p>{/if}
             {#if now?.deadLetters}<p>
                 <a class="letters" href={address(name)}
                   >{counted(now.deadLetters, 'message')} {verb(now.deadLetters, 'was', 'were')} rejected</a

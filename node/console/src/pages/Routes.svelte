@@ -7,6 +7,7 @@
   import { time } from '../lib/time.svelte';
   import Head from '../parts/Head.svelte';
   import Problem from '../parts/Problem.svelte';
+  import Gaps from '../routes/Gaps.svelte';
   import One from '../routes/One.svelte';
   import {
     address,
@@ -83,6 +84,7 @@
   {:else if all}
     <p class="empty">Create a route to send to a webhook, a bucket, PostgreSQL, Kafka or an MQTT broker.</p>
   {/if}
+  <Gaps />
 {/if}
 
 <style>

@@ -97,6 +97,10 @@
   error={error ?? (codeOf(found.error) === Code.NotFound ? undefined : (found.error ?? shards.error))}
   again={() => ((error = undefined), found.again())}
 />
+{#if now?.missed || now?.warning}<p class="note" role="status">
+    {#if now.missed}It has missed {counted(now.missed, 'entry', 'entries')} of the streams.{/if}
+    {#if now.warning}Warning: {now.warning}.{/if}
+  </p>{/if}
 {#if isDeleting}<p class="note" role="status">
     The route loses its position and its dead letters. To stop it for a while, disable it.
   </p>{/if}

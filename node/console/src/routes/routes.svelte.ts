@@ -36,6 +36,9 @@ export interface Progress {
   /** Entries of the streams that the route has not read yet, of any source. */
   lag: number;
   deadLetters: number;
+  /** Entries that were deleted before the route read them. */
+  missed: number;
+  warning: string;
   problem: string;
   since?: number;
 }
@@ -65,6 +68,7 @@ export const receiver = ({ url }: Members): string =>
 
 export function stateOf(members: Members, progress?: Progress): string {
   if (members.enabled === false) return 'Disabled';
+  if (progress?.warning && !isFailing(progress)) return progress.missed ? 'Delivering after a gap' : 'Far behind';
   return isBuiltIn(members)
     ? 'Open to consumers'
     : (HEALTHS.find(([health]) => health === progress?.health)?.[1] ?? '');
@@ -80,6 +84,8 @@ export function summary(shards: ShardProgress[]): Progress {
     health: HEALTHS.find(([health]) => shards.some((shard) => shard.health === health))?.[0] ?? Health.UNKNOWN,
     lag: shards.reduce((sum, shard) => sum + lagOf(shard), 0),
     deadLetters: shards.reduce((sum, { deadLetters }) => sum + Number(deadLetters), 0),
+    missed: shards.reduce((sum, { missed }) => sum + Number(missed), 0),
+    warning: shards.find(({ warning }) => warning)?.warning ?? '',
     problem: worst?.problem ?? '',
     since: ms(worst?.problemSince),
   };

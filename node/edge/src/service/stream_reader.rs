@@ -4,6 +4,7 @@
 use drover_cluster::hub::streams::{ReadLimits, StreamState};
 use drover_cluster::{Cluster, Error};
 use drover_core::feedback::FeedbackPage;
+use drover_core::gaps::{Gap, Reader, ReaderKind};
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StreamPage};
 
@@ -72,19 +73,26 @@ pub struct StreamReader {
     sources: Sources,
     /// Whether a page was returned. Even an empty stream returns one, so that the client learns its position.
     has_answered: bool,
+    /// The consumer group at whose cursor it has begun.
+    group: Option<Reader>,
 }
 
 impl StreamReader {
     pub async fn open(cluster: Cluster, read: ReadStream) -> Result<Self, Error> {
         let ReadStream { shard, start, follow, limit: left, sources } = read;
         let state = cluster.stream_state(shard).await?;
+        let cursor = state
+            .cursors
+            .iter()
+            .find(|(name, _)| matches!(&start, Start::Cursor(it) if it == name));
+        let group = cursor.map(|(name, _)| ReaderKind::ConsumerGroup.named(name));
         let next = if let Start::Time(time) = start {
             cluster.offset_at(shard, time).await?
         } else {
             first_offset(start, state.first..state.next, &state.cursors)
         };
         let until = Until::new(follow, state.next);
-        Ok(Self { cluster, shard, next, until, left, sources, has_answered: false })
+        Ok(Self { cluster, shard, next, until, left, sources, has_answered: false, group })
     }
 
     /// The next items; `None` at the end.
@@ -97,6 +105,11 @@ impl StreamReader {
                 return Ok(self.last_word());
             }
             let page = self.cluster.read_stream(self.shard, self.next, self.limits()).await?;
+            if let Some(group) = &self.group
+                && let Some(gap) = Gap::in_page(&page, self.next, self.sources, || group.clone())
+            {
+                self.cluster.record_gap(self.shard, gap).await?;
+            }
             if page.next > self.next {
                 self.next = page.next;
                 self.left = self.left.map(|left| left.saturating_sub(page.messages.len() as u64));

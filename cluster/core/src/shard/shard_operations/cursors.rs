@@ -6,6 +6,7 @@ use std::ops::Range;
 use minicbor::{Decode, Encode};
 
 use super::{DeadLetter, ShardFacts, ShardOperation, ShardWrite, Transaction};
+use crate::gaps::{Gap, Reader, ReaderKind};
 use crate::ids::Offset;
 use crate::refusal::Refusal;
 use crate::stream::{CONSUMER_GROUPS_MAX, Stream};
@@ -21,6 +22,20 @@ pub enum Log {
 }
 
 impl Log {
+    fn reader(self, group: &str) -> Reader {
+        match self {
+            Self::Messages => ReaderKind::ConsumerGroup.named(group),
+            Self::Feedback => ReaderKind::FeedbackGroup.named(group),
+        }
+    }
+
+    fn first(self, stream: &Stream) -> Offset {
+        match self {
+            Self::Messages => stream.first,
+            Self::Feedback => stream.feedback.first,
+        }
+    }
+
     /// The log's cursors, and its end.
     fn cursors(self, stream: &mut Stream) -> (&mut BTreeMap<String, Offset>, Offset) {
         match self {
@@ -60,13 +75,22 @@ impl ShardOperation for CommitCursor {
     fn apply<'a>(
         &'a self,
         stream: &mut Stream,
-        _: &mut Transaction<'a>,
+        transaction: &mut Transaction<'a>,
     ) -> Result<Offset, Refusal> {
         match self.log.cursors(stream).0.get(&self.group).copied() {
             Some(current) if self.next < current => {
                 Err(Refusal::CursorBehind { group: self.group.clone(), current })
             }
-            Some(_) | None => self.log.set_cursor(stream, &self.group, self.next),
+            current => {
+                let next = self.log.set_cursor(stream, &self.group, self.next)?;
+                // A commit below the first offset is one of messages that the group has read in time.
+                let first = self.log.first(stream);
+                if let Some(current) = current.filter(|current| *current < first && first <= next) {
+                    let gap = Gap::before(first, current, self.log.reader(&self.group));
+                    transaction.writes.push(ShardWrite::Gap(gap));
+                }
+                Ok(next)
+            }
         }
     }
 }
@@ -106,8 +130,13 @@ pub struct DeleteCursor {
 impl ShardOperation for DeleteCursor {
     type Answer = ();
 
-    fn apply<'a>(&'a self, stream: &mut Stream, _: &mut Transaction<'a>) -> Result<(), Refusal> {
+    fn apply<'a>(
+        &'a self,
+        stream: &mut Stream,
+        transaction: &mut Transaction<'a>,
+    ) -> Result<(), Refusal> {
         self.log.cursors(stream).0.remove(&self.group);
+        transaction.writes.push(ShardWrite::ForgetGaps(self.log.reader(&self.group)));
         Ok(())
     }
 }
@@ -134,7 +163,28 @@ impl ShardOperation for SavePosition {
         if self.next.is_none() {
             let all = Offset::new(0)..Offset::new(u64::MAX);
             transaction.writes.push(ShardWrite::DropDeadLetters(&self.consumer, all));
+            transaction
+                .writes
+                .push(ShardWrite::ForgetGaps(ReaderKind::Route.named(&self.consumer)));
         }
+        Ok(())
+    }
+}
+
+impl ShardOperation for Gap {
+    type Answer = ();
+
+    /// A reader waits for it, and a full disk must not stop readers.
+    fn facts(&self) -> ShardFacts<'_> {
+        ShardFacts::FREES_ROOM
+    }
+
+    fn apply<'a>(
+        &'a self,
+        _: &mut Stream,
+        transaction: &mut Transaction<'a>,
+    ) -> Result<(), Refusal> {
+        transaction.writes.push(ShardWrite::Gap(self.clone()));
         Ok(())
     }
 }

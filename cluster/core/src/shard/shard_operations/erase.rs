@@ -6,6 +6,7 @@ use std::ops::Range;
 use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
+use crate::gaps::ReaderKind;
 use crate::ids::{CutCount, DeviceId, Offset};
 use crate::message::{Sources, Thinning};
 use crate::refusal::Refusal;
@@ -69,6 +70,9 @@ impl ShardOperation for Erase {
         if self.is_last {
             transaction.writes.push(ShardWrite::EraseRollups(&self.thinning));
             transaction.writes.extend(self.thinning.devices.iter().map(ShardWrite::EraseDerived));
+            let sessions =
+                self.thinning.devices.iter().map(|it| ReaderKind::MqttSession.named(it.as_str()));
+            transaction.writes.extend(sessions.map(ShardWrite::ForgetGaps));
         }
         Ok(())
     }

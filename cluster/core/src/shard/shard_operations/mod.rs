@@ -28,6 +28,7 @@ pub use transaction::{DeadLetter, ShardWrite, Transaction};
 
 use minicbor::{Decode, Encode};
 
+use crate::gaps::Gap;
 use crate::job::{JobKey, Step};
 use crate::level::FeatureLevel;
 use crate::operations::{Answer, Done};
@@ -152,4 +153,5 @@ shard_operations! {
     31 => TrimAudit(TrimAudit),
     120 => AdvanceRestore(AdvanceRestore),
     130 => Heartbeat(Heartbeat),
+    131 => RecordGap(Gap),
 }

@@ -9,7 +9,7 @@ use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
 use crate::ids::{DeviceId, LogTime, Offset};
-use crate::message::Source;
+use crate::message::{Source, Sources};
 use crate::refusal::Refusal;
 use crate::stream::Stream;
 
@@ -56,6 +56,7 @@ impl ShardOperation for Replace {
         stream.sealed.until = stream.sealed.until.max(end);
         stream.sealed.changes = stream.sealed.changes.saturating_add(1);
         if self.lost_bytes > 0 {
+            stream.note_holes(Sources::ALL, end);
             stream.cuts = stream.cuts.next();
             stream.bytes = stream.bytes.saturating_sub(self.lost_bytes);
         }

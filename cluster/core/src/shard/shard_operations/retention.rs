@@ -72,6 +72,7 @@ impl ShardOperation for Thin {
         if self.cuts == stream.cuts && self.thinning.from < self.thinning.before {
             stream.cuts = self.cuts.next();
             stream.bytes = stream.bytes.saturating_sub(self.bytes);
+            stream.note_holes(self.thinning.sources, self.thinning.before);
             transaction.writes.push(ShardWrite::Thin(&self.thinning));
         }
         Ok(stream.first)

@@ -7,6 +7,7 @@ use minicbor::{Decode, Encode};
 use super::{Replace, SaveShare, SetExtents, TrimAudit};
 use crate::audit::Pending;
 use crate::broker::RelayNumber;
+use crate::gaps::{Gap, Reader};
 use crate::ids::{DeviceId, LogTime, Offset, ShardId};
 use crate::job::{JobKey, Progress, Task};
 use crate::message::Thinning;
@@ -46,6 +47,8 @@ pub enum ShardWrite<'a> {
     Position(&'a str, Option<Offset>),
     DeadLetter(&'a str, &'a DeadLetter),
     DropDeadLetters(&'a str, Range<Offset>),
+    Gap(Gap),
+    ForgetGaps(Reader),
     /// Saves what the rules remember after this run.
     Rules(&'a Run),
     Job(&'a JobKey, Progress, Vec<Task>),

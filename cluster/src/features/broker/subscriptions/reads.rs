@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use drover_core::change::Change;
+use drover_core::change::{Change, StreamChange};
+use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::Offset;
 use drover_core::message::StreamPage;
-use drover_core::shard_operations::SaveShare;
 use minicbor::{Decode, Encode};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
@@ -79,6 +79,10 @@ impl Read for MemberPoll {
                 if page.first > next {
                     let (shard, missed) = (view.shard, page.removed);
                     warn!(%shard, member = %self.member, missed, "retention has overtaken a shared subscription");
+                }
+                let reader = || ReaderKind::SharedSubscription.named(&self.group);
+                if let Some(gap) = Gap::in_page(&page, next, self.selection.sources, reader) {
+                    commit(view, gap).await?;
                 }
                 dispatcher.add(page.messages, page.next);
                 has_dispatched |= dispatcher.dispatch();
@@ -160,6 +164,6 @@ async fn load(
     Ok(Dispatching { term, dispatcher, records })
 }
 
-async fn commit(view: &ShardView<'_>, change: SaveShare) -> Response<()> {
+async fn commit(view: &ShardView<'_>, change: impl Into<StreamChange>) -> Response<()> {
     change_own(view.shared, view.shard, &Change::Stream(change.into())).await.map(drop)
 }

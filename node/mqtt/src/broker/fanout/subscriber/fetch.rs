@@ -12,6 +12,7 @@ use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::wire::selection::Selection;
 use drover_cluster::wire::subscription::{Address, Place};
+use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{DeviceId, ShardId};
 use drover_core::message::Sources;
 use futures::FutureExt as _;
@@ -116,9 +117,16 @@ async fn read_gap(
         node.cluster.read_selection(shard, within.clone(), selection.clone()).await
     })
     .await?;
-    if page.first > within.start {
-        client_log::overtaken(&reader, shard, page.first.get() - within.start.get());
+    if page.first > within.start && page.removed > 0 {
+        client_log::overtaken(&reader, shard, page.removed);
         counter!(MQTT_OVERTAKEN).increment(1);
+    }
+    let session = || match reader.client_names() {
+        Some((user, client)) => ReaderKind::MqttSession.named(&format!("{user} {client}")),
+        None => ReaderKind::MqttSession.named(reader.as_str()),
+    };
+    if let Some(missed) = Gap::in_page(&page, within.start, selection.sources, session) {
+        patiently(|| node.cluster.record_gap(shard, missed.clone())).await?;
     }
     let mut items = Vec::new();
     for stored in &page.messages {

@@ -1,0 +1,81 @@
+//! Tests that retention overtakes no reader silently (P13).
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use anyhow::Result;
+use drover_chaos::http::metric;
+use drover_chaos::receiver::Receiver;
+use drover_tests::clients::broker::{create_device, create_user};
+use drover_tests::nodes::{Layout, Nodes};
+use drover_tests::{needs, until};
+use serde_json::{Value, json};
+
+use crate::broker_sessions::connect;
+use crate::rules::run;
+
+/// The missed messages of each listed reader.
+pub(crate) async fn gaps(nodes: &Nodes) -> BTreeMap<String, u64> {
+    let row = |it: Value| {
+        Some((format!("{} {}", it["kind"].as_str()?, it["name"].as_str()?), it["missed"].as_u64()?))
+    };
+    run(nodes, 0, "messages gaps").await.into_iter().flatten().filter_map(row).collect()
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn readers_are_warned_of_retention_and_their_gaps_are_counted_durably() -> Result<()> {
+    let layout = Layout { shards: 1, groups: 1 };
+    let mut nodes = Nodes::start_in(1, layout, &[("retention.bytes", "1MiB")]).await?;
+    let mut meter = connect(&nodes, 0, &create_device(&nodes, "meter", "generic").await?).await;
+    let user =
+        create_user(&nodes, "app", json!({"subscribe": ["#"]})).await?.id("one").persistent();
+    let mut session = connect(&nodes, 0, &user).await;
+    session.subscribe_all(&[("meter/n", 1), ("$share/g/meter/n", 1)], &[]).await?;
+    session.disconnect().await?;
+    let receiver = Receiver::start(Ipv4Addr::LOCALHOST.into(), 1).await?;
+    run(&nodes, 0, &format!("routes put erp --to {}", receiver.url("events"))).await?;
+    run(&nodes, 0, "messages read --group billing --commit").await?;
+
+    let body = format!("\"{}\"", "x".repeat(16 * 1024));
+    for _ in 0..40 {
+        meter.publish("meter/n", &body).await?;
+    }
+    let warned =
+        BTreeMap::from(["consumer-group billing", "route erp"].map(|it| (it.to_owned(), 0)));
+    until("the warnings", async || gaps(&nodes).await, |seen| *seen == warned).await;
+    assert!(nodes.drover(0, &["routes", "list"]).await?.contains("retention"));
+    let name = r#"drover_consumers_backlog_messages{route="erp"}"#;
+    let backlog = async || metric(&nodes.get(0, "/metrics").await.ok()?, name);
+    until("the backlog's metric", backlog, |seen| *seen == Some(40.0)).await;
+
+    // A disabled route keeps no batch in memory.
+    run(&nodes, 0, "routes disable erp").await?;
+    for _ in 40..200 {
+        meter.publish("meter/n", &body).await?;
+    }
+    // 64 messages fill the shard.
+    until("retention", async || gaps(&nodes).await, |it| it.get("route erp") == Some(&136)).await;
+    receiver.refuse_one_of(0);
+    run(&nodes, 0, "routes enable erp").await?;
+    until("the rest", async || receiver.taken().len(), |count| *count == 64).await;
+    run(&nodes, 0, "messages read --group billing --commit").await?;
+    let mut session = connect(&nodes, 0, &user).await;
+    for _ in 0..2 * 64 {
+        session.receive().await?;
+    }
+
+    nodes.kill(0)?;
+    nodes.restart(0)?;
+    nodes.until_ready().await;
+    let readers = [
+        "route erp",
+        "consumer-group billing",
+        "mqtt-session app one",
+        "shared-subscription app $share/g/meter/n",
+    ];
+    assert_eq!(gaps(&nodes).await, BTreeMap::from(readers.map(|it| (it.to_owned(), 136))));
+    let route = run(&nodes, 0, "routes get erp").await?.remove(0);
+    assert_eq!((&route["state"], &route["shards"][0]["missed"]), (&json!("degraded"), &json!(136)));
+    Ok(())
+}
