@@ -24,6 +24,7 @@ use crate::storage::segments::file::PROPERTIES_MAX;
 use crate::storage::stream::{self, PageLimit};
 use crate::storage::{self, at_length, consumers};
 use crate::wire::consumer::ConsumerState;
+use crate::wire::history::HistoryFile;
 use crate::wire::message::count_properties;
 use crate::wire::{audit, publication};
 
@@ -80,14 +81,36 @@ impl Consumer {
         }
         // Clear the previous task's error: the sink may be reachable again.
         self.change_state(|state| state.recover(None));
-        if let Err(error) = self.follow().await {
-            self.leader.report_unreadable(&self.name, &error);
+        let mut reached = Offset::default();
+        loop {
+            match self.follow(&mut reached).await {
+                Ok(()) => return,
+                Err(storage::Error::Missing(file)) => self.wait_for(&file).await,
+                Err(error) => return self.leader.report_unreadable(&self.name, &error),
+            }
         }
     }
 
-    async fn follow(&self) -> Result<(), storage::Error> {
+    /// Waits until a file of history has arrived, or has left the manifest.
+    async fn wait_for(&self, file: &HistoryFile) {
+        let ShardLeader { shared, shard, .. } = &self.leader;
+        while shared.history.fetch(file, None).await.is_err() && shared.history.lacks(&file.name) {
+            shared.consumer_states.set_problem(
+                *shard,
+                &self.name,
+                file.unavailable(),
+                shared.clock.now(),
+            );
+            sleep(NOTE_EVERY).await;
+        }
+        self.change_state(|state| state.recover(None));
+        sleep(LOOK_EVERY).await;
+    }
+
+    /// `reached`: how far this task has delivered, which may be beyond its cursor.
+    async fn follow(&self, reached: &mut Offset) -> Result<(), storage::Error> {
         let (shard, store) = (self.leader.shard, self.leader.storage());
-        let mut next = consumers::next(store, shard, &self.name)?;
+        let mut next = consumers::next(store, shard, &self.name)?.max(*reached);
         let (mut noted, mut noted_at) = (None, Instant::now());
         let mut end = self.end();
         let Batch { wait, .. } = self.outlet.batch;
@@ -129,7 +152,7 @@ impl Consumer {
                 sleep_until(pace.next_at(sent, end, self.outlet.route.catch_up)).await;
             }
             let is_at_end = after == next;
-            next = after;
+            (next, *reached) = (after, after);
             if noted != Some(next) && noted_at.elapsed() >= note_every {
                 noted = self.note(next).await.then_some(next);
                 noted_at = Instant::now();

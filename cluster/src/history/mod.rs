@@ -13,10 +13,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::ids::{LogTime, NodeId, ShardId};
+use drover_core::ids::{NodeId, ShardId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::clock::ClusterClock;
 use crate::config::Config;
@@ -47,7 +48,7 @@ pub(crate) struct History {
     pub(crate) counting: tokio::sync::Mutex<()>,
     holds: Arc<()>,
     /// The number of damaged files, and when it last grew.
-    damage: Mutex<(u64, Option<LogTime>)>,
+    damage: Mutex<(u64, Option<Instant>)>,
     scrub_now: Notify,
 }
 

@@ -18,12 +18,11 @@ use tracing::{error, info, warn};
 
 use super::History;
 use super::requests::FileRequest;
-use crate::clock::Clock as _;
 use crate::metrics;
 use crate::storage::files::Found;
 use crate::storage::segments::seal;
 use crate::storage::{Error, Usage, at_length, erasure, manifest, state, synced};
-use crate::wire::history::{HistoryFile, HistorySummary};
+use crate::wire::history::{FileName, HistoryFile, HistorySummary};
 
 /// Files that are fetched at the same time, so that the network works while the disk does.
 const WORKERS: usize = 3;
@@ -262,6 +261,11 @@ impl History {
         self.fetch(file, None).await
     }
 
+    /// Whether the manifest names a file that this node does not have.
+    pub(crate) fn lacks(&self, name: &FileName) -> bool {
+        self.survey(name.shard).is_some_and(|it| it.missing.iter().any(|file| file.name == *name))
+    }
+
     fn leads(&self, shard: ShardId) -> bool {
         self.groups.shard(shard).is_some_and(|group| group.leadership().borrow().serving)
     }
@@ -285,8 +289,9 @@ impl History {
         }
         let mut damage = self.damage.lock();
         if damage.0 != files.damaged() {
-            *damage = (files.damaged(), Some(self.clock.now()));
+            *damage = (files.damaged(), Some(Instant::now()));
         }
-        HistorySummary { damaged_files: damage.0, damaged_at: damage.1, ..summary }
+        let has_recent_damage = damage.1.is_some_and(|at| at.elapsed() < Duration::from_hours(24));
+        HistorySummary { damaged_files: damage.0, has_recent_damage, ..summary }
     }
 }

@@ -52,14 +52,13 @@ impl Cluster {
     }
 
     /// Gives up a file of which no reachable node has a copy. Readers then skip its items, and count them as removed.
-    pub async fn accept_gap(&self, name: FileName) -> Result<HistoryFile, Error> {
+    pub async fn accept_gap(&self, name: &str) -> Result<HistoryFile, Error> {
         let meta = self.meta().ok_or(Error::NotInitialized)?;
         let invalid = |problem| Error::Invalid { field: "file".to_owned(), problem };
         let unknown =
             || invalid(format!("the history has no file {name}: see `drover history status`"));
-        if name.shard.number() >= meta.shard_count.get() {
-            return Err(unknown());
-        }
+        let is_ours = |name: &FileName| name.shard.number() < meta.shard_count.get();
+        let name = name.parse().ok().filter(is_ours).ok_or_else(unknown)?;
         let mut attempt = 1;
         loop {
             let (file, gap) = self.read(name.shard, PlanGap(name)).await?.ok_or_else(unknown)?;

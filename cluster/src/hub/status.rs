@@ -141,9 +141,15 @@ impl ClusterStatus {
     pub(super) fn with_awaited(mut self, earlier: Option<&Self>) -> Self {
         let earlier = earlier.map_or(&self.shards, |it| &it.shards);
         let departures = &self.meta.membership.departures;
+        // No wait brings a lost file back.
+        let lost: usize = self.nodes.iter().map(|it| it.summary.history.lost.len()).sum();
+        let fetching =
+            self.nodes.iter().filter(|it| it.summary.history.missing_files > lost as u64);
+        let fetching: Vec<_> = fetching.map(|it| it.node).collect();
         for node in self.nodes.iter_mut().filter(|it| departures.contains_key(&it.node)) {
             let mut shards = self.shards.iter().zip(earlier);
-            node.awaited = shards.find_map(|(shard, earlier)| shard.awaited(node.node, earlier));
+            node.awaited =
+                shards.find_map(|(shard, earlier)| shard.awaited(node.node, earlier, &fetching));
         }
         self
     }
@@ -213,11 +219,11 @@ impl ShardStatus {
     }
 
     /// A group of two has no majority without the drained node, so only its other replica is awaited.
-    fn awaited(&self, drained: NodeId, earlier: &Self) -> Option<NodeId> {
+    fn awaited(&self, drained: NodeId, earlier: &Self, fetching: &[NodeId]) -> Option<NodeId> {
         let hosts = || self.replicas.iter().map(|(node, ..)| *node);
         let others = hosts().filter(|node| *node != drained);
         let (current, behind): (Vec<_>, Vec<_>) =
-            others.partition(|node| self.has_caught_up(*node, earlier));
+            others.partition(|node| self.has_caught_up(*node, earlier) && !fetching.contains(node));
         let is_needed = hosts().any(|it| it == drained) && current.len() * 2 <= self.replicas.len();
         behind.first().copied().filter(|_| is_needed)
     }
@@ -260,13 +266,14 @@ mod tests {
                 hosts.iter().map(|it| (node(*it), Some(200), String::new())).collect();
             replicas[1] = (node(2), matched, problem.to_owned());
             let now = ShardStatus { leader: Some(node(1)), replicas, ..at(200) };
-            now.awaited(node(5), &at(100)).map(NodeId::number)
+            now.awaited(node(5), &at(100), &[node(6)]).map(NodeId::number)
         };
         assert_eq!(with(&[1, 2, 5], Some(100), ""), None);
         assert_eq!(with(&[1, 2, 5], Some(99), ""), Some(2));
         assert_eq!(with(&[1, 2, 5], None, ""), Some(2));
         assert_eq!(with(&[1, 2, 5], Some(200), "unreachable"), Some(2));
         assert_eq!(with(&[1, 2, 3, 4, 5], None, ""), None, "three of five are enough");
+        assert_eq!(with(&[6, 2, 5], Some(100), ""), Some(6), "it lacks files of history");
         assert_eq!(with(&[1, 2], None, ""), None, "it has no replica");
     }
 

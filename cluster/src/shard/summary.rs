@@ -20,6 +20,8 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
     let full = is_disk_full.then(|| "its disk is full: make room".to_owned());
     let (stopped_replica, firmware_problem) = (problems.clone().next(), shared.artifacts.problem());
     let problems = problems.chain(firmware_problem.clone()).chain(full);
+    let history = shared.history.summary();
+    let problems = problems.chain(history.problems());
     let replicas = shared.router.replicas();
     let actors: usize = replicas.values().map(|replica| replica.group.held().actors()).sum();
     NodeSummary {
@@ -32,7 +34,7 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
         is_disk_low: usage.is_some_and(Usage::is_low),
         stopped_replica,
         firmware_problem,
-        history: shared.history.summary(),
+        history,
         problems: problems.chain(shared.clock.error_ms().map(clock_problem)).collect(),
         sync_ms: millis(shared.groups.sync_wait()),
         delay_ms: millis(shared.timer_delay.get()),

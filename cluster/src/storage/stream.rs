@@ -215,6 +215,10 @@ impl Page {
     /// Adds messages of a segment until the page is full.
     fn add_segment(&mut self, segment: &Segment<'_>) -> Result<(), Error> {
         let begin = self.read.next;
+        if segment.has_only_others(self.limit.sources) {
+            self.read.next = begin.max(segment.end());
+            return Ok(());
+        }
         let messages = segment.messages()?;
         let from = messages.partition_point(|message| message.offset < begin);
         let mut present = 0;

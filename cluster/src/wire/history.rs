@@ -179,7 +179,20 @@ pub struct HistorySummary {
     /// What the scrubber has found in the tables.
     #[n(8)]
     pub damaged_table: Option<String>,
-    /// When it last found a damaged file.
+    /// It has found a damaged file within the last day.
     #[n(9)]
-    pub damaged_at: Option<LogTime>,
+    pub has_recent_damage: bool,
+}
+
+impl HistorySummary {
+    /// For the status of the node.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let missing = (self.missing_files > 0).then(|| {
+            let size = self.missing_bytes.div_ceil(1 << 20);
+            let state =
+                if self.lost.is_empty() { "has yet to fetch" } else { "cannot fetch all of" };
+            format!("it {state} {size} MiB of history: drover history status")
+        });
+        missing.into_iter().chain(self.damaged_table.clone()).collect()
+    }
 }

@@ -8,6 +8,7 @@ use drover_proto::admin::{ClusterStatus, DrainNodeRequest, MemberState, NodeStat
 use tokio::time::{sleep, timeout};
 
 use super::client::Client;
+use super::firmware::bar::size;
 use super::members::said;
 use super::output::{Output, counted};
 use super::replicas::replica_hosts;
@@ -86,6 +87,7 @@ async fn until_drained(
                     ),
                     None => return Ok(()),
                 });
+                seen.borrow_mut().extend(fetching(&status, number));
                 let obstacle = left.obstacle(&status, number);
                 blocked = if obstacle.is_some() { blocked + 1 } else { 0 };
                 if let Some(obstacle) = obstacle.filter(|_| blocked >= OBSTACLE_LOOKS) {
@@ -100,6 +102,15 @@ async fn until_drained(
         }
         sleep(LOOK_INTERVAL).await;
     }
+}
+
+/// The history that the other nodes lack. Moves and the end of a drain wait for it.
+fn fetching(status: &ClusterStatus, drained: u32) -> impl Iterator<Item = String> {
+    status.nodes.iter().filter_map(move |node| {
+        let (number, bytes) = (node.member.as_ref()?.number, node.history.as_ref()?.missing_bytes);
+        (number != drained && bytes > 0)
+            .then(|| format!("; node {number} has {} of history to fetch", size(bytes)))
+    })
 }
 
 /// Replicas, leaders and sessions that a drained node still has.

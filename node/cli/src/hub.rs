@@ -8,9 +8,9 @@ use super::client::{Client, HubArguments};
 use super::output::Output;
 use super::{
     Failure, alarms, audit, authorities, campaigns, codecs, commands, configurations, console,
-    contacts, cursors, definitions, devices, drawings, enrollments, firmware, import, issuers,
-    jobs, linked_hubs, login, manifests, messages, methods, modules, mqtt, notifications, policies,
-    query, readings, registrations, routes, rules, sql, twins, types, users,
+    contacts, cursors, definitions, devices, drawings, enrollments, firmware, history, import,
+    issuers, jobs, linked_hubs, login, manifests, messages, methods, modules, mqtt, notifications,
+    policies, query, readings, registrations, routes, rules, sql, twins, types, users,
 };
 
 #[derive(Debug, Subcommand)]
@@ -96,6 +96,8 @@ pub enum Command {
     Apply(manifests::Compare),
     /// Manage access policies for the API.
     Policies(With<policies::Command>),
+    /// Check and repair the files that hold old messages.
+    History(With<history::Command>),
     /// Manage the people who may sign in, and their roles.
     Users(With<users::Command>),
     /// List and end the sessions of users.
@@ -195,6 +197,7 @@ async fn carry_out(command: Command) -> Result<(), Failure> {
         Command::Notifications(with) => with.call(notifications::call).await,
         Command::Definitions(with) => with.call(definitions::call).await,
         Command::Versions(with) => with.call(audit::versions).await,
+        Command::History(with) => with.call(history::call).await,
         Command::Audit(arguments) => audit::log(arguments).await,
         Command::Policies(with) => with.run(policies::call).await,
         Command::Users(with) => with.call(users::call).await,

@@ -33,6 +33,7 @@ mod firmware;
 mod follow;
 mod grammar;
 mod groups;
+mod history;
 pub mod hub;
 mod import;
 mod issuers;

@@ -8,12 +8,13 @@ use drover_core::membership::Signer;
 use drover_edge::service::authorization::Caller;
 use drover_proto::admin::members_server::Members;
 use drover_proto::admin::{
-    CancelMovesRequest, CancelMovesResponse, CreateJoinTokenRequest, CreateJoinTokenResponse,
-    DrainNodeRequest, DrainNodeResponse, FinishUpgradeRequest, FinishUpgradeResponse,
-    HoldUpgradeRequest, HoldUpgradeResponse, JoinRequest, JoinResponse, JoinToken,
-    PauseMovesRequest, PauseMovesResponse, RebuildReplicaRequest, RebuildReplicaResponse,
-    RemoveNodeRequest, RemoveNodeResponse, RenameClusterRequest, RenameClusterResponse,
-    ResumeMovesRequest, ResumeMovesResponse, SetReplicasRequest, SetReplicasResponse,
+    AcceptGapRequest, AcceptGapResponse, CancelMovesRequest, CancelMovesResponse,
+    CreateJoinTokenRequest, CreateJoinTokenResponse, DrainNodeRequest, DrainNodeResponse,
+    FinishUpgradeRequest, FinishUpgradeResponse, HoldUpgradeRequest, HoldUpgradeResponse,
+    JoinRequest, JoinResponse, JoinToken, PauseMovesRequest, PauseMovesResponse,
+    RebuildReplicaRequest, RebuildReplicaResponse, RemoveNodeRequest, RemoveNodeResponse,
+    RenameClusterRequest, RenameClusterResponse, ResumeMovesRequest, ResumeMovesResponse,
+    ScrubHistoryRequest, ScrubHistoryResponse, SetReplicasRequest, SetReplicasResponse,
     SplitGroupRequest, SplitGroupResponse, UndrainNodeRequest, UndrainNodeResponse,
 };
 use rand::RngCore as _;
@@ -111,6 +112,17 @@ impl Members for Service {
         let node = self.cluster.member(number).map_err(status::of)?;
         self.cluster.rebuild(node, self.shard_id(shard)?).await.map_err(status::of)?;
         Ok(Response::new(RebuildReplicaResponse {}))
+    }
+
+    async fn scrub_history(&self, _: Request<ScrubHistoryRequest>) -> Reply<ScrubHistoryResponse> {
+        let unreachable_nodes =
+            self.cluster.scrub_history().await.iter().map(|node| node.number()).collect();
+        Ok(Response::new(ScrubHistoryResponse { unreachable_nodes }))
+    }
+
+    async fn accept_gap(&self, request: Request<AcceptGapRequest>) -> Reply<AcceptGapResponse> {
+        let file = self.cluster.accept_gap(&request.get_ref().file).await.map_err(status::of)?;
+        Ok(Response::new(AcceptGapResponse { content: file.to_string() }))
     }
 
     async fn set_replicas(

@@ -22,7 +22,10 @@ const GROUPS: [(&str, &[&str]); 10] = [
     ("Provision devices", &["enrollments", "registrations", "issuers", "linked-hubs"]),
     ("Sign in, and manage users", &["login", "logout", "whoami", "users", "sessions"]),
     ("Keep the configuration in files", &["export", "diff", "apply"]),
-    ("Administer", &["cluster", "policies", "definitions", "versions", "audit", "completion"]),
+    (
+        "Administer",
+        &["cluster", "history", "policies", "definitions", "versions", "audit", "completion"],
+    ),
 ];
 
 impl CommandFactory for Arguments {

@@ -92,7 +92,7 @@ REFUSED = {
     "History": "EraseDevice ImportReadings",
     "Jobs": "CancelJob GetJob ListJobs ScheduleJob",
     "Members": """CancelMoves CreateJoinToken DrainNode FinishUpgrade HoldUpgrade Join PauseMoves RebuildReplica RemoveNode RenameCluster
-        ResumeMoves SetReplicas SplitGroup UndrainNode""",
+        AcceptGap ResumeMoves ScrubHistory SetReplicas SplitGroup UndrainNode""",
     "Messages": "CommitCursor DeleteCursor ListCursors ListGaps SeekCursor",
     "Mqtt": "DeleteMqttUser ExplainTopic ListDenials ListMqttSessions ListMqttUsers ListRetained PutMqttUser",
     "Registrations": "DeleteRegistration GetRegistration ListRegistrations",

@@ -125,22 +125,14 @@ async fn a_flipped_bit_in_the_log_is_noticed_and_the_others_serve() -> Result<()
 #[tokio::test]
 async fn a_flipped_bit_in_a_table_stops_that_replica_reports_it_and_is_never_served() -> Result<()>
 {
-    flip_a_stored_bit(Nodes::start(3).await?, false).await
-}
-
-#[needs("chromium", "npm")]
-#[tokio::test]
-async fn so_does_a_flipped_bit_in_a_segment() -> Result<()> {
-    // Messages are sealed at the first look, and each look takes up to ten seconds.
-    let soon = [("storage.seal_after", "1ms"), ("storage.segment_span", "1s")];
-    flip_a_stored_bit(Nodes::start_with(3, &soon).await?, true).await
+    flip_a_stored_bit(Nodes::start(3).await?).await
 }
 
 #[needs("time")]
 #[tokio::test]
 async fn a_backup_that_finds_a_flipped_bit_stops_that_replica() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;
-    let Stored { shard, sent, .. } = store_messages(&mut nodes, false, 3).await?;
+    let Stored { shard, sent, .. } = store_messages(&mut nodes, 3).await?;
     let admin = nodes.admin(1)?;
     let back_up = async || {
         let folder = tempfile::tempdir()?;
@@ -189,7 +181,7 @@ struct Stored {
 }
 
 /// Afterwards the first `restarted` nodes have the messages in tables that they have not read yet.
-async fn store_messages(nodes: &mut Nodes, is_sealed: bool, restarted: usize) -> Result<Stored> {
+async fn store_messages(nodes: &mut Nodes, restarted: usize) -> Result<Stored> {
     let admin = nodes.admin(1)?;
     let key = admin.create_device("logger").await?;
     let mut device = Device::connect(nodes.mqtt(1), "logger", &key).await?;
@@ -202,14 +194,6 @@ async fn store_messages(nodes: &mut Nodes, is_sealed: bool, restarted: usize) ->
     let own = admin.messages_of("logger").await?[0].shard;
     let row = admin.status().await?.shards.into_iter().find(|row| row.shard == Some(own));
     let shard = row.and_then(|row| row.group).context("its group")?;
-    if is_sealed {
-        let sealed = async || {
-            let page = nodes.get(0, "/metrics").await.unwrap_or_default();
-            metric(&page, "drover_storage_sealed_messages_total")
-        };
-        let all = f64::from(sent.len() as u32);
-        until("the messages are in a segment", sealed, |sealed| *sealed >= Some(all)).await;
-    }
     // A restart moves data from the log into tables. The damage is done while the node runs: if a start or a compaction found it
     // first, the whole node would end, as with a damaged log.
     for node in 0..restarted {
@@ -220,8 +204,8 @@ async fn store_messages(nodes: &mut Nodes, is_sealed: bool, restarted: usize) ->
     Ok(Stored { device, shard, sent })
 }
 
-async fn flip_a_stored_bit(mut nodes: Nodes, is_sealed: bool) -> Result<()> {
-    let Stored { mut device, shard, sent } = store_messages(&mut nodes, is_sealed, 1).await?;
+async fn flip_a_stored_bit(mut nodes: Nodes) -> Result<()> {
+    let Stored { mut device, shard, sent } = store_messages(&mut nodes, 1).await?;
     assert!(flip_a_bit_of(middle(&sent), &nodes.data(0), "sst")? > 0, "the message is in a table");
     let admin = nodes.admin(1)?;
 
@@ -259,15 +243,13 @@ async fn flip_a_stored_bit(mut nodes: Nodes, is_sealed: bool) -> Result<()> {
     }
     device.send("so does this one, on two of three replicas").await?;
 
-    if !is_sealed {
-        crate::console::rebuild(&nodes, shard).await?;
-        until(
-            "no replica to be stopped",
-            async || stopped_replicas(&admin).await,
-            |stopped| stopped.as_ref().is_ok_and(Vec::is_empty),
-        )
-        .await?;
-    }
+    crate::console::rebuild(&nodes, shard).await?;
+    until(
+        "no replica to be stopped",
+        async || stopped_replicas(&admin).await,
+        |stopped| stopped.as_ref().is_ok_and(Vec::is_empty),
+    )
+    .await?;
     Ok(())
 }
 
@@ -317,7 +299,7 @@ async fn stopped_replicas(admin: &Admin) -> Result<Vec<(Option<u32>, u32)>, toni
         .collect())
 }
 
-fn bodies(messages: &[drover_proto::admin::Message]) -> Vec<Vec<u8>> {
+pub(crate) fn bodies(messages: &[drover_proto::admin::Message]) -> Vec<Vec<u8>> {
     messages.iter().map(|message| message.body.clone()).collect()
 }
 

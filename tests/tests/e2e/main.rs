@@ -47,6 +47,7 @@ mod generic_clients;
 mod groups;
 mod health;
 mod history;
+mod history_files;
 mod https;
 mod images;
 mod isolation;

@@ -37,6 +37,16 @@ const HISTORY_CAPPED: Check = Check {
     severity: Severity::High,
     advice: "Free space or enlarge the disks, until three times storage.reserve is free.",
 };
+const DATA_DAMAGED: Check = Check {
+    name: "data-damaged",
+    severity: Severity::Medium,
+    advice: "Check the node's disk. Run `drover history scrub` to find further damage.",
+};
+const HISTORY_LOST: Check = Check {
+    name: "history-lost",
+    severity: Severity::High,
+    advice: "Run `drover history status`. Restore the files from a backup, or accept the gap.",
+};
 const FIRMWARE_DAMAGED: Check = Check {
     name: "firmware-damaged",
     severity: Severity::Medium,
@@ -56,13 +66,18 @@ pub(super) fn check(status: &ClusterStatus, earlier: &ClusterStatus, findings: &
         }
     }
     findings.add(HISTORY_CAPPED, "hub", capped(status));
+    findings.add(HISTORY_LOST, "hub", lost(status));
 }
 
 /// The checks of a node's own report. Each text continues "Node 3 …".
 fn reported(node: &NodeSummary) -> Vec<(Check, Option<String>)> {
     let (stopped, firmware) = (node.stopped_replica.as_ref(), node.firmware_problem.as_ref());
     let low = || format!("has only {} MiB of free disk space", node.disk_free_bytes >> 20);
+    let of_table = node.history.damaged_table.as_ref().map(|it| format!("reports that {it}"));
+    let of_file =
+        node.history.has_recent_damage.then(|| "has found a damaged file of history".to_owned());
     vec![
+        (DATA_DAMAGED, of_table.or(of_file)),
         (REPLICA_STOPPED, stopped.map(|it| format!("has stopped its replica of {it}"))),
         (DISK_LOW, node.is_disk_low.then(low)),
         (DISK_FULL, node.is_disk_full.then(|| "has a full disk".to_owned())),
@@ -82,6 +97,19 @@ fn lag(status: &ClusterStatus, earlier: &ClusterStatus, node: NodeId) -> Finding
         }
     }
     finding
+}
+
+fn lost(status: &ClusterStatus) -> Finding {
+    let mut all = status.nodes.iter().map(|node| &node.summary.history);
+    if let Some(file) = all.clone().find_map(|it| it.lost.first()) {
+        Finding::Problem(format!("No reachable node has {file}"))
+    } else if all.any(|it| it.missing_files > 0)
+        || !status.shards.iter().all(|it| status.is_led(it))
+    {
+        Finding::Unknown
+    } else {
+        Finding::Fine
+    }
 }
 
 fn capped(status: &ClusterStatus) -> Finding {

@@ -86,7 +86,10 @@ impl Subjects {
         let rule = cluster.definition(Kind::Rule, &alarm.rule).ok();
         let rule = rule.as_deref().and_then(Definition::rule).filter(|rule| rule.reads_samples());
         if let Some(rule) = rule.filter(|_| alarm.common().is_none() && !alarm.is_recorded()) {
-            let newest = leader.read(|store, shard| stream::newest(store, shard, id, MESSAGES))?;
+            // A missing file of history must not hold up a page.
+            let newest = leader
+                .read(|store, shard| stream::newest(store, shard, id, MESSAGES))
+                .unwrap_or_default();
             let name = twin.tags.get(DeviceType::TAG).and_then(Value::as_text);
             let of_type = name.and_then(|name| cluster.definition(Kind::DeviceType, name).ok());
             let of_type = of_type.as_deref().and_then(Definition::device_type);

@@ -99,6 +99,10 @@ impl Telemetry<'_> {
         end: LogTime,
         after: Option<Offset>,
     ) -> Result<Vec<StoredMessage>, Error> {
-        stream::history(self.storage, self.shard, self.device, start..end, after, PAGE)
+        match stream::history(self.storage, self.shard, self.device, start..end, after, PAGE) {
+            // A lost file must not keep the rules from the present.
+            Err(Error::Missing(file)) if self.storage.files().is_lost(&file.name) => Ok(Vec::new()),
+            page => page,
+        }
     }
 }

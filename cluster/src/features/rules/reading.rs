@@ -134,7 +134,12 @@ impl<'s> Reading<'s> {
         let next = match engine.reach_ms(&saved.rules) {
             0 => known_until,
             reach_ms => {
-                let reached = stream::offset_at(storage, shard, noticed.minus_ms(reach_ms))?;
+                let reached = match stream::offset_at(storage, shard, noticed.minus_ms(reach_ms)) {
+                    Err(Error::Missing(file)) if storage.files().is_lost(&file.name) => {
+                        file.name.end
+                    }
+                    found => found?,
+                };
                 known_until.min(reached)
             }
         };
@@ -296,7 +301,16 @@ impl<'s> Reading<'s> {
             bytes: BYTES_AT_ONCE,
             sources: self.engine.sources(),
         };
-        let page = stream::read(self.storage, self.shard, self.next, limit)?;
+        let page = match stream::read(self.storage, self.shard, self.next, limit) {
+            // Rules have decided on these items before. A lost file must not keep them from the present.
+            Err(Error::Missing(file))
+                if file.name.end <= self.live_from && self.storage.files().is_lost(&file.name) =>
+            {
+                self.next = file.name.end;
+                return Ok(());
+            }
+            page => page?,
+        };
         // The page may end after an outage that this step has not seen yet.
         self.engine.set_outages(state::stream(self.storage, self.shard)?.outages());
         // The rules have decided on the items of a replay already.

@@ -100,6 +100,13 @@ impl<'a> Segment<'a> {
         self.record.removals.iter().all(|removal| removal.sources & sources.bits() == 0)
     }
 
+    /// Whether each of its offsets has an item of another source. Then a reader of these sources does not need the file.
+    pub(super) fn has_only_others(&self, sources: Sources) -> bool {
+        let is_whole =
+            self.record.removals.is_empty() && self.first.plus(self.record.items) == self.end();
+        is_whole && !self.sources().any(|(source, _)| sources.has(source))
+    }
+
     /// The removals that reach over all its offsets.
     fn whole_removals(&self) -> impl Iterator<Item = &record::Removal> {
         let removals = self.record.removals.iter();

@@ -352,8 +352,8 @@ settings! {
         /// Messages of this age are compressed into segments, which need about a tenth of the space. Readers see no
         /// difference.
         seal_after: Span = Span::seconds(600),
-        /// Maximum time that one segment covers. It must divide a day. A longer one compresses better if a shard has
-        /// few messages.
+        /// The period of a new segment. It must divide a day. With an hour or more, a shard with few messages joins the
+        /// periods of up to a day.
         segment_span: Span = Span::seconds(3_600),
         /// File with the [key that encrypts secrets](../operate/encryption.md) in the store, outside of `node.data`. The variable
         /// `DROVER_KEY_FILE` sets it too. The node creates a missing file, but the default one only if its folder is a mounted

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drover_base::credentials::keys::key_text;
+use drover_cluster::hub::history::{HistoryFile, HistorySummary};
 use drover_cluster::hub::initial::Initialization;
 use drover_cluster::hub::status::{ClusterStatus, NodeStatus, ShardStatus};
 use drover_core::access::Permission;
@@ -237,6 +238,7 @@ fn node_status(node: &NodeStatus, status: &ClusterStatus) -> admin::NodeStatus {
         leaders: status.shards.iter().filter(leads).count() as u32,
         sessions: node.summary.sessions,
         actors: node.summary.actors,
+        history: node.reachable.then(|| history(&node.summary.history)),
         started: Some(super::timestamp(node.summary.started)),
         disk_free_bytes: node.summary.disk_free_bytes,
         problems: node.summary.problems.clone(),
@@ -247,6 +249,23 @@ fn node_status(node: &NodeStatus, status: &ClusterStatus) -> admin::NodeStatus {
         feature_level: status.meta.supported_by(node.node).get().into(),
         encryption_key: encryption.map(|it| it.key.clone()).unwrap_or_default(),
         encrypting: encryption.is_some_and(|it| it.is_rewriting),
+    }
+}
+
+fn history(summary: &HistorySummary) -> admin::HistoryStatus {
+    let lost = |file: &HistoryFile| admin::LostFile {
+        name: file.name.to_string(),
+        content: file.to_string(),
+    };
+    admin::HistoryStatus {
+        files: summary.files,
+        bytes: summary.bytes,
+        missing_files: summary.missing_files,
+        missing_bytes: summary.missing_bytes,
+        lost: summary.lost.iter().map(lost).collect(),
+        damaged_files: summary.damaged_files,
+        scrubbed: summary.scrubbed.map(super::timestamp),
+        scrubbing: summary.is_scrubbing,
     }
 }
 
