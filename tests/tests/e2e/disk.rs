@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use drover_chaos::disk::{Behaviour, Disk, Writes};
-use drover_chaos::http::metric;
 use drover_proto::admin::GetStatusRequest;
 use drover_tests::clients::{Admin, Device};
 use drover_tests::nodes::Nodes;

@@ -19,7 +19,7 @@ use crate::rules::run;
 
 const ONE_SHARD: Layout = Layout { shards: 1, groups: 1 };
 /// No segments are merged, so a file keeps its name.
-const UNMERGED: (&str, &str) = ("retention.sources.uploads.age", "3m");
+const UNMERGED: (&str, &str) = ("retention.sources", r#"{uploads={age="3m"}}"#);
 
 /// Creates a device that sends random bodies, which can be found in files. Returns them when the first node has sealed them.
 async fn sealed(nodes: &Nodes, id: &str, count: usize) -> Result<Vec<Vec<u8>>> {
