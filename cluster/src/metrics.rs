@@ -53,6 +53,8 @@ crate::declare_metrics! {
     const ARTIFACT_DAMAGED_FILES: Counter = "drover_artifacts_damaged_files_total";
     /// Artifacts that firmware names and whose last repair at this node has failed.
     const ARTIFACTS_INCOMPLETE: Gauge = "drover_artifacts_incomplete";
+    /// Deleted devices and routes that were dropped before they expired, because there were too many.
+    const EVICTED_DELETIONS: Counter = "drover_storage_evicted_deletions_total";
     /// From proposing an entry until it is committed and applied on this node.
     const PROPOSE_SECONDS: Histogram = "drover_raft_propose_seconds";
     /// Changes of a group's leader, as this node saw them.
@@ -299,6 +301,10 @@ pub(crate) fn entry_committed(after: Duration) {
 /// `reason` is one of [`REFUSALS`].
 pub(crate) fn refused(reason: &'static str) {
     counter!(REFUSED, "reason" => reason).increment(1);
+}
+
+pub(crate) fn evicted_deletions(count: usize) {
+    counter!(EVICTED_DELETIONS).increment(count as u64);
 }
 
 pub(crate) fn forwarded() {

@@ -8,6 +8,7 @@ mod broker;
 mod clock;
 mod commands;
 mod damage;
+mod deletions;
 mod emptied;
 mod held;
 mod history;

@@ -12,6 +12,7 @@ const scenarios = {
   ...require('./console/any-device'),
   ...require('./console/audit'),
   ...require('./console/held'),
+  ...require('./console/undelete'),
   ...require('./console/bench'),
   ...require('./console/boards'),
   ...require('./console/data'),

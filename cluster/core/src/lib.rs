@@ -31,9 +31,9 @@ pub mod shard;
 
 pub use meta::{access, leaders, level, membership, moves, placement, splits};
 pub use shard::{
-    alarm, change, delivery, device, event, feedback, gaps, job, mailbox, message, method, module,
-    operations, outages, presence, provisioning, run, shard_operations, shares, source_limits,
-    stream, time_regressions, twin, upload,
+    alarm, change, deletion, delivery, device, event, feedback, gaps, job, mailbox, message,
+    method, module, operations, outages, presence, provisioning, run, shard_operations, shares,
+    source_limits, stream, time_regressions, twin, upload,
 };
 pub(crate) use shard::{command, subject};
 

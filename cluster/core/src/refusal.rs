@@ -131,6 +131,17 @@ refusals! {
             "there is a module {module} already: choose another id or update it";
         TooManyModules { device: DeviceId, limit: usize }
             => Exhausted, "TOO_MANY_MODULES", "device {device} has {limit} modules already: delete one first";
+        DeletionNotFound { device: DeviceId }
+            => NotFound, "DELETION_NOT_FOUND",
+            "there is no deleted {device} to bring back: it was not deleted, has expired or was erased. drover devices deleted lists what is kept";
+        IdIsTaken { device: DeviceId }
+            => AlreadyExists, "ID_IS_TAKEN",
+            "{device} was created again after its deletion: to replace the new one, use drover devices undelete --replace";
+        OwnerIsDeleted { module: DeviceId }
+            => Precondition, "OWNER_IS_DELETED", "the device of the module {module} was deleted: undelete it first";
+        RegisteredElsewhere { device: DeviceId, hub: String }
+            => Precondition, "REGISTERED_ELSEWHERE",
+            "device {device} has registered at the hub {hub} since: delete its registration first";
         RegistrationNotFound { id: String }
             => NotFound, "REGISTRATION_NOT_FOUND",
             "no device has registered as {id}: drover registrations list shows those that have";

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use drover_core::definitions::{
-    self, All, Change, Definition, DeviceType, Guard, Kind, Ranking, Trust,
+    self, All, Change, Definition, DeletedRoute, DeviceType, Guard, Kind, Ranking, Trust,
 };
 use drover_core::ids::{DeviceId, Etag, LogTime};
 use drover_core::meta::MetaRefusal;
@@ -60,6 +60,17 @@ impl Definitions {
     /// All definitions of a kind, sorted by name.
     pub fn all_of(&self, kind: Kind) -> Vec<Arc<Definition>> {
         self.list(kind, None, usize::MAX)
+    }
+
+    /// All routes, and the deleted ones as they were. One that is deleted or undeleted meanwhile is not missed.
+    pub(crate) fn routes_with_deleted(&self) -> Vec<Arc<Definition>> {
+        let all = self.shared.by_name.read();
+        let of = |kind: Kind| {
+            let rest = all.range((kind, String::new())..).map(|(_, definition)| definition);
+            rest.take_while(move |definition| definition.kind == kind)
+        };
+        let deleted = of(Kind::DeletedRoute).filter_map(|it| it.undeleted()).map(Arc::new);
+        of(Kind::Route).cloned().chain(deleted).collect()
     }
 
     /// Whether an individual enrollment names this device id.
@@ -128,6 +139,26 @@ impl Definitions {
         Ok(())
     }
 
+    pub(crate) fn undelete_route(
+        &self,
+        name: &str,
+        etag: Etag,
+        at: LogTime,
+        writes: &mut Vec<Write>,
+    ) -> Result<Etag, MetaRefusal> {
+        let route = DeletedRoute::undelete(&self.shared.by_name.read(), name, etag, at)?;
+        Ok(self.exchange(Kind::DeletedRoute, name, route, writes))
+    }
+
+    /// Replaces a route by its deleted form, or the reverse. Readers always see at least one of them.
+    fn exchange(&self, kind: Kind, name: &str, new: Definition, writes: &mut Vec<Write>) -> Etag {
+        // A caller that waits for the etag sees both changes.
+        let (before, etag) = (*self.shared.newest.borrow(), new.etag);
+        self.store((new.kind, new.name.clone()), Some(new), before, writes);
+        self.store((kind, name.to_owned()), None, etag, writes);
+        etag
+    }
+
     /// Readers may see a change before it is stored here: it is committed, and so in the log.
     pub(crate) fn apply(
         &self,
@@ -139,6 +170,10 @@ impl Definitions {
     ) -> Result<Result<Etag, MetaRefusal>, Error> {
         let applied = definitions::apply(&self.shared.by_name.read(), change, guard, etag, at);
         Ok(applied.map_err(Error::newer)?.map(|changed| {
+            let former = self.get(change.kind, &change.name).filter(|_| changed.is_none());
+            if let Some(deleted) = former.and_then(|it| it.deleted(etag, at)) {
+                return self.exchange(change.kind, &change.name, deleted, writes);
+            }
             self.store((change.kind, change.name.clone()), changed, etag, writes);
             etag
         }))

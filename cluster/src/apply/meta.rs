@@ -92,6 +92,10 @@ impl MetaState {
             let newest = self.definitions.restore(definition, &mut self.writes);
             return Ok(Response::Defined(Ok(newest)));
         }
+        if let MetaChange::UndeleteRoute { name } = &entry.change {
+            let outcome = self.definitions.undelete_route(name, etag, entry.at, &mut self.writes);
+            return Ok(Response::Defined(outcome));
+        }
         let answer = meta::apply(&mut self.meta, &entry.change, entry.at);
         // A refusal changes nothing.
         if let (Some(meta), Ok(_)) = (&self.meta, &answer) {

@@ -273,6 +273,9 @@ impl ShardState {
         let records = self.records.load(id, change, at)?;
         if let Some(device) = records.device.as_ref() {
             records.broker = broker::load(&self.ledger, self.shard, device, change, at)?;
+            if matches!(change, DeviceChange::Delete(_)) {
+                records.former = Some(self.reuse.of(&*self.storage, self.shard, id)?);
+            }
         }
         let (next, feedback_from) = (self.stream.next, self.stream.feedback.next);
         let origin =
@@ -280,6 +283,7 @@ impl ShardState {
         let before = origin(records);
         let mut applied = apply_device(records, &mut self.stream, id, change, at);
         records.broker = None;
+        let undeleted = records.former.take().filter(|_| before.is_none());
         for write in applied.broker {
             // A node that stops closes its sessions, and has no time for a first heartbeat.
             if let BrokerWrite::Timer(_, Some(_)) = write {
@@ -296,6 +300,8 @@ impl ShardState {
         } else if before.is_some() && records.device.is_none() {
             self.writes.push(rules::forget(self.shard, id));
             self.writes.extend(self.reuse.deleted(&*self.storage, self.shard, id)?);
+        } else if let Some(former) = undeleted {
+            self.writes.extend(self.reuse.list(self.shard, id, former));
         } else if before.is_none() && records.device.is_some() && self.stream.retired > 0 {
             self.writes.extend(self.reuse.created(&*self.storage, self.shard, id, next)?);
         }

@@ -14,7 +14,9 @@ use drover_core::mailbox::{Commands, Needs};
 use drover_core::module::owner_needed;
 use drover_core::shard::{Lazy, Records, needs_commands};
 
-use crate::storage::{Error, Storage, Table, Write, keys, mailbox, registrations, rules, state};
+use crate::storage::{
+    Error, Storage, Table, Write, deletions, keys, mailbox, registrations, rules, state,
+};
 use crate::wire::record;
 
 /// Size limit of one shard's cache. An active device needs about a kilobyte.
@@ -72,6 +74,9 @@ impl WorkingSet {
         }
         if facts.alarms {
             records.alarms.load(|| rules::alarms(storage, shard, id).map(Some))?;
+        }
+        if facts.registers {
+            records.deletions.load(|| deletions::of(storage, shard, id))?;
         }
         if facts.remote {
             let read =
@@ -148,6 +153,9 @@ impl WorkingSet {
                     loaded.records.remote.as_deref(),
                 ));
             }
+            if loaded.records.deletions.take_changed() {
+                writes.push(deletions::write(self.shard, id, loaded.records.deletions.as_deref()));
+            }
             if loaded.records.alarms.take_changed() {
                 let alarms = loaded.records.alarms.iter();
                 writes.extend(alarms.map(|alarms| rules::write_alarms(self.shard, id, alarms)));
@@ -164,7 +172,8 @@ impl WorkingSet {
                 device.as_ref().is_some_and(|device| device.presence.connected_since.is_some());
             commands.take_if(|commands| !is_emptied || !commands.are_all());
             // These change rarely.
-            (loaded.records.remote, loaded.records.alarms) = Default::default();
+            (loaded.records.remote, loaded.records.alarms, loaded.records.deletions) =
+                Default::default();
             self.cache.put(id, loaded);
         }
     }

@@ -21,7 +21,7 @@ use drover_core::ids::{DeviceId, ShardId};
 
 use crate::hub::cluster::Cluster;
 use crate::reads::{
-    Listed, alarms, consumers, devices, gaps, history, mailboxes, positions, readings,
+    Listed, alarms, consumers, deletions, devices, gaps, history, mailboxes, positions, readings,
     registrations, scopes, serve_encoded, streams, summaries,
 };
 use crate::shard::shared::Shared;
@@ -68,6 +68,8 @@ reads! {
     3 => devices::ListModules [0],
     4 => devices::GetTwin [0],
     5 => devices::QueryDevices,
+    150 => deletions::GetDeletions,
+    151 => deletions::ListDeletions,
     6 => registrations::GetRegistration,
     7 => registrations::ListRegistrations,
     8 => streams::ReadStream,

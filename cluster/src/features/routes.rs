@@ -1,4 +1,4 @@
-//! Runs a consumer for each route in each shard, and removes the cursors of deleted routes.
+//! Runs a consumer for each route in each shard, and removes the cursors of deleted routes when those have expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -77,7 +77,9 @@ impl LeaderTask for RunRoutes {
             }
         }
         metrics::consumer_health(&shared.consumer_states.keep(&consumers, now));
-        let clean_up = Key::CleanUp(routes.iter().map(|route| route.etag).collect());
+        let deleted = cluster.all_definitions(Kind::DeletedRoute);
+        let clean_up =
+            Key::CleanUp(routes.iter().chain(&deleted).map(|route| route.etag).collect());
         Plan::new(self.outlets.keys().cloned().chain([clean_up]), enabled.count() > 0)
     }
 
@@ -124,7 +126,7 @@ async fn forget_deleted(leader: &ShardLeader) -> Result<(), Error> {
     let definitions = leader.shared.groups.definitions();
     // Taken before the list, so that a route which is created in between does not count as deleted.
     let newest = *definitions.newest().borrow();
-    let cursors = definitions.all_of(Kind::Route).into_iter().map(|route| cursor(&route));
+    let cursors = definitions.routes_with_deleted().into_iter().map(|route| cursor(&route));
     let known: BTreeSet<String> = cursors.flat_map(|name| [replay_cursor(&name), name]).collect();
     for name in leader.read(consumers::names)? {
         // This node may not know a new route yet. Cursors without an origin belong to no route.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use drover_core::change::Refusal;
-use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
 
 use crate::error::Error;
@@ -14,10 +14,10 @@ use crate::reads::devices::GetCredentials;
 use crate::reads::history::{GetFormer, ListRemembered, PlanErasure};
 pub use crate::storage::former::Former;
 use crate::storage::{state, stream};
+use crate::wire::request::HISTORY_BYTES_MAX;
 
 /// How often a step is planned again when retention or another erasure has overtaken it.
 const ATTEMPTS_MAX: usize = 64;
-const PAGE: u32 = 1_000;
 
 impl Cluster {
     /// Erases the messages, events and rollups of a module, or of a device and all modules that it has ever had. The device may have
@@ -86,45 +86,26 @@ impl Cluster {
         limit: u32,
         sources: Sources,
     ) -> Result<Vec<StoredMessage>, Error> {
-        let page = self.history(device, times.clone(), after, limit, sources).await?;
-        let Some(first) = page.first() else { return Ok(page) };
-        let present = self.read(first.shard, GetCredentials(device.clone())).await?;
-        let Some(own) = present.map(|it| it.generation).filter(|own| *own != first.generation)
-        else {
+        let mut page = self.history(device, times.clone(), after, limit, sources).await?;
+        let Some(shard) = page.first().map(|first| first.shard) else { return Ok(page) };
+        let present = self.read(shard, GetCredentials(device.clone())).await?;
+        let own = present.map(|it| it.generation);
+        let Some(own) = own.filter(|own| page.iter().any(|item| item.generation != *own)) else {
             return Ok(page);
         };
-        let after = self.last_of_former(first, own, times.end, sources).await?;
-        let mut page = self.history(device, times, Some(after), limit, sources).await?;
-        page.retain(|item| item.generation == own);
-        Ok(page)
-    }
-
-    /// The last offset of the former devices, one of which has the item `former`. Generations follow each other, so this is a
-    /// binary search by time.
-    async fn last_of_former(
-        &self,
-        former: &StoredMessage,
-        own: GenerationId,
-        until: LogTime,
-        sources: Sources,
-    ) -> Result<Offset, Error> {
-        let (device, mut last) = (&former.device, former.offset);
-        let (mut low, mut high) = (former.at, until.min(self.now().next()));
-        while high.since_ms(low) > 1 {
-            let middle = low.plus_ms(high.since_ms(low) / 2);
-            let found = self.history(device, middle..until, None, 1, sources).await?;
-            match found.first().filter(|item| item.generation != own) {
-                Some(item) => (low, last) = (item.at.max(middle), item.offset),
-                None => high = middle,
+        let (former, mut found, mut bytes) = (self.unscoped().former(shard).await?, Vec::new(), 0);
+        // The page is filled, because a short one means the end of the history.
+        while let Some(last) = page.last().map(|last| last.offset) {
+            for item in page.into_iter().filter(|item| item.generation == own) {
+                bytes += item.message.bytes();
+                found.push(item);
+                if found.len() >= limit as usize || bytes >= HISTORY_BYTES_MAX as u64 {
+                    return Ok(found);
+                }
             }
+            let after = Offset::new(former.skip(device.as_str(), last.next()).get() - 1);
+            page = self.history(device, times.clone(), Some(after), limit, sources).await?;
         }
-        // Both devices may have items of the same millisecond.
-        loop {
-            let page = self.history(device, low..low.next(), Some(last), PAGE, sources).await?;
-            match page.iter().rfind(|item| item.generation != own) {
-                Some(item) if item.offset > last => last = item.offset,
-                Some(_) | None => return Ok(last),
-            }
-        }
+        Ok(found)
     }
 }

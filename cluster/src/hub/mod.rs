@@ -8,6 +8,7 @@ pub mod cluster;
 pub mod commands;
 mod dead_letters;
 pub(crate) mod definitions;
+pub mod deletions;
 pub mod device_problems;
 mod device_types;
 pub mod erasure;

@@ -93,7 +93,7 @@ impl Cluster {
     }
 
     /// Stores the hints of tokens before the device gets them, so that a valid token is always found.
-    async fn prepare_secrets(
+    pub(super) async fn prepare_secrets(
         &self,
         device: &DeviceId,
         authentication: &Authentication,

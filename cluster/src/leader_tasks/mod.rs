@@ -2,6 +2,7 @@
 //!
 //! To add one, implement [`LeaderTask`](supervisor::LeaderTask) in the folder of its feature, and list it in the feature's `start`.
 
+mod deletions;
 mod device_shares;
 mod growth_cap;
 mod heartbeats;
@@ -15,5 +16,7 @@ use crate::hub::cluster::Cluster;
 /// Starts the tasks that belong to no feature.
 pub(crate) fn start(cluster: &Cluster) {
     cluster.supervise(heartbeats::SendHeartbeats::default());
+    cluster.supervise(deletions::ExpireDevices);
+    cluster.supervise(deletions::ExpireRoutes);
     cluster.supervise(retention::EnforceRetention::default());
 }

@@ -4,6 +4,7 @@
 
 pub(crate) mod alarms;
 pub(crate) mod consumers;
+pub(crate) mod deletions;
 pub(crate) mod devices;
 pub(crate) mod gaps;
 pub(crate) mod history;

@@ -12,8 +12,8 @@ use super::scan::first_id;
 use super::segments::sealed_until;
 use super::state::decoded;
 use super::{
-    Batch, Error, Order, ScanLimit, Storage, Table, Write, extents, keys, manifest, rollups,
-    shares, state,
+    Batch, Error, Order, ScanLimit, Storage, Table, Write, deletions, extents, keys, manifest,
+    rollups, shares, state,
 };
 use crate::wire::record;
 
@@ -57,6 +57,9 @@ pub fn modules(
     let (mut range, mut found) = (start..key(device, b"0"), Vec::new());
     while found.len() < MODULES_AT_ONCE
         && let Some(module) = first_id(storage, range.clone())?
+            .into_iter()
+            .chain(deletions::first_id(storage, range.clone())?)
+            .min()
     {
         range.start = key(&module, b" ");
         found.push(module);

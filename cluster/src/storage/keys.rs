@@ -19,6 +19,7 @@
 //! | `Device` | device id; `0x7f`, key of a module; `0x80`, hidden identity | `Device` |
 //! | `Twin` | as in `Device` | `Twin` |
 //! | `Registration` | device id | `Registration` of a device that another hub has |
+//! | `Deletion` | device id | `Vec<Deletion>` |
 //! | `Stream` | first offset of the chunk | `record.v1.Chunk` |
 //! | `History` | device id, `0x00`, time, first offset of the run | `record.v1.HistoryRun` |
 //! | `Mailbox` | `0x00`, time, device id | empty: the mailbox is due then |
@@ -34,7 +35,7 @@
 //! | `Job` | start, name, `0x00`, device id | `job::Task` |
 //! | `Index` | hash of a tag and its value, device id | empty: the device has this tag |
 //! | `StreamNote` | `0x00`, offset | offsets of a chunk that may be late, and a bound for their times |
-//! | `StreamNote` | `0x01`, device id | a reused id, and the first offset of its present device |
+//! | `StreamNote` | `0x01`, device id | a reused id, and the offsets of its former devices |
 //! | `Rollup` | first offset | `record.v1.Rollups` |
 //! | `Extent` | device id, source | the source and its `Extent` |
 //! | `Broker`, `Audit`, `SharedSubscription` | see `broker.rs`, `audit.rs` and `shared_subscriptions.rs` | |

@@ -22,6 +22,7 @@ pub mod consumers;
 mod damage;
 mod db;
 pub(crate) mod dead_letters;
+pub(crate) mod deletions;
 pub mod duplicates;
 mod encryption;
 pub mod erasure;

@@ -80,6 +80,8 @@ tables! {
     SharedSubscription = 15, "shared_subscription", Plain;
     /// The offsets whose files may have a device, by device and source.
     Extent = 16, "extent", Plain;
+    /// Deleted devices and modules that can be undeleted, by id.
+    Deletion = 17, "deletion", Filtered;
 }
 
 impl Table {

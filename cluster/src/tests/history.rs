@@ -28,8 +28,12 @@ impl Clock for Paused {
     }
 }
 
+pub(super) fn paused_clock() -> Arc<dyn Clock> {
+    Arc::new(Paused(Instant::now()))
+}
+
 pub(super) async fn sealing_soon(count: u32, bytes_max: Option<u64>) -> Vec<Node> {
-    let clock: Arc<dyn Clock> = Arc::new(Paused(Instant::now()));
+    let clock = paused_clock();
     start_in_memory_with(count, |config| {
         config.clock = Arc::clone(&clock);
         config.retention = Retention { age_ms_max: None, bytes_max };

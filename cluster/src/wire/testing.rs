@@ -3,6 +3,7 @@
 mod alarm;
 pub(crate) mod audit;
 mod broker;
+pub(crate) mod deletion;
 mod firmware;
 pub(crate) mod job;
 mod mailbox;
@@ -355,8 +356,9 @@ fn configure() -> impl Strategy<Value = Configure> {
 }
 
 pub(crate) fn change() -> impl Strategy<Value = Change> {
-    let delete = (condition(), any::<Option<String>>())
-        .prop_map(|(if_match, group)| DeviceChange::Delete(Delete { if_match, group }));
+    let delete = (condition(), any::<Option<String>>()).prop_map(|(if_match, group)| {
+        DeviceChange::Delete(Delete { if_match, group, cause: None })
+    });
     let of_device = prop_oneof![
         create().prop_map(DeviceChange::Create),
         provisioning::change(),

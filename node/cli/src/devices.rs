@@ -59,15 +59,20 @@ pub(super) enum Command {
     /// End the connection of a device or module. It may connect again at once.
     Disconnect(Identity),
     /// Remove a device, its twin and its modules, and end their connections. Their stored messages are kept until they
-    /// expire.
+    /// expire. It can be undeleted, by default for seven days.
     Delete {
         id: String,
         #[command(flatten)]
         condition: Condition,
     },
+    /// List the deleted devices and modules that can be undeleted, oldest first.
+    Deleted(super::undelete::Filter),
+    /// Bring back deleted devices with their credentials, twins, modules and history.
+    Undelete(super::undelete::Undelete),
     /// Erase the messages, events, rollups and uploaded files of a device and its modules, also after it was deleted.
     ///
-    /// Readers no longer get them, and each node removes them from its disk within a day. This cannot be undone.
+    /// Readers no longer get them, and each node removes them from its disk within a day. This cannot be undone,
+    /// and a deleted device can no longer be undeleted.
     Erase(Identity),
     /// Replace keys with new random ones, and end the device's connection.
     RotateKeys(RotateKeys),
@@ -166,6 +171,8 @@ pub(super) async fn call(
             client()?.call(request).await?;
             Ok(())
         }
+        Command::Deleted(filter) => super::undelete::list(filter, &client()?, out).await,
+        Command::Undelete(arguments) => super::undelete::call(arguments, &client()?, out).await,
         Command::Erase(identity) => super::erase::call(identity, &client()?, out).await,
         Command::RotateKeys(arguments) => rotate(arguments, &client()?, out).await,
         Command::BulkCreate(arguments) => super::bulk::create(arguments, &client()?, out).await,

@@ -72,6 +72,7 @@ mod tokens;
 mod trace;
 mod twins;
 mod types;
+mod undelete;
 mod upgrade;
 mod users;
 mod watch;

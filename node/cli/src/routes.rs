@@ -6,7 +6,7 @@ use clap::Subcommand;
 use drover_core::definitions::BUILT_IN_URL;
 use drover_proto::admin::{
     DeadLetter, Definition, GetProgressRequest, Health, ListDeadLettersRequest,
-    ReplayDeadLettersRequest, ShardProgress,
+    ReplayDeadLettersRequest, ShardProgress, UndeleteRouteRequest,
 };
 use serde_json::{Value, json};
 
@@ -23,13 +23,20 @@ pub(super) const KIND: &str = "route";
 #[command(mut_subcommands = about(
     "Show a route with its progress and errors in each shard",
     "List the routes and their health",
-    "Delete a route: nothing more is sent",
+    "Delete a route: nothing more is sent. It can be undeleted, by default for seven days",
 ))]
 pub(super) enum Command {
     /// Create or update a route.
     Put(Box<Put>),
     #[command(flatten)]
     Common(Common),
+    /// List the deleted routes and contacts that can be undeleted.
+    Deleted,
+    /// Bring back a deleted route or contact. It continues at its position.
+    Undelete {
+        /// Its name, or the name in the list of deleted routes, such as erp@17.
+        name: String,
+    },
     /// Send nothing until the route is enabled. It keeps its position.
     #[command(alias = "pause")]
     Disable { name: String },
@@ -76,6 +83,10 @@ pub(super) async fn call(
             }
             list(&routes, &shards, out)
         }
+        Command::Deleted => deleted(client, out).await,
+        Command::Undelete { name } => {
+            show(&client.call(UndeleteRouteRequest { name }).await?, &[], out)
+        }
         Command::Disable { name } => {
             show(&definitions::switch(client, KIND, &name, false).await?, &[], out)
         }
@@ -91,6 +102,15 @@ pub(super) async fn call(
             definitions::delete(client, KIND, name, if_match).await
         }
     }
+}
+
+async fn deleted(client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
+    let all = definitions::all(&client.without_secrets(), "deleted-route").await?;
+    let shown = |route: &Definition| definitions::shown_as(KIND, route);
+    out.list(&all, shown, &["NAME", "TO", "CREATED", "DELETED"], |route, table| {
+        let [created, deleted] = [route.created, route.changed].map(json::time_cell);
+        table.row([&route.name, &to(&document(route)), &created, &deleted]);
+    })
 }
 
 /// Whether this is the only route for telemetry, and leads elsewhere. Until now, the fallback route took all telemetry.

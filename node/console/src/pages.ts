@@ -154,6 +154,14 @@ export const GROUPS: Page[][] = [
       load: () => import('./pages/Versions.svelte'),
     },
     {
+      name: 'Deleted',
+      path: '/deleted',
+      letter: 'Z',
+      needs: 'service-read',
+      scoped: true,
+      load: () => import('./pages/Deleted.svelte'),
+    },
+    {
       name: 'Audit log',
       path: '/audit',
       letter: 'L',

@@ -172,7 +172,7 @@ impl Definitions for Service {
 }
 
 impl Service {
-    fn definition_for(
+    pub(super) fn definition_for(
         &self,
         reader: (&Caller, Keys),
         found: &definitions::Definition,

@@ -32,6 +32,7 @@ mod configurations;
 pub mod convert;
 mod cursors;
 mod definitions;
+mod deletions;
 mod devices;
 mod firmware;
 mod fleet_readings;
@@ -79,6 +80,7 @@ use drover_proto::admin::cluster_server::ClusterServer;
 use drover_proto::admin::commands_server::CommandsServer;
 use drover_proto::admin::configurations_server::ConfigurationsServer;
 use drover_proto::admin::definitions_server::DefinitionsServer;
+use drover_proto::admin::deletions_server::DeletionsServer;
 use drover_proto::admin::devices_server::DevicesServer;
 use drover_proto::admin::firmware_images_server::FirmwareImagesServer;
 use drover_proto::admin::history_server::HistoryServer;
@@ -301,6 +303,7 @@ fn routes(api: Api, limits: Limits, (readers, fleet_readings): (Readers, FleetRe
             SignInServer::from_arc(it()).max_decoding_message_size(anonymous::REQUEST_BYTES_MAX),
         )
         .add_service(MembersServer::from_arc(it()).max_decoding_message_size(max))
+        .add_service(DeletionsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(AuditServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(BackupsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(ClusterServer::from_arc(it()).max_decoding_message_size(max))

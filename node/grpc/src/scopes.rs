@@ -32,6 +32,8 @@ const FILTERED: &[&str] = &[
     "Commands/SendCommands",
     "Definitions/GetDefinition",
     "Definitions/ListDefinitions",
+    "Deletions/ListDeletedDevices",
+    "Deletions/UndeleteDevices",
     "Devices/BulkCreateDevices",
     "Devices/CreateDevice",
     "Devices/DeleteDevice",

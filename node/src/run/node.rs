@@ -450,6 +450,7 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
             ),
             split_bytes_per_second: NonZeroU64::new(config.raft.split_rate.bytes())
                 .map_or(u64::MAX, NonZeroU64::get),
+            deleted_age: config.retention.deleted_age.as_duration(),
             gone_after: config.presence.gone_after.as_duration(),
             ..cluster_config::Limits::default()
         },

@@ -70,7 +70,7 @@ OF_THE_FLEET = {
 }
 # `special` below calls the first ones, and moves.py the streams.
 SPECIAL = """Devices/CreateDevice Devices/BulkCreateDevices Devices/DeleteDevice Past/TraceMessage Readings/SummarizeFleetReadings
-    Alarms/WatchAlarms Devices/WatchDevices Messages/Tail Queries/WatchQuery Views/Follow""".split()
+    Deletions/ListDeletedDevices Deletions/UndeleteDevices Alarms/WatchAlarms Devices/WatchDevices Messages/Tail Queries/WatchQuery Views/Follow""".split()
 # They concern no device.
 UNAFFECTED = {
     "Cluster": "GetHub",
@@ -88,6 +88,7 @@ REFUSED = {
     "Commands": "CommitFeedbackCursor ListFeedbackCursors ReadFeedback SeekFeedbackCursor",
     "Configurations": "DeleteConfiguration GetConfiguration ListConfigurations PutConfiguration",
     "Definitions": "CheckDefinitions DeleteDefinition GetProgress ListDeadLetters PutDefinition ReplayDeadLetters",
+    "Deletions": "UndeleteRoute",
     "FirmwareImages": "AddFirmwareDelta BeginUpload CreateFirmware DeleteFirmware DownloadArtifact FinishUpload GetFirmware ListFirmware UploadPart",
     "History": "EraseDevice ImportReadings",
     "Jobs": "CancelJob GetJob ListJobs ScheduleJob",
@@ -212,8 +213,31 @@ def special():
     same(north.outcome("Devices/CreateDevice", {"id": "former", "tags": json.dumps(NORTH)})[0], "ALREADY_EXISTS")
 
 
+def undeletes():
+    def undelete(*devices):
+        return [it.error.message for it in north.call("Deletions/UndeleteDevices", devices=[{"device_id": it} for it in devices], replace=True).results]
+
+    gone = {"u-own": NORTH, "u-own~lamp": {}, "u-taken": NORTH, "u-south": {}, "u-gate": {}, "u-gate~south": {}}
+    for device, tags in gone.items():
+        create(owner, device, tags)
+    owner.call("Modules/CreateModule", device_id="u-gate", module_id="south")
+    owner.call("Modules/DeleteModule", device_id="u-gate", module_id="south")
+    for device in reversed(gone):
+        owner.call("Devices/DeleteDevice", id=device)
+    # Each site takes an id of the other.
+    create(north, "u-gate", NORTH)
+    create(owner, "u-taken", {})
+    same(sorted(it.device_id for it in north.call("Deletions/ListDeletedDevices", prefix="u-").devices), ["u-own", "u-own~lamp", "u-taken"])
+    hidden = ["u-south", "u-gate", "u-gate~south"]
+    same(undelete(*hidden), [undelete("nowhere")[0].replace("nowhere", it) for it in hidden])
+    assert "is registered already" in undelete("u-taken")[0]
+    same(undelete("u-own~lamp", "u-own"), ["", ""])
+    for device in ("u-own~lamp", "u-own", "u-gate", "u-taken"):
+        owner.call("Devices/DeleteDevice", id=device)
+
+
 before = state_of_others()
-for step in (all_are_known, refused_and_unaffected, of_the_fleet, pages_and_counts, users, common_alarm, of_a_device, special):
+for step in (all_are_known, refused_and_unaffected, of_the_fleet, pages_and_counts, users, common_alarm, of_a_device, special, undeletes):
     print("step", step.__name__)
     step()
 same(state_of_others(), before)

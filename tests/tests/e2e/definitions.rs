@@ -63,7 +63,12 @@ fn mistakes(kind: Kind) -> Result<Vec<(Value, &'static str)>> {
         | Kind::User
         | Kind::IdentityProvider
         | Kind::Notification => vec![(json!({ "typo": 1 }), "typo")],
-        Kind::Acme | Kind::Revocations | Kind::Session | Kind::Transfer | Kind::Firmware => {
+        Kind::DeletedRoute
+        | Kind::Acme
+        | Kind::Revocations
+        | Kind::Session
+        | Kind::Transfer
+        | Kind::Firmware => {
             vec![(json!({}), "kind: ")]
         }
     })

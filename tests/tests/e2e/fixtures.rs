@@ -235,9 +235,13 @@ async fn restart(nodes: &mut Nodes, seal_after: &str) -> Result<()> {
     Ok(())
 }
 
-/// Makes the hub write an ACME account, a transfer and a revocation, which no client can put.
+/// Makes the hub write an ACME account, a deleted route, a transfer and a revocation, which no client can put.
 async fn write_definitions_of_the_hub(nodes: &Nodes) -> Result<()> {
     until_ok("an ACME account", async || acme::account_key(nodes).await).await;
+    nodes
+        .drover(0, &["routes", "put", "gone", "--to", "https://localhost:1/", "--disabled"])
+        .await?;
+    nodes.drover(0, &["routes", "delete", "gone"]).await?;
     let mut https = Https::connect(nodes.https(0), &nodes.tls()?).await?;
     let owner = nodes.admin_key()?;
     let (policy, key) = owner.trim().split_once(' ').context("a policy and its key")?;

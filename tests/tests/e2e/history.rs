@@ -45,7 +45,7 @@ async fn duplicates_in(arguments: &[String], archive: &Path) -> Option<u64> {
     Some(duplicates)
 }
 
-async fn sql(nodes: &Nodes, statement: &str) -> Result<String> {
+pub(crate) async fn sql(nodes: &Nodes, statement: &str) -> Result<String> {
     let csv = nodes.drover(0, &["sql", statement, "--csv"]).await?;
     Ok(csv.lines().skip(1).collect::<Vec<_>>().join(" "))
 }
@@ -153,6 +153,8 @@ async fn an_erased_device_leaves_no_byte_on_the_disk_even_if_the_node_restarts()
     until("the first message is in a segment", segments, |count| *count >= Some(3.0)).await;
     camera.publish(&camera.events(), &fresh).await?;
     assert!(has(&nodes.data(0), &sealed) && has(&nodes.data(0), &fresh));
+    let face = hex::encode(rand::random::<[u8; 32]>());
+    nodes.admin(0)?.patch_desired("camera", &json!({ "face": face })).await?;
     run(&nodes, "devices delete camera").await?;
     run(&nodes, "routes put erp --to https://localhost:1/ --disabled").await?;
     let said = run(&nodes, "devices erase camera").await?;
@@ -166,6 +168,7 @@ async fn an_erased_device_leaves_no_byte_on_the_disk_even_if_the_node_restarts()
     until("the node has scrubbed its disk", scrubbed, |is_done| *is_done).await;
     let found = [sealed, fresh, kept].map(|bytes| has(&nodes.data(0), &bytes));
     assert_eq!(found, [false, false, true]);
+    assert!(!has(&nodes.data(0), face.as_bytes()), "the twin was kept for an undelete");
     let status = async || run(&nodes, "cluster status").await.unwrap_or_default();
     until("retention has measured the rate", status, |status| {
         status.contains("kept for 400 days; ") && status.contains("fit at the present rate")

@@ -91,6 +91,7 @@ mod takeover;
 mod telemetry;
 mod tutorial;
 mod twin;
+mod undelete;
 mod upgrade;
 mod uploads;
 mod users;

@@ -10,10 +10,10 @@ use super::record::plain;
 use super::{Actor, Category, Former, Record};
 use crate::alarm::Handling;
 use crate::change::{Change, DeviceChange, StreamChange, TwinUpdate};
-use crate::definitions::{self, Definition, Kind, secrets};
+use crate::definitions::{self, Definition, DeletedRoute, Kind, secrets};
 use crate::document::{Object, Value};
 use crate::documents::{iso_time, members, text};
-use crate::ids::{DeviceId, Etag};
+use crate::ids::{DeviceId, Etag, GenerationId};
 use crate::json;
 use crate::level::LevelChange;
 use crate::membership::{Departure, MembershipChange};
@@ -76,6 +76,7 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
             (Registry, "device.update", names([("reported", supplement.reported.as_ref())]))
         }
         D::Delete(_) => (Registry, "device.delete", none()),
+        D::Undelete(it) => (Registry, "device.undelete", replaced(it.replaces)),
         D::ForgetRegistration(_) => (Registry, "registration.delete", none()),
         D::EndConnection(_) => (Operation, "device.disconnect", none()),
         D::UpdateTwin(update) => {
@@ -88,15 +89,14 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
             (Operation, "command.cancel", texts([("id", Some(cancel.command.as_str()))]))
         }
         D::PurgeCommands(_) => (Operation, "command.purge", none()),
-        D::Import(import) => {
-            (Operation, "readings.import", members([("messages", number(import.messages.len()))]))
-        }
+        D::Import(it) => (Operation, "readings.import", counted("messages", it.messages.len())),
         D::HandleAlarm(handle) => {
             let (action, mut detail) = of_alarm(&handle.handling);
             detail.extend(texts([("rule", Some(handle.rule.as_str()))]));
             (Alarm, action, detail)
         }
         D::Connect(_)
+        | D::ForgetDeletions(_)
         | D::Subscribe(_)
         | D::Unsubscribe(_)
         | D::Disconnect(_)
@@ -133,6 +133,14 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
 
 /// The member of a detail that says which kind of credential was written.
 const CREDENTIAL: &str = "authentication";
+
+fn counted(name: &str, count: usize) -> Object {
+    [(name.to_owned(), number(count))].into()
+}
+
+fn replaced(generation: Option<GenerationId>) -> Object {
+    texts([("replaced", generation.map(|it| it.to_string()).as_deref())])
+}
 
 fn of_alarm(handling: &Handling) -> (&'static str, Object) {
     match handling {
@@ -174,6 +182,9 @@ impl Audited {
             MetaChange::Define(change, _) => {
                 let record = Record::new(actor.clone(), category(change.kind), "", &change.name);
                 return Some(Self { record, replaces: None, former: None });
+            }
+            MetaChange::UndeleteRoute { name } => {
+                ("route.undelete", DeletedRoute::route_name(name).to_owned())
             }
             MetaChange::Membership(change) => of_membership(change)?,
             MetaChange::Level(LevelChange::Hold(true)) => ("upgrade.hold", String::new()),
@@ -262,7 +273,7 @@ fn category(kind: Kind) -> Category {
         Authority, IdentityProvider, Issuer, LinkedHub, MqttUser, Policy, Route, SigningKey, User,
     };
     let of_access = [Policy, User, IdentityProvider, MqttUser, Authority, Issuer, SigningKey];
-    if of_access.contains(&kind) || matches!(kind, Route | LinkedHub) {
+    if of_access.contains(&kind) || matches!(kind, Route | Kind::DeletedRoute | LinkedHub) {
         Category::Administration
     } else if matches!(kind, Kind::Session | Kind::Revocations) {
         Category::SignIn

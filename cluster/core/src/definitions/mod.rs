@@ -14,6 +14,7 @@ mod change;
 mod codec;
 mod configuration;
 mod contact;
+mod deleted_route;
 mod device_type;
 mod drawing;
 mod enrichment;
@@ -59,6 +60,7 @@ pub use change::{Change, Unreadable, admit, admit_and_apply, apply};
 pub use codec::Codec;
 pub use configuration::{CONFIGURATIONS_MAX, Configuration, Ranking};
 pub use contact::{Channel, Contact, PASSWORD_IN_URL};
+pub use deleted_route::DeletedRoute;
 pub use device_type::{DeviceType, ReadingType};
 pub use drawing::{DRAWING_BYTES_MAX, Drawing};
 pub use enrichment::{ENRICHMENTS_MAX, Enrichment};
@@ -197,6 +199,7 @@ kinds! {
     Authority = "authority",
     Policy = "policy",
     Route = "route",
+    DeletedRoute = "deleted-route",
     SavedQuery = "query",
     Board = "board",
     Transfer = "transfer",

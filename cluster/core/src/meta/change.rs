@@ -50,6 +50,12 @@ pub enum MetaChange {
     /// Puts a definition of a backup, with its etags and times. It was admitted once, so it is not checked against the others again.
     #[n(7)]
     RestoreDefinition(#[n(0)] Box<definitions::Definition>),
+    /// Turns the deleted route with this name into a route again.
+    #[n(150)]
+    UndeleteRoute {
+        #[n(0)]
+        name: String,
+    },
     /// Removes the records with these indexes, both included, from the outbox of the audit log. The first shard has them.
     #[n(8)]
     ForgetAudit {
@@ -71,6 +77,7 @@ impl MetaChange {
             Self::Initialize(..)
             | Self::Place { .. }
             | Self::Membership(_)
+            | Self::UndeleteRoute { .. }
             | Self::Level(_)
             | Self::ForgetAudit { .. }
             | Self::RestoreDefinition(_)
@@ -127,6 +134,7 @@ impl Meta {
         match change {
             // `Initialize` is handled by the other `apply`. `Define` changes definitions, which have records of their own.
             MetaChange::Initialize(..)
+            | MetaChange::UndeleteRoute { .. }
             | MetaChange::Define(..)
             | MetaChange::RestoreDefinition(_)
             | MetaChange::ForgetAudit { .. } => Ok(()),

@@ -45,6 +45,12 @@ refusals! {
         DefinitionAlreadyExists { kind: String, name: String, current: Etag }
             => AlreadyExists, "DEFINITION_ALREADY_EXISTS",
             "the {kind} {name} exists already, with the etag {current}";
+        DeletedRouteNotFound { name: String }
+            => NotFound, "DELETION_NOT_FOUND",
+            "there is no deleted route {name}: drover routes deleted lists those that are kept";
+        RouteNameIsTaken { name: String }
+            => AlreadyExists, "ROUTE_NAME_IS_TAKEN",
+            "another route has the name {name} now: delete it first. It can be undeleted, too";
         DefinitionChanged { current: Etag }
             => Conflict, "ETAG_MISMATCH",
             "the etag does not match, the current one is {current}: read the current state, then repeat the change";

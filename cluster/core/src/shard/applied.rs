@@ -2,6 +2,7 @@
 
 use crate::alarm::Alarms;
 use crate::broker::{BrokerRecords, BrokerWrite};
+use crate::deletion::{Deletion, FormerOffsets};
 use crate::device::Device;
 use crate::feedback::Feedback;
 use crate::ids::DeviceId;
@@ -27,6 +28,10 @@ pub struct Records {
     pub owner: Lazy<Box<Device>>,
     /// The registration, if another hub has the device.
     pub remote: Lazy<Box<Registration>>,
+    /// The deleted identities with this id.
+    pub deletions: Lazy<Vec<Deletion>>,
+    /// The shell gives them to a deletion, and takes them after an undelete.
+    pub former: Option<FormerOffsets>,
     /// The will of the live connection, if its presence has one.
     pub will: Option<Message>,
     pub broker: Option<Box<BrokerRecords>>,

@@ -5,6 +5,7 @@ mod applied;
 pub(crate) mod apply;
 pub mod change;
 pub(crate) mod command;
+pub mod deletion;
 pub mod delivery;
 pub mod device;
 pub(crate) mod effect;

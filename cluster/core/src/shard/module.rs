@@ -6,7 +6,7 @@
 
 use crate::device::{Condition, Device, Status};
 use crate::ids::{DeviceId, ModuleId};
-use crate::operations::{Delete, DeviceChange, Update, needs_gateway};
+use crate::operations::{Delete, DeleteCause, DeviceChange, Undelete, Update, needs_gateway};
 use crate::refusal::Refusal;
 
 /// How many modules a device may have (Azure IoT Hub: device twins).
@@ -17,7 +17,9 @@ pub fn owner_needed(id: &DeviceId, change: &DeviceChange) -> Option<DeviceId> {
     if id.is_module() {
         return change.facts().registers.then(|| id.owner());
     }
-    needs_gateway(id, change).then(|| id.gateway()).flatten()
+    (needs_gateway(id, change) || matches!(change, DeviceChange::Delete(_)))
+        .then(|| id.gateway())
+        .flatten()
 }
 
 /// Checks whether this device may get one more module. Returns the module's status.
@@ -38,8 +40,13 @@ pub(crate) fn name(id: &DeviceId) -> Option<ModuleId> {
 }
 
 /// The changes of its modules when a device is deleted.
-pub(crate) fn deleted_with(device: &Device) -> Vec<(DeviceId, DeviceChange)> {
-    of_each(device, &DeviceChange::Delete(Delete::new(Condition::Any)))
+pub(crate) fn deleted_with(device: &Device, cause: DeleteCause) -> Vec<(DeviceId, DeviceChange)> {
+    of_each(device, &Delete::because(cause).into())
+}
+
+/// The changes of its modules when a device is undeleted.
+pub(crate) fn undeleted_with(device: &Device) -> Vec<(DeviceId, DeviceChange)> {
+    of_each(device, &Undelete { deletion: None, replaces: None }.into())
 }
 
 /// The changes of its modules when a device gets a new status.

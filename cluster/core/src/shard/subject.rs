@@ -2,6 +2,7 @@
 
 use crate::alarm::{Alarm, Alarms};
 use crate::broker::{BrokerWrite, Holdings, Post};
+use crate::deletion::{Deletion, FormerOffsets};
 use crate::device::Device;
 use crate::event::{Event, Happened};
 use crate::feedback::FeedbackLog;
@@ -88,6 +89,31 @@ impl<'a> Subject<'a> {
         }
         self.records.device.set(device);
         self.records.twin.set(twin);
+    }
+
+    /// The deleted identities with this id, the oldest first.
+    pub(crate) fn deletions(&self) -> &[Deletion] {
+        self.records.deletions.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn change_deletions<T>(
+        &mut self,
+        change: impl FnOnce(&mut Vec<Deletion>) -> T,
+    ) -> T {
+        let mut all = self.records.deletions.as_mut().map(std::mem::take).unwrap_or_default();
+        let answer = change(&mut all);
+        if !all.is_empty() || self.records.deletions.is_some() {
+            self.records.deletions.set(Some(all).filter(|all| !all.is_empty()));
+        }
+        answer
+    }
+
+    pub(crate) fn take_former(&mut self) -> FormerOffsets {
+        self.records.former.take().unwrap_or_default()
+    }
+
+    pub(crate) fn set_former(&mut self, former: FormerOffsets) {
+        self.records.former = Some(former);
     }
 
     /// The registration of the device, at this hub or at another one.

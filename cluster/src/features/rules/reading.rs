@@ -5,9 +5,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use drover_core::definitions::Definition;
+use drover_core::event::Event;
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
-use drover_core::message::StoredMessage;
+use drover_core::message::{Source, StoredMessage};
 use drover_core::query::fleet::Row;
 use drover_core::rules::review::Review;
 use drover_core::rules::{Decision, Engine, Known, Transition};
@@ -23,7 +24,7 @@ use crate::consumers::twins::{Records, Twins};
 use crate::storage::stream::{self, PageLimit};
 use crate::storage::{Error, Storage, rules, state};
 use crate::wire::conditions::{Body, with_item};
-use crate::wire::record::{places, run_messages, source_from_record};
+use crate::wire::record::{decode, places, run_messages, source_from_record};
 use crate::wire::zones;
 
 /// Items that are read at once.
@@ -390,6 +391,11 @@ impl<'s> Reading<'s> {
         let StoredMessage { device, source, at, offset, generation, .. } = stored;
         self.advance(*at, *offset)?;
         self.noticed = if self.is_live { *at } else { self.noticed };
+        let is_deletion = || matches!(decode(stored.message.0.clone()), Ok(Event::Deleted(_)));
+        if *source == Source::Lifecycle && self.engine.chooses_by(*source) && is_deletion() {
+            // The id may have a device again, which has none of these alarms.
+            self.engine.choose(device, None, &Known::default(), *at, *offset);
+        }
         if !self.engine.knows(device) || self.engine.chooses_by(*source) {
             self.choose(device, *at, *offset)?;
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use drover_core::change::{Change, Condition, DeviceChange, Done, Refusal, TwinUpdate};
 use drover_core::definitions::{DeviceType, Kind, Scope};
+use drover_core::deletion::Deletion;
 use drover_core::device::Authentication;
 use drover_core::document::{Object, merged};
 use drover_core::ids::{DeviceId, ShardId};
@@ -102,6 +103,23 @@ impl Cluster {
             return Err(Refusal::DeviceAlreadyExists { device: id.clone() }.into());
         }
         self.check_type(scope, tags)
+    }
+
+    /// The same for a deleted identity that the scope has covered. Its gateway and its children may be others by now.
+    pub(in crate::hub) async fn check_undelete(&self, deletion: &Deletion) -> Result<(), Error> {
+        let (id, tags) = (&deletion.device.id, Arc::clone(&deletion.twin.tags));
+        // Apply gives a module only to the device that had it.
+        let Some(scope) = self.scope().filter(|_| !id.is_module()) else { return Ok(()) };
+        if let Some(gateway) = id.gateway() {
+            self.check_covered(&gateway).await?;
+        }
+        if !self.would_cover(scope, id, tags).await? {
+            return Err(Refusal::OutsideScope { scope: scope.text().to_owned() }.into());
+        }
+        if deletion.successor.is_some() {
+            self.check_children(scope, id).await?;
+        }
+        Ok(())
     }
 
     /// Refuses the tags of a device whose type has common topics, which devices of all scopes use.

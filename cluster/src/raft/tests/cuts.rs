@@ -104,7 +104,7 @@ async fn a_replica_that_catches_up_forgets_what_rules_knew_of_a_deleted_device()
     let changes = [
         Change::Device(id("pump"), create()),
         Change::Stream(Box::new(run).into()),
-        Change::Device(id("pump"), Delete { if_match: Condition::Any, group: None }.into()),
+        Change::Device(id("pump"), Delete::new(Condition::Any).into()),
         Change::Device(id("pump"), create()),
     ];
     assert_eq!(applied(&changes, changes.len()).await, applied(&changes, 1).await);

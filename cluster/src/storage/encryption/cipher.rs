@@ -26,7 +26,7 @@ const KEY_BYTES_MAX: u64 = 1 << 38;
 /// Whether records of shards in this table can contain secrets. Those of the meta group always can.
 fn is_secret_table(table: Table) -> bool {
     match table {
-        Table::Log | Table::Device | Table::Registration => true,
+        Table::Log | Table::Device | Table::Registration | Table::Deletion => true,
         Table::Group
         | Table::Twin
         | Table::Stream

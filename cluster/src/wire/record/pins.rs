@@ -128,6 +128,8 @@ fn the_pinned_bytes_of_every_record_keep_their_meaning() {
     samples
         .check("entry", [GroupEntry { at: LogTime::new(1), changes: Vec::new(), shards, split }]);
     samples.check::<Device>("device", drawn(100, testing::device()));
+    samples.check("deletion", drawn(1, testing::deletion::deletion()));
+    samples.check("undelete", testing::deletion::changes());
     samples.check::<Twin>("twin", drawn(50, testing::twin()));
     samples.check::<Event>("event", drawn(300, testing::event()));
     samples.check::<Command>("command", drawn(100, testing::command()));

@@ -223,6 +223,7 @@ pub(super) fn meta_entries() -> Vec<MetaEntry> {
         MetaChange::EndRestore,
         MetaChange::Place { expected_version: 7, placement },
         MetaChange::Level(LevelChange::Announce { node, supports: FeatureLevel::new(3) }),
+        MetaChange::UndeleteRoute { name: "erp@7".to_owned() },
         MetaChange::Level(LevelChange::Hold(true)),
         MetaChange::Level(LevelChange::Hold(false)),
         MetaChange::Level(LevelChange::Raise { to: FeatureLevel::new(3) }),

@@ -245,6 +245,8 @@ settings! {
         bytes: ByteSize = ByteSize::kib(0),
         /// How long hourly rollups of readings are kept.
         rollups_age: Span = Span::days(3_653),
+        /// How long deleted devices and routes can be [undeleted](../guides/undelete.md).
+        deleted_age: Span = Span::days(7),
         /// Stricter limits for single sources, each with `age`, `bytes` or both: `telemetry`, `twin-changes`,
         /// `lifecycle`, `connections`, `commands`, `alarms`, `uploads`, `firmware`, `imports`, `publications`.
         sources: BTreeMap<String, SourceRetention> = BTreeMap::new(),

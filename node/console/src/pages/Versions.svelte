@@ -51,7 +51,8 @@
 </script>
 
 <Head {answer}>
-  {#snippet detail()}The hub keeps up to 20 versions of each definition, also after it was deleted.{/snippet}
+  {#snippet detail()}The hub keeps up to 20 versions of each definition, also after it was deleted.{#if kind === 'route'}{' '}To
+      bring back a deleted route with its secrets and position, use the page Deleted.{/if}{/snippet}
   {#snippet actions()}{#if name && isAdmin}<a
         class="btn"
         href="/audit?all=1&action={encodeURIComponent(kind)}.&target={encodeURIComponent(name)}">Audit log</a

@@ -102,7 +102,7 @@
     {#if now.warning}Warning: {now.warning}.{/if}
   </p>{/if}
 {#if isDeleting}<p class="note" role="status">
-    The route loses its position and its dead letters. To stop it for a while, disable it.
+    The route stops sending. You can undelete it under <a href="/deleted">Deleted</a>, by default for seven days.
   </p>{/if}
 <div class="split">
   {#if stuck.length || now?.deadLetters}

@@ -45,6 +45,7 @@ impl Writer {
             Kind::Rule => check_rule(&document).map(|()| document)?,
             Kind::DeviceType => check_type(caller, &document).map(|()| document)?,
             Kind::Codec
+            | Kind::DeletedRoute
             | Kind::SavedQuery
             | Kind::Board
             | Kind::Drawing

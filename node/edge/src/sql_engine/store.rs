@@ -99,7 +99,7 @@ impl store_server::Store for Store {
         }
         let former = retrying(|| self.cluster.former(times.shard)).await?;
         if let Some(device) = &device {
-            offsets.start = offsets.start.max(former.end(device.as_str()));
+            offsets.start = former.skip(device.as_str(), offsets.start);
         }
         let parts = match (&read.projection, &device) {
             (Some(projection), None) => {
@@ -107,7 +107,8 @@ impl store_server::Store for Store {
             }
             // The index of sealed runs has the times of samples, so it cannot narrow the times of receipt.
             (Some(projection), Some(device))
-                if times.measured.is_some() || times.received == EVER =>
+                if (times.measured.is_some() || times.received == EVER)
+                    && former.end(device.as_str()) <= offsets.start =>
             {
                 let measured = times.measured.as_ref().unwrap_or(&EVER);
                 self.cluster.sealed_history(

@@ -19,6 +19,7 @@ mod restore;
 mod sessions;
 mod supplement;
 mod telemetry;
+mod undelete;
 mod uploads;
 
 pub use alarms::{Decide, Gather, HandleAlarm, Raise, Recorded, Trouble, Verdict};
@@ -35,12 +36,13 @@ pub use notices::{Notify, RecordTold};
 pub use properties::{PatchReported, Patched, UpdateTwin};
 pub use provision::{AssignElsewhere, ForgetRegistration, Provision, Registrant, Reprovisioning};
 pub use publish::{Publish, Published};
-pub use registration::{Create, Delete, Update};
+pub use registration::{Create, Delete, DeleteCause, Update};
 pub use restore::FollowRestore;
 pub(crate) use sessions::needs_gateway;
 pub use sessions::{CreateChild, Join, JoinChild, Leave, RevokeLogin, RunSessionTimer};
 pub use supplement::Supplement;
 pub use telemetry::{Appended, Telemetry};
+pub use undelete::{ForgetDeletions, Undelete};
 pub use uploads::{BeginUpload, EndUpload};
 
 pub use crate::mailbox::{Lock, Purged, Queued};
@@ -85,7 +87,7 @@ pub struct Facts<'a> {
     /// It reads or writes the alarms.
     pub alarms: bool,
     pub mail: Mail<'a>,
-    /// It creates or deletes an identity: for a module, the device's record changes, too.
+    /// It creates or deletes an identity, and gets the deletions of its id. For a module, the device's record changes, too.
     pub registers: bool,
     /// It reads or writes the registration at another hub.
     pub remote: bool,
@@ -221,6 +223,8 @@ operations! {
     50 => Notify(Box<Notify>),
     51 => RecordTold(Box<RecordTold>),
     120 => FollowRestore(FollowRestore),
+    150 => Undelete(Undelete),
+    151 => ForgetDeletions(ForgetDeletions),
 }
 
 /// The answer of an operation, as one variant of [`Done`].

@@ -2,7 +2,7 @@
 
 use minicbor::{Decode, Encode};
 
-use super::registration::{Create, Delete, Update};
+use super::registration::{Create, Delete, DeleteCause, Update};
 use super::{Facts, Mail, Operation, UpdateTwin, properties};
 use crate::device::{Condition, Device, DeviceSpec, Status, check_etag};
 use crate::document::{Object, difference};
@@ -185,7 +185,7 @@ impl Provision {
     }
 }
 
-static DELETE: Delete = Delete::new(Condition::Any);
+static DELETE: Delete = Delete::because(DeleteCause::Moved);
 
 impl Operation for AssignElsewhere {
     type Answer = ();

@@ -6,6 +6,7 @@ use minicbor::{Decode, Encode};
 
 use super::{Facts, Mail, Operation};
 use crate::alarm::hub;
+use crate::deletion::{self, Deletion, DeletionStamp};
 use crate::device::{Authentication, Condition, Device, DeviceSpec, Revoked, Status, check_etag};
 use crate::event::Event;
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, SessionEpoch};
@@ -41,7 +42,7 @@ pub struct Update {
     pub authentication: Option<Authentication>,
 }
 
-/// Removes it with its twin and its modules. Its messages stay in the stream until retention removes them.
+/// Removes it with its twin and its modules, and keeps a [`Deletion`]. Its messages stay in the stream until retention removes them.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct Delete {
     #[n(0)]
@@ -49,11 +50,48 @@ pub struct Delete {
     /// The enrollment group that its key is derived from. An imported device belongs to it before its first registration.
     #[n(1)]
     pub group: Option<String>,
+    /// `None`: a back end has asked for it.
+    #[n(2)]
+    pub cause: Option<DeleteCause>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
+pub enum DeleteCause {
+    /// The module's device, which had this generation, was deleted.
+    #[n(0)]
+    Device(#[n(0)] GenerationId),
+    /// The device has moved to another hub, so nothing is kept.
+    #[n(1)]
+    Moved,
 }
 
 impl Delete {
     pub const fn new(if_match: Condition) -> Self {
-        Self { if_match, group: None }
+        Self { if_match, group: None, cause: None }
+    }
+
+    pub(crate) const fn because(cause: DeleteCause) -> Self {
+        Self { if_match: Condition::Any, group: None, cause: Some(cause) }
+    }
+
+    fn keep(&self, subject: &mut Subject<'_>, device: Device, has_revoked: bool) {
+        let owner = match self.cause {
+            None => subject.owner().map(|owner| owner.generation),
+            Some(DeleteCause::Device(generation)) => Some(generation),
+            Some(DeleteCause::Moved) => return,
+        };
+        let deletion = Deletion {
+            stamp: DeletionStamp { at: subject.at, offset: subject.stream.next },
+            device,
+            twin: subject.twin().clone(),
+            owner,
+            is_with_device: self.cause.is_some(),
+            has_revoked,
+            former: subject.take_former(),
+            successor: None,
+        };
+        subject.change_deletions(|all| all.push(deletion));
     }
 
     fn membership(&self, id: &DeviceId, at: LogTime) -> Option<Box<Registration>> {
@@ -85,8 +123,7 @@ impl Operation for Create {
         if id.as_str() == hub::ID {
             return Err(Refusal::ReservedId { device: id.clone() });
         }
-        let module = module::name(id);
-        let status = match module {
+        let status = match module::name(id) {
             None => self.spec.status,
             Some(_) => module::admit(subject.owner(), id)?,
         };
@@ -95,18 +132,13 @@ impl Operation for Create {
         let twin = Twin::new(etag, &self.spec.tags, &self.spec.desired, at)?;
         let device = Device::new(id.clone(), self.generation, &self.spec, retired, at);
         let device = Device { status, ..device };
-        subject.stream.count_status(id, None, Some(status));
-        let initial = Arc::new(twin.clone());
-        subject.register(Some((device.clone(), twin)));
-        if let Some(module) = module {
-            subject.change_owner(|owner| owner.modules.insert(module));
-        }
-        subject.notify(Event::Created(initial));
+        subject.change_deletions(deletion::note_reuse);
+        subject.add(device.clone(), twin);
         Ok(Box::new(device))
     }
 }
 
-fn already_exists(id: &DeviceId) -> Refusal {
+pub(super) fn already_exists(id: &DeviceId) -> Refusal {
     if id.is_module() {
         return Refusal::ModuleAlreadyExists { module: id.clone() };
     }
@@ -195,7 +227,8 @@ impl Operation for Delete {
         subject.stream.retire(&device, &twin);
         subject.end_sessions(former);
         subject.notify(Event::Deleted(Arc::new(twin)));
-        subject.follow(module::deleted_with(&device));
+        let cause = self.cause.unwrap_or(DeleteCause::Device(device.generation));
+        subject.follow(module::deleted_with(&device, cause));
         if let Some(module) = module::name(id) {
             subject.change_owner(|owner| owner.modules.remove(&module));
         }
@@ -211,8 +244,10 @@ impl Operation for Delete {
             subject.alarms_mut().clear();
         }
         // The group would admit the device again. An individual enrollment can be deleted along with its device.
-        let registration = device.registration.or_else(|| self.membership(id, at));
-        if let Some(mut registration) = registration.filter(|it| it.enrollment.is_group) {
+        let registration = device.registration.clone().or_else(|| self.membership(id, at));
+        let registration = registration.filter(|it| it.enrollment.is_group);
+        self.keep(subject, device, registration.is_some());
+        if let Some(mut registration) = registration {
             registration.revoke();
             subject.set_remote(Some(*registration));
         }
@@ -222,6 +257,17 @@ impl Operation for Delete {
 }
 
 impl Subject<'_> {
+    /// Adds an identity to the registry.
+    pub(super) fn add(&mut self, device: Device, twin: Twin) {
+        self.stream.count_status(self.id, None, Some(device.status));
+        let initial = Arc::new(twin.clone());
+        self.register(Some((device, twin)));
+        if let Some(module) = module::name(self.id) {
+            self.change_owner(|owner| owner.modules.insert(module));
+        }
+        self.notify(Event::Created(initial));
+    }
+
     /// Ends all connections of the device. `former` is the one that was live, if any.
     pub(crate) fn end_sessions(&mut self, former: Option<SessionEpoch>) {
         let live = self.device_mut().presence.epoch;

@@ -9,6 +9,7 @@ use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
 use crate::gaps::ReaderKind;
 use crate::ids::{CutCount, DeviceId, Offset};
 use crate::message::{Sources, Thinning};
+use crate::operations::ForgetDeletions;
 use crate::refusal::Refusal;
 use crate::shard::retention::{ChunkSummary, bytes_of};
 use crate::stream::Stream;
@@ -67,6 +68,8 @@ impl ShardOperation for Erase {
         if self.thinning.from < self.thinning.before && !self.thinning.devices.is_empty() {
             transaction.writes.push(ShardWrite::Erase(&self.thinning));
         }
+        let forget = |id: &DeviceId| (id.clone(), ForgetDeletions::ALL.into());
+        transaction.follows.extend(self.thinning.devices.iter().map(forget));
         if self.is_last {
             transaction.writes.push(ShardWrite::EraseRollups(&self.thinning));
             transaction.writes.extend(self.thinning.devices.iter().map(ShardWrite::EraseDerived));

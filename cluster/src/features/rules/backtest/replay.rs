@@ -145,7 +145,8 @@ impl<'a> Replay<'a> {
     /// All samples of a device from a time on.
     async fn sorted(&self, id: &DeviceId, from: LogTime) -> Result<Sorted, Error> {
         let mut sorted = Sorted::new(self.rule);
-        let mut after = self.former.end(id.as_str()).get().checked_sub(1).map(Offset::new);
+        let mut after =
+            self.former.skip(id.as_str(), Offset::default()).get().checked_sub(1).map(Offset::new);
         loop {
             let times = from.minus_ms(AHEAD_MS_MAX)..NEVER;
             let page = self.cluster.history(id, times, after, HISTORY_AT_ONCE, self.sources());
@@ -157,7 +158,7 @@ impl<'a> Replay<'a> {
             }
             let mut has_room = true;
             at_length(|| {
-                for stored in &page {
+                for stored in page.iter().filter(|stored| !self.former.has(stored)) {
                     with_samples(self.rule, stored, None, from, |sample, at| {
                         has_room = has_room && sorted.add(sample, at, stored.at);
                     });
