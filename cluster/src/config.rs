@@ -28,6 +28,8 @@ pub struct Config {
     pub limits: Limits,
     /// Failure domains: the zones of the nodes that the configuration names, this one's among them if it has one.
     pub zones: BTreeMap<NodeId, String>,
+    /// `None`: the members keep the addresses with which they joined.
+    pub addresses: Option<Addresses>,
     /// Retention limits of streams. The leader of a shard plans by its own configuration.
     pub retention: Retention,
     /// The part of the disk that all streams may take together, if `retention` has no limit by size. `None`: all of it.
@@ -60,6 +62,7 @@ impl Config {
             log_retention: LogRetention::default(),
             limits: Limits::default(),
             zones: BTreeMap::new(),
+            addresses: None,
             retention: Retention { age_ms_max: Some(400 * 24 * 3_600_000), bytes_max: None },
             disk_percent: None,
             source_limits: Vec::new(),
@@ -73,6 +76,20 @@ impl Config {
             clock: Arc::new(SystemClock),
         }
     }
+}
+
+/// What the node's settings say about addresses. Each is `host:port`.
+#[derive(Debug, Clone)]
+pub struct Addresses {
+    /// This node's peer address. `None`: the seed that leads to this node.
+    pub peer: Option<String>,
+    /// Replaces the peer address of a node without peers and seeds, if the recorded one no longer leads to it.
+    pub default: Option<String>,
+    /// This node's admin address. `None`: after a move, the new host with `admin_port`.
+    pub admin: Option<String>,
+    pub admin_port: u16,
+    /// Peer addresses at which any member may listen.
+    pub seeds: Vec<String>,
 }
 
 /// How much may wait, and for how long.

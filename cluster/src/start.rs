@@ -17,8 +17,8 @@ use crate::artifacts::Artifacts;
 use crate::clock::{Clock, ClusterClock};
 use crate::config::Config;
 use crate::controllers::{
-    announce, dispatch, drain, full_disks, heartbeat, leader_balance, replica_moves, scrub, seal,
-    splits, upgrade, zones,
+    addresses, announce, dispatch, drain, full_disks, heartbeat, leader_balance, replica_moves,
+    scrub, seal, splits, upgrade, zones,
 };
 use crate::error::Error;
 use crate::features;
@@ -155,6 +155,7 @@ fn start_tasks(cluster: &Cluster) {
     cluster.spawn(upgrade::run(cluster.detached()));
     leader_tasks::start(cluster);
     features::start(cluster);
+    cluster.spawn(addresses::run(cluster.detached()));
     cluster.spawn(zones::run(cluster.detached()));
 }
 

@@ -5,6 +5,7 @@
 
 mod acme;
 mod artifacts;
+mod certificates;
 pub mod commands;
 pub mod error;
 pub mod formation;

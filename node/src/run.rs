@@ -6,7 +6,6 @@
 //! stop.
 
 mod bootstrap;
-mod certificates;
 mod check;
 mod drain;
 mod node;
@@ -134,7 +133,7 @@ pub async fn until(
         () = stop.cancelled() => Ok(()),
         problem = node.failure() => Err(problem),
         never = keep_reloading(&node, reload) => match never {},
-        never = Box::pin(maintenance.run(node.cluster(), reload)) => match never {},
+        never = Box::pin(maintenance.run(node.cluster(), node.certificates())) => match never {},
         never = Box::pin(drain::after_start(&config, node.cluster())) => match never {},
     };
     if ended.is_ok() {
@@ -160,7 +159,7 @@ fn log_findings(config: &Config) {
 async fn keep_reloading(node: &RunningNode, reload: &Notify) -> Infallible {
     loop {
         reload.notified().await;
-        match node.reload_certificates() {
+        match node.certificates().reload() {
             Ok(()) => info!("certificates were read again"),
             Err(problem) => {
                 error!(%problem, "not all certificates were replaced: correct the file, then send SIGHUP again");

@@ -3,6 +3,7 @@
 //! Each is a loop that compares the present state with the wanted one and does what is missing. So each step can be repeated, and
 //! another node can continue.
 
+pub(crate) mod addresses;
 pub(crate) mod announce;
 pub(crate) mod dispatch;
 pub(crate) mod drain;

@@ -104,8 +104,7 @@ pub(crate) fn restored(
         replication_factor,
         members,
         placement,
-        // Devices may trust the cluster's CA.
-        membership: Membership { signer: backed_up.membership.signer, ..Membership::default() },
+        membership: backed_up.membership.restored(),
         restoring: Some(backup),
         version: 0,
         ..backed_up

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use drover_core::ids::{GroupId, LogTime, NodeId, ShardId};
 use drover_core::membership::{
-    Departure, JoinToken, Joining, MembershipChange, MembershipRefusal, Signer,
+    Departure, JoinToken, Joining, MembershipChange, MembershipRefusal, Rotation, Signer,
 };
 use drover_core::meta::MetaChange;
 
@@ -16,6 +16,7 @@ use crate::clock::Clock;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::status::ClusterStatus;
+use crate::storage;
 
 impl Cluster {
     /// The cluster's time, with which this node stamps changes. It is not the node's own wall clock.
@@ -40,6 +41,49 @@ impl Cluster {
         meta.membership.signer.clone().ok_or(Error::Timeout)
     }
 
+    /// Replaces the hub's CA. The previous one stays trusted until [`Self::finish_ca_rotation`].
+    pub async fn rotate_ca(&self, signer: Signer, rotation: Rotation) -> Result<(), Error> {
+        self.change_members(MembershipChange::RotateCa(signer, rotation)).await
+    }
+
+    /// Reports that this node uses the CA with this certificate.
+    pub async fn adopt_ca(&self, certificate: Bytes) -> Result<(), Error> {
+        // After a power loss the node must not start with the previous CA, which its peers may refuse by then.
+        storage::synced(&*self.shared.storage).await.map_err(|error| Error::GroupStopped {
+            group: GroupId::Meta,
+            problem: error.to_string(),
+        })?;
+        let node = self.shared.config.node;
+        self.change_members(MembershipChange::AdoptCa { node, certificate }).await
+    }
+
+    /// Ends the trust in the previous CA. Refused until every member has adopted the new one.
+    pub async fn finish_ca_rotation(&self) -> Result<(), Error> {
+        self.change_members(MembershipChange::FinishCaRotation).await
+    }
+
+    /// Records the addresses of this node in the meta state, if they have changed.
+    pub(crate) async fn record_address(&self) -> Result<(), Error> {
+        let (config, meta) = (&self.shared.config, self.meta());
+        let recorded = meta.as_ref().and_then(|meta| meta.members.get(&config.node));
+        let (Some(recorded), Some(addresses)) = (recorded, &config.addresses) else {
+            return Ok(());
+        };
+        let peer = self.shared.peers.address().unwrap_or_else(|| recorded.peer_address.clone());
+        let has_moved = peer != recorded.peer_address;
+        let admin = match (&addresses.admin, peer.rsplit_once(':')) {
+            (Some(configured), _) => configured.clone(),
+            (None, Some((host, _))) if has_moved => format!("{host}:{}", addresses.admin_port),
+            (None, _) => recorded.admin_address.clone(),
+        };
+        if has_moved || admin != recorded.admin_address {
+            let (node, address) = (config.node, peer.clone());
+            self.change_members(MembershipChange::SetAddress { node, peer, admin }).await?;
+            tracing::info!(address, "recorded the new address of this node");
+        }
+        Ok(())
+    }
+
     /// `digest`: SHA-256 of the token's secret.
     pub async fn add_join_token(
         &self,
@@ -47,6 +91,8 @@ impl Cluster {
         digest: Bytes,
         expires: LogTime,
     ) -> Result<(), Error> {
+        // A token lists the addresses of the members, and this node may have just moved.
+        self.record_address().await?;
         let token = JoinToken { digest, expires, used: None };
         self.change_members(MembershipChange::AddToken { id, token }).await
     }

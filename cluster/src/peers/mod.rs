@@ -14,6 +14,7 @@ pub mod network;
 pub(crate) mod plain;
 pub(crate) mod replicas;
 mod reply;
+mod search;
 mod serve;
 pub(crate) mod snapshot_rate_limit;
 pub mod tls;
@@ -188,17 +189,16 @@ impl Peers {
             self.shared.last_answer.forget(node);
         }
         for (node, address) in addresses {
-            let known = members.by_id.get(&node).map(|member| &member.address);
-            if node == self.shared.node || known == Some(&address) {
-                continue;
+            if let Some(member) = members.by_id.get_mut(&node) {
+                if member.recorded != address && member.address != address {
+                    member.redirect(node, address.clone(), &self.shared);
+                }
+                member.recorded = address;
+            } else if node != self.shared.node {
+                // It cannot have answered yet: its silence is counted from now on.
+                self.shared.last_answer.note(node);
+                members.by_id.insert(node, Member::connect(node, address, &self.shared));
             }
-            members.stop(node);
-            // It cannot have answered yet: its silence is counted from now on.
-            self.shared.last_answer.note(node);
-            let link = Arc::new(Link::new(node));
-            let keeping = link::keep(Arc::clone(&link), address.clone(), Arc::clone(&self.shared));
-            let task = tokio::spawn(keeping).abort_handle();
-            members.by_id.insert(node, Member { address, link, task, transfers: None });
         }
     }
 
@@ -503,21 +503,47 @@ struct Members {
     by_id: BTreeMap<NodeId, Member>,
     removed: BTreeSet<NodeId>,
     stores: BTreeMap<NodeId, StoreId>,
+    own_address: Option<String>,
 }
 
 struct Member {
+    /// The address that the link uses.
     address: String,
+    /// The address in the meta state.
+    recorded: String,
+    /// The address that the member named when it last connected to this node.
+    advertised: Option<String>,
     link: Arc<Link>,
     task: AbortHandle,
     /// The second connection, once there was a transfer.
     transfers: Option<PeerClient<Channel>>,
 }
 
+impl Member {
+    fn connect(node: NodeId, address: String, shared: &Arc<PeerContext>) -> Self {
+        let link = Arc::new(Link::new(node));
+        let keeping = link::keep(Arc::clone(&link), address.clone(), Arc::clone(shared));
+        let task = tokio::spawn(keeping).abort_handle();
+        Self { recorded: address.clone(), address, advertised: None, link, task, transfers: None }
+    }
+
+    /// Replaces the connection with one to this address.
+    fn redirect(&mut self, node: NodeId, address: String, shared: &Arc<PeerContext>) {
+        self.stop();
+        let (recorded, advertised) = (std::mem::take(&mut self.recorded), self.advertised.take());
+        *self = Self { recorded, advertised, ..Self::connect(node, address, shared) };
+    }
+
+    fn stop(&self) {
+        self.task.abort();
+        self.link.take_down("the node was removed, or has another address".into());
+    }
+}
+
 impl Members {
     fn stop(&mut self, node: NodeId) {
         if let Some(member) = self.by_id.remove(&node) {
-            member.task.abort();
-            member.link.take_down("the node was removed, or has another address".into());
+            member.stop();
         }
     }
 }
@@ -525,7 +551,9 @@ impl Members {
 impl PeerContext {
     /// The introduction that a node sends first on each stream.
     pub(crate) fn hello(&self, to: NodeId) -> Hello {
+        let address = self.members().own_address.clone();
         Hello {
+            address,
             from: self.node.to_u64(),
             to: to.to_u64(),
             cluster_id: self.cluster_id().unwrap_or_default(),
@@ -534,6 +562,13 @@ impl PeerContext {
             active_level: self.active_level().get().into(),
             store: self.store.get(),
             expected_store: self.store_of(to).map(StoreId::get),
+        }
+    }
+
+    /// Notes the address that a peer advertises.
+    pub(crate) fn note_address(&self, node: NodeId, address: Option<String>) {
+        if let Some(member) = self.members().by_id.get_mut(&node) {
+            member.advertised = address.or(member.advertised.take());
         }
     }
 

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use drover_core::ids::{LogTime, NodeId};
@@ -15,6 +15,7 @@ use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::Instant;
 use tonic::transport::server::Connected;
 
 /// How nodes reach each other.
@@ -41,7 +42,11 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> ByteStream for T {}
 pub struct PeerIo {
     stream: Box<dyn ByteStream>,
     peer: ProvenPeer,
+    revocation: Revocation,
 }
+
+/// Once it is set, the time at which the connections that share it end.
+pub(super) type Revocation = Arc<OnceLock<Instant>>;
 
 /// The node that the connection itself proves to be at the other end. `None` without TLS, where nothing is proven.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -49,7 +54,11 @@ pub struct ProvenPeer(pub Option<NodeId>);
 
 impl PeerIo {
     pub fn new(stream: impl ByteStream, peer: ProvenPeer) -> Self {
-        Self { stream: Box::new(stream), peer }
+        Self { stream: Box::new(stream), peer, revocation: Revocation::default() }
+    }
+
+    pub(super) fn until(self, revocation: Revocation) -> Self {
+        Self { revocation, ..self }
     }
 }
 
@@ -73,6 +82,10 @@ impl AsyncRead for PeerIo {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        // This needs no timer, because keep-alives cause reads.
+        if self.revocation.get().is_some_and(|at| *at <= Instant::now()) {
+            return Poll::Ready(Err(io::Error::other("a CA was retired after the handshake")));
+        }
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }

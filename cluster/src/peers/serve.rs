@@ -171,6 +171,7 @@ impl Service {
             return Err(Status::new(EMPTIED, text));
         }
         self.check_levels(from, &hello)?;
+        self.shared.note_address(from, hello.address);
         Ok(from)
     }
 

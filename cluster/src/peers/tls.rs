@@ -26,7 +26,9 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::network::{PeerClock, PeerIo, PeerNetwork, ProvenPeer, connect_tcp, take_listener};
+use super::network::{
+    PeerClock, PeerIo, PeerNetwork, ProvenPeer, Revocation, connect_tcp, take_listener,
+};
 use crate::admission::{ConnectionLimiter, ConnectionPermit, Guarded, Limits};
 
 /// For 64 nodes, whose former connections may still be open. Strangers cannot take their permits.
@@ -37,6 +39,8 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const REFUSALS_INTERVAL: Duration = Duration::from_secs(5);
 /// rustls asks for 4 KiB at a time. With a buffer below it, a large entry needs few system calls.
 const READ_BYTES: usize = 64 * 1024;
+/// Connections stay open this long after a CA is retired, so that the change and its answer reach the other nodes.
+const REVOCATION_DELAY: Duration = Duration::from_secs(1);
 /// The protocol inside TLS.
 const ALPN: &[u8] = b"h2";
 
@@ -158,6 +162,8 @@ impl TimeProvider for CertificateClock {
 struct Ends {
     connector: TlsConnector,
     acceptor: TlsAcceptor,
+    authorities: Arc<[CertificateDer<'static>]>,
+    revocation: Revocation,
 }
 
 impl std::fmt::Debug for TlsNetwork {
@@ -177,10 +183,17 @@ impl TlsNetwork {
         Ok(Self { listener: Mutex::new(Some(listener)), limiter, ends, clock })
     }
 
-    /// Uses this identity for new connections. Open ones go on.
+    /// Uses this identity for new connections. Open ones continue, unless a CA is no longer trusted: then all peers must
+    /// authenticate again.
     pub fn renew(&self, identity: TlsIdentity) -> Result<(), rustls::Error> {
-        let ends = Ends::new(identity, &self.clock)?;
-        *self.ends.write() = ends;
+        let mut new = Ends::new(identity, &self.clock)?;
+        let mut ends = self.ends.write();
+        if ends.authorities.iter().all(|known| new.authorities.contains(known)) {
+            new.revocation = Arc::clone(&ends.revocation);
+        } else {
+            ends.revocation.get_or_init(|| Instant::now() + REVOCATION_DELAY);
+        }
+        *ends = new;
         Ok(())
     }
 }
@@ -212,6 +225,8 @@ impl Ends {
         Ok(Self {
             connector: TlsConnector::from(Arc::new(client)),
             acceptor: TlsAcceptor::from(Arc::new(server)),
+            authorities: identity.authorities.into(),
+            revocation: Revocation::default(),
         })
     }
 }
@@ -223,13 +238,13 @@ impl PeerNetwork for TlsNetwork {
     }
 
     fn connect(&self, node: NodeId, address: &str) -> BoxFuture<'static, io::Result<PeerIo>> {
-        let connector = current(&self.ends).connector;
+        let Ends { connector, revocation, .. } = current(&self.ends);
         let address = address.to_owned();
         Box::pin(async move {
             let name = ServerName::try_from(certificate_name(node)).map_err(io::Error::other)?;
             let stream = BufReader::with_capacity(READ_BYTES, connect_tcp(&address).await?);
             let stream = connector.connect(name, stream).await?;
-            Ok(PeerIo::new(stream, ProvenPeer(Some(node))))
+            Ok(PeerIo::new(stream, ProvenPeer(Some(node))).until(revocation))
         })
     }
 
@@ -237,10 +252,11 @@ impl PeerNetwork for TlsNetwork {
         let (listener, ends) = (take_listener(&self.listener), Arc::clone(&self.ends));
         let refusals = Arc::new(Seldom::default());
         let handshake = move |stream| {
-            let (acceptor, refusals) = (current(&ends).acceptor, Arc::clone(&refusals));
+            let Ends { acceptor, revocation, .. } = current(&ends);
+            let refusals = Arc::clone(&refusals);
             async move {
                 let shaken = handshake(acceptor, stream).await;
-                shaken.inspect_err(|error| {
+                shaken.map(|(stream, node)| (stream, node, revocation)).inspect_err(|error| {
                     if refusals.may_tell(Instant::now()) {
                         tracing::info!(%error, "refused a connection to the peer port");
                     }
@@ -248,7 +264,10 @@ impl PeerNetwork for TlsNetwork {
             }
         };
         let met = self.limiter.clone().handshake_each(listener, HANDSHAKE_TIMEOUT, handshake);
-        met.filter_map(async |((stream, node), permit)| known(stream, node, permit).map(Ok)).boxed()
+        met.filter_map(async |((stream, node, revocation), permit)| {
+            known(stream, node, permit).map(|io| Ok(io.until(revocation)))
+        })
+        .boxed()
     }
 }
 

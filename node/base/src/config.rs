@@ -14,6 +14,8 @@ pub mod units;
 
 use drover_core::ids::NodeId;
 
+use crate::tls::KeyPair;
+
 pub use load::Sources;
 pub use settings::*;
 pub use units::{ByteSize, Listen, Network, Span};
@@ -30,6 +32,18 @@ impl Peer {
     }
 }
 
+impl Tls {
+    /// The files for devices and API clients.
+    pub fn server(&self) -> KeyPair {
+        KeyPair { certificate: self.certificate.clone(), key: self.key.clone() }
+    }
+
+    /// The files for other nodes.
+    pub fn peer(&self) -> KeyPair {
+        KeyPair { certificate: self.peer_certificate.clone(), key: self.peer_key.clone() }
+    }
+}
+
 impl Config {
     pub fn node_id(&self) -> NodeId {
         NodeId::new(self.node.number, self.node.generation)
@@ -38,6 +52,16 @@ impl Config {
     /// This node's entry in the list of members.
     pub fn own_peer(&self) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.id() == self.node_id())
+    }
+
+    /// All peer addresses that the lists of nodes name.
+    pub fn seeds(&self) -> Vec<String> {
+        let given = self.cluster.seeds.iter().chain(self.peers.iter().map(|it| &it.peer_address));
+        // Their ports are those of the admin API.
+        let listed = self.cluster.nodes.iter().map(|node| (split_address(node).0, None));
+        let all = given.map(|seed| split_address(seed)).chain(listed);
+        let usual = self.listen.peer.port();
+        all.map(|(host, port)| format!("{host}:{}", port.unwrap_or(usual))).collect()
     }
 
     /// Whether the node founds or joins a cluster by itself.

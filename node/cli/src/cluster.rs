@@ -13,7 +13,6 @@ use drover_proto::admin::{
     ClusterStatus, InitializeRequest, InitializeResponse, Member, MemberState, NodeStatus,
     RetentionStatus,
 };
-use serde_json::json;
 use tonic::Status;
 
 use super::client::{Client, HubArguments};
@@ -41,8 +40,12 @@ pub enum Command {
     },
     /// Create a token with which one node can join: drover cluster join TOKEN, or drover node --join TOKEN.
     JoinToken(members::JoinToken),
-    /// Print the CA certificate with which this command line verifies the hub. Devices need the same one.
-    Ca,
+    /// Print the CA certificate with which this command line verifies the hub. Devices need the same one. Its commands rotate
+    /// the hub's CA.
+    Ca {
+        #[command(subcommand)]
+        command: Option<crate::ca::Command>,
+    },
     /// Move leaders, replicas and sessions off a node. Use it before a long stop or a removal.
     Drain(drain::Drain),
     /// End the drain of a node: it gets replicas, leaders and devices again.
@@ -145,7 +148,7 @@ pub async fn call(
         }
         Command::Status { lists, watch: true } => watch(lists, &client()?, out).await,
         Command::JoinToken(arguments) => members::join_token(arguments, &client()?, out).await,
-        Command::Ca => print_ca(connection, out),
+        Command::Ca { command } => crate::ca::call(command, connection, out).await,
         Command::Drain(node) => drain::call(node, &client()?, out).await,
         Command::Replicas(replicas) => replicas::set(replicas, &client()?, out).await,
         Command::Split(at) => members::split(at, &client()?, out).await,
@@ -158,16 +161,6 @@ pub async fn call(
         Command::Moves(command) => members::moves(command, &client()?, out).await,
         Command::Backup(command) => backup::call(command, connection, out).await,
         Command::Key(command) => crate::encryption::call(&command, connection, out),
-    }
-}
-
-fn print_ca(connection: &HubArguments, out: &mut Output<'_>) -> Result<(), Failure> {
-    let missing = "no CA was found: run this on a node, as root or as the node's user";
-    let file = connection.ca_file().ok_or_else(|| Failure::Usage(missing.to_owned()))?;
-    let text = files::read_text(&file.to_string_lossy())?;
-    match out.form() {
-        Form::Json => out.json(&json!({ "certificate": text })),
-        Form::People => text.lines().try_for_each(|line| out.line(line)),
     }
 }
 
@@ -277,6 +270,9 @@ fn show(status: &ClusterStatus, lists: Lists, out: &mut Output<'_>) -> Result<()
         out.line(&history(retention))?;
     }
     out.line(&crate::encryption::summary(status))?;
+    if let Some(ca) = &status.ca {
+        out.line(&crate::ca::summary(ca))?;
+    }
     out.table(&nodes_table(&status.nodes))?;
     let zones = Zones::of(status);
     if lists.groups || lists.shards {

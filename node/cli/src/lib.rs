@@ -7,6 +7,7 @@ mod audit;
 mod authorities;
 pub mod backup;
 mod bulk;
+mod ca;
 mod campaigns;
 pub mod client;
 pub mod cluster;

@@ -63,6 +63,7 @@ mod type_trial;
 mod types;
 mod views;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,7 +103,6 @@ use drover_proto::admin::twins_server::TwinsServer;
 use drover_proto::admin::types_server::TypesServer;
 use drover_proto::admin::views_server::ViewsServer;
 use ipnet::IpNet;
-use rustls::pki_types::CertificateDer;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -145,8 +145,8 @@ pub struct Api {
     pub bootstrap: Option<BootstrapToken>,
     /// Allows the nodes in `cluster.nodes` to create their own join tokens.
     pub secret: Option<drover_base::credentials::cluster_secret::Secret>,
-    /// The CAs that this node's configuration accepts for peers. A joining node gets them.
-    pub peer_authorities: Vec<CertificateDer<'static>>,
+    /// The file with the CAs that this node accepts for peers. A joining node gets them.
+    pub peer_authorities: PathBuf,
     pub ports: Ports,
     /// `None`: devices cannot upload files.
     pub uploads: Option<Arc<dyn Uploads>>,

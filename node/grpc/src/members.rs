@@ -4,16 +4,18 @@ use drover_base::credentials::join_token;
 use drover_base::tls::signer;
 use drover_cluster::Error;
 use drover_core::ids::NodeId;
-use drover_core::membership::Signer;
+use drover_core::membership::{MembershipRefusal, Signer};
+use drover_core::meta::{Meta, MetaRefusal};
 use drover_edge::service::authorization::Caller;
 use drover_proto::admin::members_server::Members;
 use drover_proto::admin::{
     AcceptGapRequest, AcceptGapResponse, CancelMovesRequest, CancelMovesResponse,
     CreateJoinTokenRequest, CreateJoinTokenResponse, DrainNodeRequest, DrainNodeResponse,
-    FinishUpgradeRequest, FinishUpgradeResponse, HoldUpgradeRequest, HoldUpgradeResponse,
-    JoinRequest, JoinResponse, JoinToken, PauseMovesRequest, PauseMovesResponse,
-    RebuildReplicaRequest, RebuildReplicaResponse, RemoveNodeRequest, RemoveNodeResponse,
-    RenameClusterRequest, RenameClusterResponse, ResumeMovesRequest, ResumeMovesResponse,
+    FinishCaRotationRequest, FinishCaRotationResponse, FinishUpgradeRequest, FinishUpgradeResponse,
+    HoldUpgradeRequest, HoldUpgradeResponse, JoinRequest, JoinResponse, JoinToken,
+    PauseMovesRequest, PauseMovesResponse, RebuildReplicaRequest, RebuildReplicaResponse,
+    RemoveNodeRequest, RemoveNodeResponse, RenameClusterRequest, RenameClusterResponse,
+    ResumeMovesRequest, ResumeMovesResponse, RotateCaRequest, RotateCaResponse,
     ScrubHistoryRequest, ScrubHistoryResponse, SetReplicasRequest, SetReplicasResponse,
     SplitGroupRequest, SplitGroupResponse, UndrainNodeRequest, UndrainNodeResponse,
 };
@@ -37,15 +39,15 @@ impl Members for Service {
         request: Request<CreateJoinTokenRequest>,
     ) -> Reply<CreateJoinTokenResponse> {
         let ttl_ms = members::ttl_ms(request.into_inner()).map_err(status::of)?;
-        let signer = self.signer().await?;
-        let meta = self.cluster.meta().ok_or_else(|| status::of(Error::NotInitialized))?;
+        self.signer().await?;
         let (id, secret) = (random(ID_BYTES), random(SECRET_BYTES));
         let expires = self.cluster.now().plus_ms(ttl_ms);
         let (id, digest) = (hex::encode(id), signer::digest(&secret));
         let added = self.cluster.add_join_token(id.clone(), digest, expires).await;
         added.map_err(status::of)?;
+        let meta = self.cluster.meta().ok_or_else(|| status::of(Error::NotInitialized))?;
         let contacts = meta.members.iter().take(CONTACTS_MAX).map(members::contact).collect();
-        let token = JoinToken { id, secret, authorities: self.trusted(&signer), contacts };
+        let token = JoinToken { id, secret, authorities: self.trusted(&meta)?, contacts };
         let (token, expires) = (join_token::encode(&token), Some(convert::timestamp(expires)));
         Ok(Response::new(CreateJoinTokenResponse { token, expires }))
     }
@@ -59,21 +61,22 @@ impl Members for Service {
         let joining = members::joining(token, &request).map_err(status::of)?;
         let signer = self.signer().await?;
         // Signs once before the node becomes a member, so that a key that cannot be signed does not use up the token.
-        let sign = |node| {
-            let signed = signer::sign(&signer, node, &request.public_key, self.cluster.now_s());
+        let sign = |signer: &Signer, node| {
+            let signed = signer::sign(signer, node, &request.public_key, self.cluster.now_s());
             let problem =
                 |error: drover_base::tls::Error| status::Invalid::new("public_key", error);
             signed.map_err(|error| status::of(problem(error)))
         };
-        sign(NodeId::new(1, 0))?;
+        sign(&signer, NodeId::new(1, 0))?;
         let node = self.cluster.join(joining).await.map_err(status::of)?;
         let meta = self.cluster.meta().ok_or_else(|| status::of(Error::NotInitialized))?;
         Ok(Response::new(JoinResponse {
             cluster_id: meta.cluster_id.clone(),
             number: node.number(),
             generation: node.generation().into(),
-            certificate: sign(node)?.to_vec(),
-            authorities: self.trusted(&signer),
+            // The CA may have been rotated meanwhile.
+            certificate: sign(meta.membership.signer.as_ref().unwrap_or(&signer), node)?.to_vec(),
+            authorities: self.trusted(&meta)?,
         }))
     }
 
@@ -140,6 +143,24 @@ impl Members for Service {
         Ok(Response::new(SplitGroupResponse {}))
     }
 
+    async fn rotate_ca(&self, _: Request<RotateCaRequest>) -> Reply<RotateCaResponse> {
+        let meta = self.cluster.meta().ok_or_else(|| status::of(Error::NotInitialized))?;
+        let missing = || status::of(Error::from(MetaRefusal::from(MembershipRefusal::NoCa)));
+        let previous = meta.membership.signer.as_ref().ok_or_else(missing)?;
+        let made = signer::rotate(previous, self.cluster.now_s());
+        let (next, rotation) = made.map_err(|error| Status::internal(error.to_string()))?;
+        self.cluster.rotate_ca(next, rotation).await.map_err(status::of)?;
+        Ok(Response::new(RotateCaResponse {}))
+    }
+
+    async fn finish_ca_rotation(
+        &self,
+        _: Request<FinishCaRotationRequest>,
+    ) -> Reply<FinishCaRotationResponse> {
+        self.cluster.finish_ca_rotation().await.map_err(status::of)?;
+        Ok(Response::new(FinishCaRotationResponse {}))
+    }
+
     async fn hold_upgrade(&self, _: Request<HoldUpgradeRequest>) -> Reply<HoldUpgradeResponse> {
         self.cluster.hold_upgrade().await.map_err(status::of)?;
         Ok(Response::new(HoldUpgradeResponse {}))
@@ -189,13 +210,11 @@ impl Service {
         self.cluster.signer_or(made).await.map_err(status::of)
     }
 
-    fn trusted(&self, signer: &Signer) -> Vec<Vec<u8>> {
-        let mut trusted: Vec<Vec<u8>> =
-            self.peer_authorities.iter().map(|der| der.to_vec()).collect();
-        if !trusted.contains(&signer.certificate.to_vec()) {
-            trusted.push(signer.certificate.to_vec());
-        }
-        trusted
+    fn trusted(&self, meta: &Meta) -> Result<Vec<Vec<u8>>, Status> {
+        let of_hub: Vec<_> = meta.membership.authorities().cloned().collect();
+        let all = signer::peer_authorities(&self.peer_authorities, &of_hub);
+        let all = all.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(all.iter().map(|der| der.to_vec()).collect())
     }
 }
 

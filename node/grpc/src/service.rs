@@ -1,5 +1,6 @@
 //! The state that all services of the API share. Each service is a trait, which the file of its noun implements.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use drover_cluster::{Cluster, Error};
@@ -12,7 +13,6 @@ use drover_edge::service::uploads::Uploads;
 use drover_edge::service::volume::Volume;
 use drover_edge::sql_engine::SqlEngine;
 use futures::stream::BoxStream;
-use rustls::pki_types::CertificateDer;
 use tonic::{Response, Status};
 
 use super::bus::Bus;
@@ -37,8 +37,8 @@ pub(crate) struct Service {
     pub(crate) writer: Writer,
     /// The names from the configuration come first, then those from the certificate.
     pub(crate) host_names: Vec<String>,
-    /// The CAs that this node's configuration accepts for peers.
-    pub(crate) peer_authorities: Vec<CertificateDer<'static>>,
+    /// The file with the CAs that this node accepts for peers.
+    pub(crate) peer_authorities: PathBuf,
     pub(crate) ports: Ports,
     pub(crate) uploads: Option<Arc<dyn Uploads>>,
 }

@@ -54,10 +54,10 @@ pub(super) struct Arguments {
     /// node that has joined before ignores it.
     #[arg(long, value_name = "TOKEN", env = "DROVER_JOIN_TOKEN", hide_env_values = true)]
     join: Option<String>,
-    /// Where other nodes connect to this one, when it joins (`node.peer_address`).
+    /// Where other nodes connect to this one (`node.peer_address`).
     #[arg(long, value_name = "ADDRESS")]
     peer_address: Option<String>,
-    /// Where clients connect to its admin API, when it joins (`node.admin_address`).
+    /// Where clients connect to its admin API (`node.admin_address`).
     #[arg(long, value_name = "ADDRESS")]
     admin_address: Option<String>,
     /// Name of the zone: nodes that can fail together have the same one (node.zone).

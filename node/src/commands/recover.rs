@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 use drover_base::clock::{self, timestamp};
-use drover_base::config::Sources;
+use drover_base::config::{Config, Sources};
 use drover_cli::output::{Form, Output, Table, counted};
 use drover_cli::{Failure, json as values};
 use drover_cluster::raft::recover::{self, Replica, Survey, Survivor};
@@ -49,8 +49,8 @@ pub(super) struct Arguments {
 }
 
 pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(), Failure> {
-    let storage = open(&arguments).await?;
-    let (node, storage) = storage;
+    let (config, storage) = open(&arguments).await?;
+    let node = config.node_id();
     let survey = recover::survey(&storage, node).await;
     let survey = survey.map_err(|error| Failure::Failed(error.to_string()))?;
     show(&survey, out)?;
@@ -59,6 +59,7 @@ pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(
         return Err(Failure::Failed(text));
     }
     check_others(&survey.meta, node).await?;
+    check_seeds(&config.seeds()).await?;
     check_accepted(&arguments, &survey)?;
     let at = LogTime::new(clock::unix_ms());
     if at <= EARLIEST {
@@ -78,8 +79,8 @@ pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(
     Ok(())
 }
 
-/// The id of the node that owns the folder, and its store. Fails if another process has the store open.
-async fn open(arguments: &Arguments) -> Result<(NodeId, Arc<dyn Storage>), Failure> {
+/// The configuration of the node that owns the folder, and its store. Fails if another process has the store open.
+async fn open(arguments: &Arguments) -> Result<(Config, Arc<dyn Storage>), Failure> {
     let data = arguments.data.as_ref().map(|data| Value::from(data.to_string_lossy()));
     let flags = data.map(|data| ("node.data".to_owned(), data)).into_iter().collect();
     let config = Sources { file: arguments.config.clone(), flags }.load()?;
@@ -93,15 +94,14 @@ async fn open(arguments: &Arguments) -> Result<(NodeId, Arc<dyn Storage>), Failu
     let storage: Arc<dyn Storage> = opened.map_err(|error| {
         Failure::Failed(format!("{error}; the node must be stopped: does it still run?"))
     })?;
-    Ok((config.node_id(), storage))
+    Ok((config, storage))
 }
 
 /// Refuses if another member answers: it would continue the old cluster beside the new one.
 async fn check_others(meta: &Meta, node: NodeId) -> Result<(), Failure> {
     let others = meta.members.iter().filter(|(other, _)| **other != node);
     let answers = join_all(others.map(|(other, member)| async move {
-        let connected = timeout(ANSWER_TIMEOUT, TcpStream::connect(&member.peer_address)).await;
-        matches!(connected, Ok(Ok(_))).then_some((*other, member))
+        is_listening(&member.peer_address).await.then_some((*other, member))
     }));
     let alive: Vec<(NodeId, &Member)> = answers.await.into_iter().flatten().collect();
     if alive.is_empty() {
@@ -117,6 +117,21 @@ async fn check_others(meta: &Meta, node: NodeId) -> Result<(), Failure> {
          never start them with their old data again"
     };
     Err(Failure::Failed(format!("nothing was changed: other nodes are alive ({names}); {advice}")))
+}
+
+/// The other members may run at addresses that this node has not recorded yet.
+async fn check_seeds(seeds: &[String]) -> Result<(), Failure> {
+    let answers = join_all(seeds.iter().map(|seed| is_listening(seed))).await;
+    let Some(alive) = answers.iter().position(|answers| *answers) else { return Ok(()) };
+    Err(Failure::Failed(format!(
+        "nothing was changed: a node is alive at {}. If the nodes only have new addresses, start this node, and nothing is \
+         lost. Otherwise stop that node first",
+        seeds[alive]
+    )))
+}
+
+async fn is_listening(address: &str) -> bool {
+    matches!(timeout(ANSWER_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
 fn check_accepted(arguments: &Arguments, survey: &Survey) -> Result<(), Failure> {

@@ -9,27 +9,24 @@
 use std::fs::{self, Permissions};
 use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::PathBuf;
 
 use drover_base::clock;
 use drover_base::config::{self, Bootstrap, Config, split_address};
 use drover_base::credentials::keys::key_text;
 use drover_base::encryption::{self, EncryptedText, KeyFile};
 use drover_base::tls::authority::write_secret;
-use drover_base::tls::{self, pem, signer};
+use drover_base::tls::{pem, signer};
 use drover_core::definitions::{OWNER, Trust};
 use drover_core::membership::Signer;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use webpki::{EndEntityCert, KeyUsage};
+use rustls::pki_types::ServerName;
 
+use crate::certificates::renewal::{self, Renewal, update};
 use crate::join::Error;
-use crate::join::identity::{failed, host_name, key_at};
+use crate::join::identity::{failed, host_name};
 
 pub(super) const CA: &str = "ca.pem";
 pub(super) const CONNECTION: &str = "admin.connection";
-/// Earlier than the alert about expiring certificates.
-const RENEW_BEFORE_S: u64 = 60 * 24 * 60 * 60;
 
 /// Whether the cluster's CA signs the certificate for devices. It does unless the operator provides one.
 pub(crate) fn has_automatic_certificate(config: &Config) -> bool {
@@ -51,13 +48,15 @@ pub(super) fn configure(mut config: Config) -> Result<Config, Error> {
     config.node.host_names = names(&config);
     config.tls.certificate = certificate_file(&config);
     config.tls.key = config.tls.certificate.with_extension("key");
+    renewal::complete(&config.tls.server())?;
     if !config.tls.certificate.exists() {
         let now_s = clock::unix_s();
         let temporary = signer::make_for_hub(now_s)?;
         if config.cluster.bootstrap == Bootstrap::Restore {
             write_secret(&config.node.data.join(CA), &pem(&temporary.certificate))?;
         }
-        issue(&config, &temporary, now_s)?;
+        let renewal = Renewal { signer: &temporary, cross: None, now_s };
+        renewal.server(&config.tls.server(), &config.node.host_names)?;
     }
     Ok(config)
 }
@@ -65,7 +64,8 @@ pub(super) fn configure(mut config: Config) -> Result<Config, Error> {
 /// The configured names come first, because the first name goes into the connection strings of devices.
 fn names(config: &Config) -> Vec<String> {
     let node = &config.node;
-    let addresses = config.cluster.nodes.iter().chain([&node.admin_address, &node.peer_address]);
+    let listed = config.cluster.nodes.iter().chain(&config.cluster.seeds);
+    let addresses = listed.chain([&node.admin_address, &node.peer_address]);
     let local = [host_name(), "localhost".to_owned(), "127.0.0.1".to_owned(), local_host(config)];
     let found = addresses
         .map(|address| split_address(address).0.to_owned())
@@ -97,38 +97,6 @@ fn local_host(config: &Config) -> String {
     split_address(&listen.to_string()).0.to_owned()
 }
 
-/// Issues a new certificate if clients would refuse the current one, now or soon. Returns whether it did.
-pub(super) fn renew(config: &Config, signer: &Signer, now_s: u64) -> Result<bool, Error> {
-    let is_accepted = |at_s| verify(config, signer, at_s).is_ok();
-    if !has_automatic_certificate(config)
-        || is_accepted(now_s) && is_accepted(now_s + RENEW_BEFORE_S)
-    {
-        return Ok(false);
-    }
-    issue(config, signer, now_s).map(|()| true)
-}
-
-/// Keeps the key, so that a crash cannot leave a certificate with the wrong one.
-fn issue(config: &Config, signer: &Signer, now_s: u64) -> Result<(), Error> {
-    let key = key_at(&config.tls.key)?;
-    let certificate = signer::sign_server(signer, config.node.host_names.clone(), &key, now_s)?;
-    Ok(write_secret(&config.tls.certificate, &certificate)?)
-}
-
-fn verify(config: &Config, signer: &Signer, at_s: u64) -> anyhow::Result<()> {
-    let chain = tls::read_certificates(&config.tls.certificate)?;
-    let leaf = EndEntityCert::try_from(&chain[0])?;
-    let authority = CertificateDer::from(&signer.certificate[..]);
-    let anchors = [webpki::anchor_from_trusted_cert(&authority)?];
-    let at = UnixTime::since_unix_epoch(Duration::from_secs(at_s));
-    let (algorithms, usage) = (webpki::ALL_VERIFICATION_ALGS, KeyUsage::server_auth());
-    leaf.verify_for_usage(algorithms, &anchors, &[], at, usage, None, None)?;
-    for name in &config.node.host_names {
-        leaf.verify_is_valid_for_subject_name(&ServerName::try_from(name.as_str())?)?;
-    }
-    Ok(())
-}
-
 pub(super) fn publish_ca(config: &Config, signer: &Signer) -> Result<(), Error> {
     let (text, public) = (pem(&signer.certificate), &config.cluster.ca_file);
     if has_automatic_certificate(config) {
@@ -156,7 +124,7 @@ pub(super) fn save_connection(config: &Config, trust: &Trust) -> Result<(), Erro
     let saved = fs::read_to_string(&file).ok().and_then(|content| EncryptedText::parse(&content));
     let keys = match KeyFile::read(&config.storage.key_file) {
         Ok(keys) => keys,
-        Err(encryption::Error::Missing(_)) if saved.is_none() => return update(&file, &text),
+        Err(encryption::Error::Missing(_)) if saved.is_none() => return Ok(update(&file, &text)?),
         Err(error) => return Err(failed(&file, &error)),
     };
     // `drover cluster key` changes the key file that is named there, so a former copy must not stay named.
@@ -168,12 +136,6 @@ pub(super) fn save_connection(config: &Config, trust: &Trust) -> Result<(), Erro
     if saved.is_some_and(is_current) {
         return Ok(());
     }
-    update(&file, &EncryptedText::write(&keys, &text).map_err(|error| failed(&file, &error))?)
-}
-
-fn update(file: &Path, text: &str) -> Result<(), Error> {
-    if fs::read_to_string(file).is_ok_and(|current| current == text) {
-        return Ok(());
-    }
-    Ok(write_secret(file, text)?)
+    let encrypted = EncryptedText::write(&keys, &text).map_err(|error| failed(&file, &error))?;
+    Ok(update(&file, &encrypted)?)
 }

@@ -48,8 +48,8 @@ pub(super) async fn begin(config: &Config) -> Result<(), Error> {
         let (peer, admin) = ask::addresses(config)?;
         write_secret(&intent(config), &format!("{peer}\n{admin}"))?;
     }
-    // This CA signs one certificate, and its key is not kept. Nodes that join receive its certificate.
-    let authority = signer::make(now_s)?;
+    // This CA signs one certificate, and its key is not kept. The hub's CA replaces it before other nodes join.
+    let authority = signer::make_for_hub(now_s)?;
     identity.keep(&JoinResponse {
         number: 1,
         certificate: signer::sign(&authority, NodeId::new(1, 0), &public_key, now_s)?.to_vec(),

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! identity/peer.key     made before the first request, so that a repeated request comes from the same node
-//! identity/peer.pem     the node's certificate, signed by the cluster's CA
+//! identity/peer.pem     the node's certificate, signed by the hub's CA; the node renews it
 //! identity/peer-ca.pem  the CAs that sign the certificates of peers
 //! identity/node         number and generation; written last, so it exists only if the other files do
 //! ```
@@ -16,6 +16,7 @@ use drover_base::tls::{self, pem};
 use drover_proto::admin::JoinResponse;
 
 use super::Error;
+use crate::certificates::renewal;
 
 /// The folder with the identity.
 #[derive(Debug, Clone)]
@@ -67,8 +68,9 @@ impl Identity {
         config.tls.peer_certificate = self.file("peer.pem");
         config.tls.peer_key = self.file("peer.key");
         config.tls.peer_ca = self.file("peer-ca.pem");
-        // The members are known from the meta state; a list in the configuration would be outdated.
-        config.peers.clear();
+        renewal::complete(&config.tls.peer())?;
+        // The members are known from the meta state. The numbers in the configuration would be outdated.
+        config.cluster.seeds.extend(config.peers.drain(..).map(|peer| peer.peer_address));
         Ok(config)
     }
 }
@@ -79,7 +81,7 @@ pub(crate) fn host_name() -> String {
 }
 
 /// Reads a private key, or creates it.
-pub(crate) fn key_at(path: &Path) -> Result<rcgen::KeyPair, Error> {
+fn key_at(path: &Path) -> Result<rcgen::KeyPair, Error> {
     if path.exists() {
         let text = fs::read_to_string(path).map_err(|error| failed(path, &error))?;
         return rcgen::KeyPair::from_pem(&text).map_err(|error| failed(path, &error));

@@ -17,6 +17,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use time::OffsetDateTime;
 use webpki::EndEntityCert;
 
+use crate::join::identity::Identity;
+
 /// Enough time for people to renew a certificate.
 const EXPIRES_SOON_S: i64 = 30 * 24 * 60 * 60;
 
@@ -27,7 +29,7 @@ pub struct Findings {
     pub advice: Vec<String>,
 }
 
-/// Checks all files that `tls.*` names. `now_s`: seconds since 1970.
+/// Checks all files that `tls.*` names, except those that the node renews itself. `now_s`: seconds since 1970.
 pub fn check(config: &Config, now_s: u64) -> Findings {
     let mut findings = Findings::default();
     if !crate::formation::has_automatic_certificate(config) {
@@ -39,7 +41,9 @@ pub fn check(config: &Config, now_s: u64) -> Findings {
     {
         findings.problem("tls.client_ca", &error);
     }
-    findings.peer(config, now_s);
+    if !Identity::of(config).is_complete() {
+        findings.peer(config, now_s);
+    }
     findings
 }
 
@@ -54,8 +58,7 @@ impl Findings {
 
     /// Checks the certificate for devices and API clients.
     fn server(&mut self, config: &Config, now_s: u64) {
-        let files =
-            KeyPair { certificate: config.tls.certificate.clone(), key: config.tls.key.clone() };
+        let files = config.tls.server();
         let Some(chain) = self.pair(["tls.certificate", "tls.key"], &files, now_s) else { return };
         for name in &config.node.host_names {
             if !covers(&chain, name) && config.acme.name() != Some(name.to_ascii_lowercase()) {
@@ -91,7 +94,7 @@ impl Findings {
                         which brings one; for a new cluster, make certificates with drover cluster certificates";
             return self.advise("tls.peer_certificate", &text);
         }
-        let pair = KeyPair { certificate: tls.peer_certificate.clone(), key: tls.peer_key.clone() };
+        let pair = tls.peer();
         let known = self.problems.len();
         let chain = self.pair(["tls.peer_certificate", "tls.peer_key"], &pair, now_s);
         let authorities = read_certificates(&tls.peer_ca);

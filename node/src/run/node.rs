@@ -28,20 +28,19 @@ use drover_grpc::bus::Bus;
 use drover_http::devices::files::Files;
 use drover_http::{devices, firmware, server, service};
 use ipnet::IpNet;
-use rustls::pki_types::CertificateDer;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tracing::{error, warn};
+use tracing::warn;
 use x509_parser::extensions::GeneralName;
 use {drover_amqp as amqp, drover_console as console, drover_grpc as grpc, drover_mqtt as mqtt};
 
 use super::bootstrap;
-use super::certificates::Certificates;
 use super::open_files::Ports;
 use super::sql::Sql;
 use super::threads::{Purpose, Threads};
+use crate::certificates::Certificates;
 use crate::error::Error;
 use crate::sockets::Sockets;
 
@@ -102,7 +101,7 @@ impl RunningNode {
             host_names,
             bootstrap: Some(bootstrap),
             secret: config.cluster.secret.clone(),
-            peer_authorities: certificates.peer_authorities.clone(),
+            peer_authorities: config.tls.peer_ca.clone(),
             ports: other_ports(config),
             uploads,
         };
@@ -118,7 +117,6 @@ impl RunningNode {
         devices.spawn(serve_http(sockets.firmware, None, firmware, &mqtt, config, &stop));
         let (tls, all) = (Some(certificates.server.clone()), all.merge(landing_page(config)));
         let https = devices.spawn(serve_http(sockets.https, tls, all, &mqtt, config, &stop));
-        tokio::spawn(trust_signer(cluster.clone(), Arc::clone(&certificates)));
         let tls = admin_tls(config, &certificates, &cluster)?;
         let proxies = proxies(config);
         let serving = grpc::serve(sockets.grpc, tls, proxies, services, limits, stop.clone());
@@ -140,9 +138,8 @@ impl RunningNode {
         &self.cluster
     }
 
-    /// Certificates with an error keep their old version. Returns the first error.
-    pub(super) fn reload_certificates(&self) -> Result<(), tls::Error> {
-        self.certificates.reload()
+    pub(super) fn certificates(&self) -> &Certificates {
+        &self.certificates
     }
 
     /// Completes when the node cannot continue, with the reason.
@@ -281,24 +278,6 @@ fn not_started(error: drover_cluster::Error) -> Error {
         return Error::Unsupported(refusal.to_string());
     }
     Error::Storage(error.to_string())
-}
-
-/// Trusts the cluster's own CA as soon as there is one. Ends with the cluster.
-async fn trust_signer(cluster: Cluster, certificates: Arc<Certificates>) {
-    let mut meta = cluster.watch_meta();
-    drop(cluster);
-    loop {
-        let signer = meta.borrow_and_update().as_ref().and_then(|meta| {
-            let signer = meta.membership.signer.as_ref()?;
-            Some(CertificateDer::from(signer.certificate.to_vec()))
-        });
-        if let Some(Err(problem)) = signer.map(|signer| certificates.trust(signer)) {
-            error!(%problem, "this node cannot accept nodes that joined with a token");
-        }
-        if meta.changed().await.is_err() {
-            return;
-        }
-    }
 }
 
 fn other_ports(config: &Config) -> grpc::Ports {
@@ -456,6 +435,7 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
         },
         zones: zones(config),
         alarm_delay: Some(config.monitoring.alarm_delay.as_duration()).filter(|it| !it.is_zero()),
+        addresses: Some(addresses(config)),
         commands: command_config(&config.commands),
         retention: Retention {
             age_ms_max: Some(config.retention.age.as_millis()),
@@ -499,6 +479,19 @@ fn source_limits(config: &Config) -> Vec<SourceLimit> {
         Some(SourceLimit { source: Source::from_name(name)?, retention })
     };
     config.retention.sources.iter().filter_map(limit).collect()
+}
+
+/// A node's own addresses override those in the list of peers.
+fn addresses(config: &Config) -> cluster_config::Addresses {
+    let listed = config.own_peer().cloned().unwrap_or_default();
+    let first = |all: [&String; 2]| all.into_iter().find(|it| !it.is_empty()).cloned();
+    cluster_config::Addresses {
+        peer: first([&config.node.peer_address, &listed.peer_address]),
+        default: crate::join::ask::addresses(config).ok().map(|(peer, _)| peer),
+        admin: first([&config.node.admin_address, &listed.admin_address]),
+        admin_port: config.listen.grpc.port(),
+        seeds: config.seeds(),
+    }
 }
 
 /// A node's own zone overrides the one in the list of peers.

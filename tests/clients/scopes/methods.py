@@ -92,8 +92,8 @@ REFUSED = {
     "FirmwareImages": "AddFirmwareDelta BeginUpload CreateFirmware DeleteFirmware DownloadArtifact FinishUpload GetFirmware ListFirmware UploadPart",
     "History": "EraseDevice ImportReadings",
     "Jobs": "CancelJob GetJob ListJobs ScheduleJob",
-    "Members": """CancelMoves CreateJoinToken DrainNode FinishUpgrade HoldUpgrade Join PauseMoves RebuildReplica RemoveNode RenameCluster
-        AcceptGap ResumeMoves ScrubHistory SetReplicas SplitGroup UndrainNode""",
+    "Members": """CancelMoves CreateJoinToken DrainNode FinishCaRotation FinishUpgrade HoldUpgrade Join PauseMoves RebuildReplica RemoveNode RenameCluster
+        AcceptGap ResumeMoves RotateCa ScrubHistory SetReplicas SplitGroup UndrainNode""",
     "Messages": "CommitCursor DeleteCursor ListCursors ListGaps SeekCursor",
     "Mqtt": "DeleteMqttUser ExplainTopic ListDenials ListMqttSessions ListMqttUsers ListRetained PutMqttUser",
     "Registrations": "DeleteRegistration GetRegistration ListRegistrations",

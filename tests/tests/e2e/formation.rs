@@ -1,5 +1,8 @@
 //! Tests nodes that form a cluster by themselves, as the package and the image run them.
 
+mod addresses;
+mod rotation;
+
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
@@ -30,7 +33,7 @@ const HTTP: u16 = 19600;
 struct Machine {
     process: Option<Process>,
     address: Ipv4Addr,
-    settings: Vec<(&'static str, String)>,
+    settings: Vec<(String, String)>,
     folder: TempDir,
 }
 
@@ -48,17 +51,21 @@ fn machines<const N: usize>() -> [Machine; N] {
 /// Machines with the same list and secret.
 fn listed<const N: usize>() -> [Machine; N] {
     let mut all = machines();
-    let names = all.each_ref().map(|machine| machine.address.to_string()).join(",");
-    for machine in &mut all {
-        machine.set("DROVER_CLUSTER__NODES", &format!("[{names}]"));
-        machine.set("DROVER_CLUSTER_SECRET", SECRET);
-    }
+    list(&mut all);
     all
 }
 
+fn list<const N: usize>(all: &mut [Machine; N]) {
+    let names = all.each_ref().map(|machine| machine.address.to_string()).join(",");
+    for machine in all {
+        machine.set("DROVER_CLUSTER__NODES", &format!("[{names}]"));
+        machine.set("DROVER_CLUSTER_SECRET", SECRET);
+    }
+}
+
 impl Machine {
-    fn set(&mut self, name: &'static str, value: &str) {
-        self.settings.push((name, value.to_owned()));
+    fn set(&mut self, name: &str, value: &str) {
+        self.settings.push((name.to_owned(), value.to_owned()));
     }
 
     fn path(&self, name: &str) -> PathBuf {

@@ -256,7 +256,11 @@ fn of_membership(change: &MembershipChange) -> Option<(&'static str, String)> {
         M::CancelMoves => ("moves.cancel", String::new()),
         M::Rebuild { shard, replica } => ("replica.rebuild", format!("{shard} at {replica}")),
         M::PlanSplit { at } => ("group.split", at.to_string()),
+        M::RotateCa(..) => ("ca.rotate", String::new()),
+        M::FinishCaRotation => ("ca.finish", String::new()),
         M::SetSigner(_)
+        | M::AdoptCa { .. }
+        | M::SetAddress { .. }
         | M::Bind { .. }
         | M::SetZone { .. }
         | M::Forget { .. }

@@ -14,7 +14,7 @@ use drover_core::ids::{Etag, ReplicaId, ShardCount, ShardId, StoreId};
 use drover_core::level::{FeatureLevel, LevelChange, Levels};
 use drover_core::membership::{
     Departure, JoinToken, Joined, Joining, Membership, MembershipChange, Move, PlannedMove,
-    PrivateKey, Signer,
+    PrivateKey, Rotation, Signer,
 };
 use drover_core::message::Sources;
 use drover_core::meta::{Member, Meta, MetaChange, MetaEntry};
@@ -125,6 +125,11 @@ fn signer() -> Signer {
     Signer { certificate, key }
 }
 
+fn rotation() -> Rotation {
+    let (previous, cross) = (Bytes::from_static(b"OLD"), Bytes::from_static(b"CROSS"));
+    Rotation { previous, cross, adopted: BTreeSet::from([NodeId::new(1, 0)]) }
+}
+
 fn membership() -> Membership {
     let node = |number| NodeId::new(number, 0);
     let moved = |from: Option<u32>, began: Option<u64>| Move {
@@ -137,6 +142,7 @@ fn membership() -> Membership {
     let other = ShardId::new(4, ShardCount::new(16).expect("a legal count")).expect("a shard");
     Membership {
         signer: Some(signer()),
+        rotation: Some(rotation()),
         tokens: BTreeMap::from([
             ("t".to_owned(), token()),
             ("u".to_owned(), JoinToken { used: None, ..token() }),
@@ -189,6 +195,10 @@ fn membership_changes() -> Vec<MembershipChange> {
         MembershipChange::PlanSplit { at: shard() },
         MembershipChange::EndSplit { at: shard() },
         MembershipChange::Regroup { groups: [(shard(), 2)].into() },
+        MembershipChange::SetAddress { node, peer: "b:1".to_owned(), admin: "b:2".to_owned() },
+        MembershipChange::RotateCa(signer(), rotation()),
+        MembershipChange::AdoptCa { node, certificate: signer().certificate },
+        MembershipChange::FinishCaRotation,
     ]
 }
 

@@ -3,7 +3,7 @@
 use drover_core::ids::ShardCount;
 use drover_core::message::Source;
 
-use super::{Cluster, Config, Monitoring, Span, Sql};
+use super::{Cluster, Config, Monitoring, Span, Sql, split_address};
 
 /// The longest list of members. The meta group and the status pages are designed for this many.
 const PEERS_MAX: usize = 64;
@@ -213,8 +213,12 @@ impl Config {
     }
 
     fn cluster_problems(&self) -> Vec<String> {
-        let Cluster { nodes, shards, groups, .. } = &self.cluster;
+        let Cluster { nodes, seeds, shards, groups, .. } = &self.cluster;
+        let lacks_port = |address: &str| !address.is_empty() && split_address(address).1.is_none();
         let checks = [
+            (lacks_port(&self.node.peer_address), "node.peer_address must be host:port"),
+            (lacks_port(&self.node.admin_address), "node.admin_address must be host:port"),
+            (seeds.len() > PEERS_MAX, "cluster.seeds is too long: list at most 64 nodes"),
             (
                 self.is_self_forming() && !self.peers.is_empty(),
                 "peers is for clusters that are set up by hand: set cluster.bootstrap to manual, or use cluster.nodes",
@@ -242,7 +246,8 @@ impl Config {
             ));
         }
         for (index, peer) in self.peers.iter().enumerate() {
-            if peer.number == 0 || peer.peer_address.is_empty() || peer.admin_address.is_empty() {
+            let ports = [&peer.peer_address, &peer.admin_address].map(|it| split_address(it).1);
+            if peer.number == 0 || ports.contains(&None) {
                 problems.push(format!(
                     "peers[{index}] needs number (from 1), peer_address and admin_address (host:port)"
                 ));

@@ -38,11 +38,12 @@ settings! {
         /// Time zone of the site, by its IANA name, such as `Europe/Zurich`. The console shows times in it, and in UTC
         /// when asked.
         time_zone: String = "UTC".to_owned(),
-        /// For a node that joins with a token: `host:port` where other nodes connect to it. If empty: `listen.peer`,
-        /// unless that listens on all addresses. A self-forming node uses its entry in `cluster.nodes`, or the name of
-        /// the machine.
+        /// `host:port` where other nodes connect to this one. A [change](../operate/nodes.md#change-addresses) takes effect
+        /// when the node restarts. If empty: its entry in `peers`, `cluster.nodes` or `cluster.seeds`. Without one, a node
+        /// keeps the address with which it joined: `listen.peer`, or the machine's name if it is self-forming and listens
+        /// on all addresses.
         peer_address: String = String::new(),
-        /// For a node that joins with a token: `host:port` of its admin API. If empty: the host of `node.peer_address`
+        /// `host:port` of this node's admin API. If empty: its entry in `peers`, or the host of its peer address
         /// with the port of `listen.grpc`.
         admin_address: String = String::new(),
     }
@@ -57,6 +58,9 @@ settings! {
         /// same list, and the same secret in the variable `DROVER_CLUSTER_SECRET`. If empty, the node founds a cluster
         /// alone.
         nodes: Vec<String> = Vec::new(),
+        /// Where to look for members that have [new addresses](../operate/nodes.md#change-addresses), as host or `host:port`
+        /// of `listen.peer`. The nodes in `cluster.nodes` and `peers` need not be listed again.
+        seeds: Vec<String> = Vec::new(),
         /// Number of shards of a cluster that forms by itself. It cannot be changed later.
         shards: u32 = 32,
         /// Number of Raft groups that hold those shards at first. Groups split by themselves as nodes join and load grows.

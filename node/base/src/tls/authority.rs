@@ -19,11 +19,11 @@ use super::{Error, KeyPair};
 
 /// Certificates are valid from this long ago, because clocks of clients may be slow.
 const BACKDATED: Duration = Duration::days(1);
-/// A CA is valid from here on. It is never made again, so it must work after a clock that was ahead is corrected.
-const EARLY: OffsetDateTime = datetime!(2025-01-01 0:00 UTC);
+/// A CA is valid from here on. It is kept for years, so it must work after a clock that was ahead is corrected.
+pub(super) const EARLY: OffsetDateTime = datetime!(2025-01-01 0:00 UTC);
 pub(super) const AUTHORITY_LIFETIME: Duration = Duration::days(3650);
-/// The longest lifetime of a server certificate that clients accept.
-pub(super) const CERTIFICATE_LIFETIME: Duration = Duration::days(825);
+/// Apple's clients refuse a server certificate that is valid for more than 825 days, including [`BACKDATED`].
+pub(super) const CERTIFICATE_LIFETIME: Duration = Duration::days(820);
 /// Nodes use their certificate both as a server and as a client.
 pub(super) const NODE_USAGES: [ExtendedKeyUsagePurpose; 2] =
     [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];

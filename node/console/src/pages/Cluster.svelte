@@ -1,13 +1,13 @@
 <!-- For whoever is on call: nodes as rows, shards as columns, leaders filled. -->
 <script lang="ts">
-  import { MemberState, type ClusterStatus, type RetentionStatus } from '../gen/drover/admin/v1/cluster_pb';
+  import { MemberState, type CaStatus, type ClusterStatus, type RetentionStatus } from '../gen/drover/admin/v1/cluster_pb';
   import { firstOf, health, number, shardsOf } from '../lib/health';
   import { hub, reason } from '../lib/hub.svelte';
   import { live } from '../lib/live.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
   import { bytes, count, counted } from '../lib/text';
-  import { clock, ms, range, step } from '../lib/time.svelte';
+  import { clock, ms, range, step, time } from '../lib/time.svelte';
   import { counts, rates } from '../lib/volume.svelte';
   import Act from '../parts/Act.svelte';
   import Age from '../parts/Age.svelte';
@@ -70,6 +70,14 @@
     const fit = daysThatFit === undefined ? '' : ` At the present rate, there is room for ${days(daysThatFit)}.`;
     return `Messages take ${bytes(storedBytes)}${bytesMax ? ` of ${bytes(bytesMax)}` : ''}.${fit}${daysMax === undefined ? '' : ` They are kept for at most ${days(daysMax)}.`}`;
   }
+  function authority({ expires, previousExpires, waitingFor }: CaStatus): string {
+    const current = `The hub’s CA is valid until ${time(ms(expires) ?? 0, 'day')}.`;
+    if (!previousExpires) return current;
+    const next = waitingFor.length
+      ? `Waiting for ${waitingFor.map((node) => `node ${node}`).join(', ')}.`
+      : 'When all devices trust the new one, run “drover cluster ca finish”.';
+    return `${current} Rotation in progress: the previous CA is valid until ${time(ms(previousExpires) ?? 0, 'day')}. ${next}`;
+  }
   const isLeaving = (state: MemberState) => state !== MemberState.ACTIVE && state !== MemberState.UNSPECIFIED;
 </script>
 
@@ -113,6 +121,8 @@
       </div>
       {#if status.retention}<h2>Retention</h2>
         <p class="received mid">{retention(status.retention)}</p>{/if}
+      {#if status.ca}<h2>Certificate authority</h2>
+        <p class="received mid">{authority(status.ca)}</p>{/if}
       <h2>Nodes</h2>
       <div class="scroll">
         <table>

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drover_base::credentials::keys::key_text;
+use drover_base::tls;
 use drover_cluster::hub::history::{HistoryFile, HistorySummary};
 use drover_cluster::hub::initial::Initialization;
 use drover_cluster::hub::status::{ClusterStatus, NodeStatus, ShardStatus};
@@ -153,6 +154,7 @@ pub(crate) fn status(status: &ClusterStatus) -> admin::ClusterStatus {
         moves: status.meta.membership.moves.iter().map(|m| move_status(m, status)).collect(),
         moves_paused: status.meta.membership.is_paused,
         name: status.meta.name.clone(),
+        ca: ca(&status.meta),
         active_level: status.meta.levels.active.get().into(),
         held: status.meta.hold().is_some(),
         restoring: status.meta.restoring.clone().unwrap_or_default(),
@@ -187,6 +189,18 @@ fn retention(shards: &[ShardStatus], meta: &Meta) -> Option<admin::RetentionStat
         days_that_fit: days_that_fit.min_by(f64::total_cmp),
         stored_bytes: all().map(|shard| shard.stored_bytes).sum(),
         bytes_max: all().filter_map(|shard| shard.bytes_max).fold(0, u64::saturating_add),
+    })
+}
+
+fn ca(meta: &Meta) -> Option<admin::CaStatus> {
+    let expires =
+        |der: &[u8]| Some(prost_types::Timestamp { seconds: tls::ends_s(&der.into())?, nanos: 0 });
+    let current = &meta.membership.signer.as_ref()?.certificate;
+    Some(admin::CaStatus {
+        certificate: tls::pem(current),
+        expires: expires(current),
+        previous_expires: meta.membership.rotation.as_ref().and_then(|it| expires(&it.previous)),
+        waiting_for: meta.awaiting_ca().map(NodeId::number).collect(),
     })
 }
 

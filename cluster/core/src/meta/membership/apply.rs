@@ -2,9 +2,9 @@
 
 use super::departures::{depart, forget, recover};
 use super::groups::{end_split, plan_split, regroup};
-use super::joins::{add_token, bind, join, set_signer, set_zone};
+use super::joins::{add_token, bind, join, set_address, set_signer, set_zone};
 use super::replicas::{begin_moves, end_move, plan_moves, rebuild};
-use super::{MembershipChange, MembershipRefusal};
+use super::{MembershipChange, MembershipRefusal, rotation};
 use crate::ids::LogTime;
 use crate::meta::Meta;
 
@@ -62,5 +62,13 @@ pub(crate) fn apply(
         MembershipChange::PlanSplit { at } => plan_split(meta, *at),
         MembershipChange::EndSplit { at } => end_split(meta, *at),
         MembershipChange::Regroup { groups } => regroup(meta, groups),
+        MembershipChange::SetAddress { node, peer, admin } => set_address(meta, *node, peer, admin),
+        MembershipChange::RotateCa(signer, overlap) => {
+            rotation::begin(&mut meta.membership, signer, overlap)
+        }
+        MembershipChange::AdoptCa { node, certificate } => {
+            rotation::adopt(&mut meta.membership, *node, certificate)
+        }
+        MembershipChange::FinishCaRotation => rotation::finish(meta),
     }
 }

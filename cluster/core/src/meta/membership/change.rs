@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 
-use super::{Departure, JoinToken, Signer};
+use super::{Departure, JoinToken, Rotation, Signer};
 use crate::ids::{NodeId, ReplicaId, ShardId, StoreId};
 use crate::level::FeatureLevel;
 use crate::meta::Member;
@@ -117,6 +117,30 @@ pub enum MembershipChange {
         #[n(0)]
         groups: BTreeMap<ShardId, u16>,
     },
+    /// The new addresses of a member. They may still be recorded for another member, because nodes can swap addresses.
+    #[n(140)]
+    SetAddress {
+        #[n(0)]
+        node: NodeId,
+        #[n(1)]
+        peer: String,
+        #[n(2)]
+        admin: String,
+    },
+    /// Replaces the hub's CA. The previous one stays trusted.
+    #[n(141)]
+    RotateCa(#[n(0)] Signer, #[n(1)] Rotation),
+    /// A member has stored the CA with this certificate, and has renewed its own certificates with it.
+    #[n(142)]
+    AdoptCa {
+        #[n(0)]
+        node: NodeId,
+        #[cbor(n(1), with = "crate::encoding::bytes")]
+        certificate: Bytes,
+    },
+    /// Ends the trust in the previous CA.
+    #[n(143)]
+    FinishCaRotation,
 }
 
 /// The request of a node that joins.

@@ -1,4 +1,4 @@
-//! Nodes that join: their tokens, ids, stores and zones.
+//! Nodes that join: their tokens, ids, stores, zones and addresses.
 
 use super::{Departure, JoinToken, Joined, Joining, MembershipRefusal, Signer};
 use crate::ids::{LogTime, NodeId, StoreId};
@@ -83,6 +83,18 @@ pub(super) fn set_zone(meta: &mut Meta, node: NodeId, zone: &str) -> Result<(), 
     let member = meta.members.get_mut(&node).ok_or(MembershipRefusal::MemberNotFound { node })?;
     zone.clone_into(&mut member.zone);
     meta.membership.drop_plan();
+    Ok(())
+}
+
+pub(super) fn set_address(
+    meta: &mut Meta,
+    node: NodeId,
+    peer: &str,
+    admin: &str,
+) -> Result<(), MembershipRefusal> {
+    let member = meta.members.get_mut(&node).ok_or(MembershipRefusal::MemberNotFound { node })?;
+    peer.clone_into(&mut member.peer_address);
+    admin.clone_into(&mut member.admin_address);
     Ok(())
 }
 

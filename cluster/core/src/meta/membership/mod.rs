@@ -11,6 +11,7 @@ mod groups;
 mod joins;
 mod refusal;
 mod replicas;
+mod rotation;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -19,4 +20,4 @@ pub(crate) use apply::apply;
 pub use change::{Joining, MembershipChange, PlannedMove};
 pub use joins::{MEMBERS_MAX, TOKENS_MAX};
 pub use refusal::MembershipRefusal;
-pub use state::{Departure, JoinToken, Joined, Membership, Move, PrivateKey, Signer};
+pub use state::{Departure, JoinToken, Joined, Membership, Move, PrivateKey, Rotation, Signer};

@@ -21,6 +21,18 @@ refusals! {
         SignerExists
             => Conflict, "SIGNER_EXISTS",
             "the cluster has a certificate authority for its nodes already";
+        NoCa
+            => Precondition, "NO_CA",
+            "this hub has no CA of its own: replace the files that the settings tls.* name, and reload each node";
+        RotationInProgress
+            => Precondition, "CA_ROTATION_IN_PROGRESS",
+            "the hub's CA is being rotated already: end that first with drover cluster ca finish";
+        NoRotation
+            => Precondition, "NO_CA_ROTATION",
+            "the hub's CA is not being rotated: drover cluster ca rotate starts a rotation";
+        CaNotAdopted { node: NodeId }
+            => Precondition, "CA_NOT_ADOPTED",
+            "node {node} does not use the new CA yet, and would be locked out: start it or remove it, then try again";
         NumberTaken { number: u32 }
             => AlreadyExists, "NODE_NUMBER_TAKEN",
             "the cluster has a node {number} already: choose another number, or remove that node first";

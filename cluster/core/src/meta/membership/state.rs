@@ -37,9 +37,25 @@ pub struct Membership {
     /// The groups that splits make, by their first shards.
     #[n(8)]
     pub splits: Option<BTreeMap<ShardId, Split>>,
+    #[n(9)]
+    pub rotation: Option<Rotation>,
 }
 
-/// Signs the certificates of nodes that join by a token.
+/// The overlap of two CAs. The key of the previous one is not kept.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Rotation {
+    /// The certificate of the previous CA. X.509, DER.
+    #[cbor(n(0), with = "crate::encoding::bytes")]
+    pub previous: Bytes,
+    /// The cross-certificate: the name and key of the new CA, signed by the previous one.
+    #[cbor(n(1), with = "crate::encoding::bytes")]
+    pub cross: Bytes,
+    /// The members that no longer need the previous CA.
+    #[n(2)]
+    pub adopted: BTreeSet<NodeId>,
+}
+
+/// The hub's CA. It signs the certificates that the operator does not provide.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Signer {
     /// X.509, DER.

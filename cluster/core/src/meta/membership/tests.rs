@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{Departure, JoinToken, Joining, MembershipChange, MembershipRefusal, PlannedMove};
+use super::{
+    Departure, JoinToken, Joining, MembershipChange, MembershipRefusal, PlannedMove, PrivateKey,
+    Rotation, Signer,
+};
 use crate::ids::{LogTime, NodeId, ReplicaId, ShardId, StoreId};
 use crate::level::FeatureLevel;
 use crate::meta::{self, Member, Meta, MetaChange, MetaRefusal};
@@ -268,4 +271,37 @@ fn one_damaged_replica_of_three_is_rebuilt_under_a_new_id_and_a_second_waits() {
     assert_eq!(of(state.as_ref()).placement[&shard], placed);
     assert_eq!(of(state.as_ref()).replica(shard, node(2)), rebuilt);
     assert_eq!(change(&mut state, rebuild(2, 0)), refusal, "that one is gone already");
+}
+
+#[test]
+fn a_rotation_finishes_only_when_every_member_has_adopted_the_current_ca() {
+    let [old, new] = ["old", "new"].map(Bytes::from);
+    let signer = |it: &Bytes| Signer { certificate: it.clone(), key: PrivateKey(Bytes::new()) };
+    let rotate = |from: &Bytes, to: &Bytes| {
+        let (previous, cross, adopted) = (from.clone(), Bytes::new(), BTreeSet::new());
+        MembershipChange::RotateCa(signer(to), Rotation { previous, cross, adopted })
+    };
+    let adopt = |number, it: &Bytes| MembershipChange::AdoptCa {
+        node: node(number),
+        certificate: it.clone(),
+    };
+    let state = &mut Some(cluster(3));
+    change(state, MembershipChange::SetSigner(signer(&old))).expect("the first CA");
+    add_token(state, "early");
+    change(state, rotate(&old, &new)).expect("no rotation yet");
+    assert_eq!(change(state, rotate(&new, &old)), Err(MembershipRefusal::RotationInProgress));
+    change(state, adopt(1, &old)).expect_err("a late report about another CA");
+    for number in 1..=3 {
+        let refusal = MembershipRefusal::CaNotAdopted { node: node(number) };
+        assert_eq!(change(state, MembershipChange::FinishCaRotation), Err(refusal));
+        change(state, adopt(number, &new)).expect("the current CA");
+    }
+    let restored = of(state.as_ref()).membership.clone().restored();
+    assert!(restored.authorities().eq([&new, &old]));
+    assert!(restored.rotation.is_some_and(|rotation| rotation.adopted.is_empty()));
+
+    change(state, MembershipChange::FinishCaRotation).expect("all have adopted it");
+    assert!(of(state.as_ref()).membership.authorities().eq([&new]));
+    assert_eq!(change(state, joining("early", None, b"a")), Err(MembershipRefusal::TokenUnknown));
+    change(state, rotate(&old, &old)).expect_err("a retired CA has signed the cross-certificate");
 }

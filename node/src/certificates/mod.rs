@@ -1,16 +1,18 @@
 //! The certificates of a node: for devices and API clients, for other nodes, and the CA for clients of the API. They
 //! are read at the start and again at each reload.
 
+pub(crate) mod renewal;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_base::tls::{ClientAuthority, Error, KeyPair, ServerTls, read_certificates, read_key};
+use bytes::Bytes;
+use drover_base::tls::{ClientAuthority, Error, ServerTls, read_certificates, read_key, signer};
 use drover_base::{clock, config};
 use drover_cluster::admission::ConnectionLimiter;
 use drover_cluster::peers::tls::{TlsIdentity, TlsNetwork};
 use metrics::gauge;
 use parking_lot::Mutex;
-use rustls::pki_types::CertificateDer;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -19,58 +21,54 @@ use crate::metrics::TLS_EXPIRY_SECONDS;
 /// Short enough to see soon after a reload that it has worked.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(super) struct Certificates {
-    pub(super) server: ServerTls,
-    pub(super) clients: Option<ClientAuthority>,
+pub(crate) struct Certificates {
+    pub(crate) server: ServerTls,
+    pub(crate) clients: Option<ClientAuthority>,
     /// The certificate for peers. The admin API also shows it to joining nodes, which connect under this node's peer
     /// name.
-    pub(super) own: ServerTls,
-    pub(super) peer_authorities: Vec<CertificateDer<'static>>,
+    pub(crate) own: ServerTls,
     peers: Arc<TlsNetwork>,
-    /// The CA of the cluster, once there is one.
-    signer: Mutex<Option<CertificateDer<'static>>>,
+    /// The hub's own CAs, once this node knows them.
+    of_hub: Mutex<Vec<Bytes>>,
     files: config::Tls,
 }
 
 impl Certificates {
     /// Reads all files. `listener` and `limiter` accept the connections of other nodes.
-    pub(super) fn load(
+    pub(crate) fn load(
         files: &config::Tls,
         listener: TcpListener,
         limiter: ConnectionLimiter,
     ) -> Result<(Self, Arc<TlsNetwork>), Error> {
-        let pair = KeyPair { certificate: files.certificate.clone(), key: files.key.clone() };
-        let server = ServerTls::load(pair)?.with_record_bytes_max(files.record_bytes as usize);
+        let server =
+            ServerTls::load(files.server())?.with_record_bytes_max(files.record_bytes as usize);
         let has_clients = !files.client_ca.as_os_str().is_empty();
         let clients =
             has_clients.then(|| ClientAuthority::load(files.client_ca.clone())).transpose()?;
-        let pair =
-            KeyPair { certificate: files.peer_certificate.clone(), key: files.peer_key.clone() };
-        let own = ServerTls::load(pair)?;
-        let peers = Arc::new(TlsNetwork::new(listener, limiter, identity(files, None)?)?);
+        let own = ServerTls::load(files.peer())?;
+        let peers = Arc::new(TlsNetwork::new(listener, limiter, identity(files, &[])?)?);
         let network = Arc::clone(&peers);
-        let peer_authorities = read_certificates(&files.peer_ca)?;
-        let (signer, files) = (Mutex::default(), files.clone());
-        Ok((Self { server, clients, own, peer_authorities, peers, signer, files }, network))
+        let (of_hub, files) = (Mutex::default(), files.clone());
+        Ok((Self { server, clients, own, peers, of_hub, files }, network))
     }
 
     /// Reloads each certificate separately, so that a bad file does not prevent the others from being replaced. Returns
     /// the first error.
-    pub(super) fn reload(&self) -> Result<(), Error> {
+    pub(crate) fn reload(&self) -> Result<(), Error> {
         let clients = self.clients.as_ref().map_or(Ok(()), ClientAuthority::reload);
-        let peers = self.renew_peers();
-        self.server.reload().and(clients).and(self.own.reload()).and(peers)
+        let peers = self.reload_peers();
+        self.server.reload().and(clients).and(peers)
     }
 
-    /// From now on also accepts peers whose certificate was signed by the cluster's own CA.
-    pub(super) fn trust(&self, signer: CertificateDer<'static>) -> Result<(), Error> {
-        let known = self.signer.lock().replace(signer.clone());
-        if known == Some(signer) { Ok(()) } else { self.renew_peers() }
+    /// Sets the hub's own CAs. Peers with a certificate of a former one are refused from now on.
+    pub(crate) fn trust(&self, of_hub: &[Bytes]) -> Result<(), Error> {
+        *self.of_hub.lock() = of_hub.to_vec();
+        self.reload_peers()
     }
 
     /// Updates the metrics about expiring certificates, until `stop`.
     #[expect(clippy::cast_precision_loss, reason = "exact for longer than any certificate lasts")]
-    pub(super) async fn show_expiry(self: Arc<Self>, stop: CancellationToken) {
+    pub(crate) async fn show_expiry(self: Arc<Self>, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(EXPIRY_INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let now_s = clock::unix_s().cast_signed();
@@ -83,20 +81,15 @@ impl Certificates {
         }
     }
 
-    fn renew_peers(&self) -> Result<(), Error> {
-        let identity = identity(&self.files, self.signer.lock().clone())?;
-        Ok(self.peers.renew(identity)?)
+    pub(crate) fn reload_peers(&self) -> Result<(), Error> {
+        self.peers.renew(identity(&self.files, &self.of_hub.lock())?)?;
+        self.own.reload()
     }
 }
 
-fn identity(
-    files: &config::Tls,
-    signer: Option<CertificateDer<'static>>,
-) -> Result<TlsIdentity, Error> {
-    let mut authorities = read_certificates(&files.peer_ca)?;
-    authorities.extend(signer);
+fn identity(files: &config::Tls, of_hub: &[Bytes]) -> Result<TlsIdentity, Error> {
     Ok(TlsIdentity {
-        authorities,
+        authorities: signer::peer_authorities(&files.peer_ca, of_hub)?,
         chain: read_certificates(&files.peer_certificate)?,
         key: read_key(&files.peer_key)?,
     })
