@@ -79,8 +79,16 @@ groups:
           summary: "A receiver has rejected events of a route at {{ $labels.instance }}"
           action: "drover routes dead-letters shows why. Fix the receiver, then run drover routes replay."
 
+      - alert: DroverCaExpires
+        expr: drover_tls_expiry_seconds{certificate="ca"} < 365 * 86400
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The hub's CA expires in {{ $value | humanizeDuration }}"
+          action: "Run drover cluster ca rotate, give all devices the new CA, then run drover cluster ca finish."
+
       - alert: DroverCertificateExpires
-        expr: drover_tls_expiry_seconds{certificate!="acme"} < 21 * 86400
+        expr: drover_tls_expiry_seconds{certificate=~"server|peer"} < 21 * 86400
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -88,7 +96,7 @@ groups:
           action: "Replace the files, then systemctl reload drover."
 
       - alert: DroverCertificateExpiresNow
-        expr: drover_tls_expiry_seconds{certificate!="acme"} < 3 * 86400
+        expr: drover_tls_expiry_seconds{certificate=~"server|peer"} < 3 * 86400
         labels: { severity: critical }
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"

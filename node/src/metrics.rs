@@ -13,7 +13,7 @@ drover_cluster::declare_metrics! {
     pub const STORAGE_ENCRYPTED: Gauge = "drover_storage_encrypted";
     /// 1 while the node cannot read its key file, or cannot encrypt its store with it.
     pub const STORAGE_KEY_PROBLEM: Gauge = "drover_storage_key_problem";
-    /// Time until the certificate for devices (server, acme) or for other nodes (peer) expires; negative once it has.
+    /// Time until the certificate for devices (server, acme), for other nodes (peer) or of the hub's CA (ca) expires; negative once it has.
     pub const TLS_EXPIRY_SECONDS: Measured = "drover_tls_expiry_seconds";
 }
 

@@ -4,12 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drover_core::ids::{GroupId, NodeId};
+use parking_lot::Mutex;
 
 use crate::error::unreadable;
 use crate::raft::group::Group;
 use crate::shard::shared::Shared;
 use crate::storage::{Usage, state};
-use crate::wire::request::{GroupSummary, NodeSummary, ShardSummary};
+use crate::wire::request::{GroupSummary, NodeSummary, ShardSummary, Validity};
+
+/// The certificates that this node serves, as the program has last reported them.
+#[derive(Default)]
+pub(crate) struct ServedCertificates(pub(crate) Mutex<BTreeMap<String, Validity>>);
 
 /// The status that this node reports about itself.
 pub(crate) fn summary(shared: &Shared) -> NodeSummary {
@@ -29,6 +34,7 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
         sessions: u32::try_from(shared.sessions.count()).unwrap_or(u32::MAX),
         actors: u32::try_from(actors).unwrap_or(u32::MAX),
         started: shared.started,
+        certificates: shared.state::<ServedCertificates>().0.lock().clone(),
         disk_free_bytes: usage.map_or(0, |usage| usage.free_bytes),
         is_disk_full,
         is_disk_low: usage.is_some_and(Usage::is_low),

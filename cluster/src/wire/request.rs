@@ -114,6 +114,18 @@ pub struct NodeSummary {
     pub firmware_problem: Option<String>,
     #[n(16)]
     pub history: super::history::HistorySummary,
+    /// The certificates that it serves, by their purpose.
+    #[n(17)]
+    pub certificates: BTreeMap<String, Validity>,
+}
+
+/// The validity period of a certificate, in seconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Validity {
+    #[n(0)]
+    pub from_s: i64,
+    #[n(1)]
+    pub until_s: i64,
 }
 
 /// The state of a store that encrypts its secrets.

@@ -131,10 +131,14 @@ impl ServerTls {
         *self.current.public.write() = Some(public);
     }
 
-    /// When the first certificate of the current chain expires, in seconds since 1970.
-    pub fn expires_s(&self) -> Option<i64> {
-        let certified = self.current.certified.read();
-        certified.cert.iter().filter_map(ends_s).min()
+    /// The current chain from the files.
+    pub fn chain(&self) -> Vec<CertificateDer<'static>> {
+        self.current.certified.read().cert.clone()
+    }
+
+    /// The current chain for the public name.
+    pub fn public_chain(&self) -> Option<Vec<CertificateDer<'static>>> {
+        Some(self.current.public.read().as_ref()?.certificate.as_ref()?.cert.clone())
     }
 
     /// Reads the files again. New handshakes use the new certificate. If the files have an error, the old certificate

@@ -7,8 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_base::tls::{ClientAuthority, Error, ServerTls, read_certificates, read_key, signer};
+use drover_base::tls::{
+    ClientAuthority, Error, ServerTls, ends_s, read_certificates, read_key, signer,
+};
 use drover_base::{clock, config};
+use drover_cluster::Cluster;
 use drover_cluster::admission::ConnectionLimiter;
 use drover_cluster::peers::tls::{TlsIdentity, TlsNetwork};
 use metrics::gauge;
@@ -66,14 +69,18 @@ impl Certificates {
         self.reload_peers()
     }
 
-    /// Updates the metrics about expiring certificates, until `stop`.
+    /// Reports the certificates to the metrics and to the hub's alarms, until `stop`.
     #[expect(clippy::cast_precision_loss, reason = "exact for longer than any certificate lasts")]
-    pub(crate) async fn show_expiry(self: Arc<Self>, stop: CancellationToken) {
+    pub(crate) async fn show_expiry(self: Arc<Self>, cluster: Cluster, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(EXPIRY_INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let now_s = clock::unix_s().cast_signed();
-            for (certificate, served) in [("server", &self.server), ("peer", &self.own)] {
-                if let Some(expires_s) = served.expires_s() {
+            let (server, peer) = (("server", self.server.chain()), ("peer", self.own.chain()));
+            let public = ("ACME", self.server.public_chain().unwrap_or_default());
+            cluster.report_certificates(&[server.clone(), peer.clone(), public]);
+            let of_hub = self.of_hub.lock().iter().map(|der| der.to_vec().into()).collect();
+            for (certificate, chain) in [server, peer, ("ca", of_hub)] {
+                if let Some(expires_s) = chain.iter().filter_map(ends_s).min() {
                     let left_s = expires_s.saturating_sub(now_s);
                     gauge!(TLS_EXPIRY_SECONDS, "certificate" => certificate).set(left_s as f64);
                 }

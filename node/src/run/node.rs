@@ -79,7 +79,7 @@ impl RunningNode {
         start_sinks(&cluster, config, &host_names, &mqtt, &stop);
         let amqp = amqp_server(config, &cluster, &mqtt, &host_names);
         serve_amqp(&amqp, &devices, (sockets.amqps, sockets.amqp), &certificates.server);
-        tokio::spawn(Arc::clone(&certificates).show_expiry(stop.clone()));
+        tokio::spawn(Arc::clone(&certificates).show_expiry(cluster.clone(), stop.clone()));
         let sql = Sql::start(&cluster, config)?;
         if let Some(socket) = sockets.sql {
             sql.serve(socket, (&cluster, &certificates), config, ports.sql, stop.clone());

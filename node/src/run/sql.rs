@@ -11,9 +11,9 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::certificates::Certificates;
 use super::node::proxies;
 use super::threads::{Purpose, Threads};
+use crate::certificates::Certificates;
 use crate::error::Error;
 
 /// SQL at this node. Queries end when this is dropped.

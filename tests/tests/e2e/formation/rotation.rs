@@ -4,6 +4,7 @@ use std::fs;
 
 use anyhow::{Context as _, Result};
 use drover_base::clock;
+use drover_base::tls::authority::Authority;
 use drover_chaos::faketime::{self, WallClock};
 use drover_chaos::mqtt::link::Tls;
 use drover_proto::cluster::GroupRead;
@@ -14,7 +15,7 @@ use tokio::process::Command;
 use tonic::Code;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
-use super::{MQTTS, Machine, PEER, cluster};
+use super::{MQTTS, Machine, PEER, cluster, machines};
 
 const DAY_S: u64 = 86_400;
 
@@ -137,4 +138,47 @@ async fn a_hub_whose_ca_has_expired_has_a_quorum_and_gets_a_new_ca() -> Result<(
         until_ok("the device", async || machine.drover("devices get meter").await).await;
     }
     Ok(())
+}
+
+#[needs("libfaketime")]
+#[tokio::test]
+async fn expiring_certificates_raise_alarms_until_they_are_replaced() -> Result<()> {
+    const LATER_S: u64 = (3_650 - 360) * DAY_S;
+    let [mut node] = machines();
+    let clock = WallClock::new(node.path("clock"))?;
+    node.settings.extend(clock.environment(&faketime::library().context("libfaketime")?));
+    node.set("DROVER_MONITORING__ALARM_DELAY", "1s");
+    node.start()?;
+    node.until_ready().await;
+    node.drover("issuers put fleet").await?;
+    node.kill().await?;
+
+    // The operator's own certificate has 20 days left.
+    let (folder, now_s) = (node.path("own"), clock::unix_s() + LATER_S);
+    let names = [node.address.to_string()];
+    let issue = |at_s| Authority::open_or_create(&folder, at_s)?.issue_server(&names);
+    let own = issue(now_s - 800 * DAY_S)?;
+    node.set("DROVER_TLS__CERTIFICATE", &own.certificate.to_string_lossy());
+    node.set("DROVER_TLS__KEY", &own.key.to_string_lossy());
+    node.set("DROVER_NODE__HOST_NAMES", &format!("{names:?}"));
+    fs::copy(folder.join("ca.pem"), node.path("data/ca.pem"))?;
+    clock.set(LATER_S.cast_signed())?;
+    node.start()?;
+    let alarms = async || node.drover("alarms list --json").await;
+    let all = ["ca-expiring:hub", "ca-expiring:issuer.fleet", "certificate-expiring:1"];
+    let are_open = |wanted: [bool; 3]| {
+        move |said: &Result<String>| {
+            said.as_ref().is_ok_and(|said| all.map(|it| said.contains(it)) == wanted)
+        }
+    };
+    let open = until("three alarms", alarms, are_open([true; 3])).await?;
+    assert!(!open.contains("ca-expiring-soon"), "{open}");
+
+    node.drover("cluster ca rotate").await?;
+    node.until_status("drover cluster ca finish").await;
+    issue(now_s)?;
+    node.process.as_ref().context("it runs")?.signal("HUP").await?;
+    until("only the alarms of the CAs", alarms, are_open([true, true, false])).await?;
+    node.drover("cluster ca finish").await?;
+    until("only the issuer's alarm", alarms, are_open([false, true, false])).await.map(drop)
 }
