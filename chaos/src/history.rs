@@ -13,6 +13,8 @@ pub type Moment = u64;
 
 /// Devices with this prefix disturb others on purpose. Their histories are not recorded.
 pub const GUEST: &str = "guest-";
+/// Begins the ids of the guests that have sent the history of an aged hub.
+pub const AGED: &str = "guest-aged-";
 
 /// Everything that one device did.
 #[derive(Debug, Clone, Default, Serialize)]

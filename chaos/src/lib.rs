@@ -13,13 +13,15 @@
 )]
 #![cfg_attr(
     not(feature = "sim"),
-    allow(dead_code, reason = "only the benchmark uses some helpers")
+    allow(dead_code, reason = "only `bench` and `run` use some helpers")
 )]
 
 // The attribute `needs` names this crate.
 #[cfg(test)]
 extern crate self as drover_chaos;
 
+#[cfg(feature = "sim")]
+mod aged;
 pub mod amqp;
 #[cfg(feature = "sim")]
 pub mod bench;
@@ -41,6 +43,7 @@ pub mod process;
 pub mod promises;
 pub mod receiver;
 pub mod rollouts;
+#[cfg(feature = "sim")]
 pub mod run;
 pub mod sas;
 #[cfg(feature = "sim")]

@@ -22,6 +22,8 @@ pub enum System {
     Unused,
     /// Three nodes of the build that `--baseline` names.
     Baseline,
+    /// Three nodes with the last day of the aged hub.
+    OneDay,
     Mosquitto,
     /// Three nodes, its default: no fsync before an acknowledgement.
     Nats,
@@ -46,6 +48,7 @@ impl System {
             Self::ManyInThree => "Drover, 32 shards in 3 groups",
             Self::Unused => "Drover, control room unused",
             Self::Baseline => "Drover, earlier build",
+            Self::OneDay => "Drover, one day old",
             Self::Mosquitto => "mosquitto",
             Self::Nats => "NATS, 3 replicas, default sync",
             Self::NatsSync => "NATS, 3 replicas, sync always",

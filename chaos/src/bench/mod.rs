@@ -5,6 +5,7 @@
 //! ratios, and the other files measure.
 
 mod actors;
+mod aged;
 mod amqp;
 mod analysis;
 mod beside;
@@ -159,6 +160,8 @@ pub enum Row {
     Filters,
     /// A million retained messages: memory, a subscription to all, and the latency of telemetry meanwhile.
     Retained,
+    /// 10,000 devices with a year of history: start, charts, backups, and a node that is away, paused or replaced.
+    Aged,
     /// A million devices, of which 100,000 send once a minute for an hour: whether memory, disk and latency level off.
     Soak,
 }
@@ -193,6 +196,13 @@ pub struct Options {
     #[arg(long, default_value_t = 168, default_value_if("quick", "true", "3"))]
     #[arg(value_parser = value_parser!(u16).range(1..=168))]
     hours: u16,
+    /// History on each node in the row `aged`, before `--percent` applies.
+    #[arg(long, default_value_t = 8, value_parser = value_parser!(u16).range(1..=300))]
+    gigabytes: u16,
+    /// Seconds for which a node is down in the row `aged`. It is paused for as long, but at most for a minute.
+    #[arg(long, default_value_t = 600, default_value_if("quick", "true", "10"))]
+    #[arg(value_parser = value_parser!(u16).range(1..))]
+    outage: u16,
     /// Length of the row `soak`.
     #[arg(long, default_value_t = 60, default_value_if("quick", "true", "2"))]
     #[arg(value_parser = value_parser!(u16).range(1..=1200))]
@@ -278,6 +288,7 @@ impl Sitting {
         scale::all(&mut sitting).await;
         members::all(&mut sitting).await;
         expansion::all(&mut sitting).await;
+        aged::all(&mut sitting).await;
         soak::all(&mut sitting).await;
         sitting.noise("after").await;
         Ok(sitting)

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use super::broker::{publishing, retained, subscribing};
 use super::figures::{Figure, Figures, System};
 use super::{
-    Row, actors, amqp, analysis, compare, console, control_room, expansion, firmware, https, hub,
-    jobs, registrations, rules, sealing, soak,
+    Row, actors, aged, amqp, analysis, compare, console, control_room, expansion, firmware, https,
+    hub, jobs, registrations, rules, sealing, soak,
 };
 
 /// A claim about a measured value, with its bound.
@@ -66,7 +66,8 @@ pub fn markdown(figures: &Figures) -> String {
         .chain(control_room_claims(figures))
         .chain(firmware_claims(figures))
         .chain(crowd_claims(figures))
-        .chain(members_claims(figures));
+        .chain(members_claims(figures))
+        .chain(aged_claims(figures));
     for claim in all {
         text.push_str(&claim.line());
         text.push('\n');
@@ -542,6 +543,17 @@ fn firmware_claims(figures: &Figures) -> [Claim; 5] {
         ),
         at_most("memory of a node for an image of 2 GB", 100.0, " MB", grown),
     ]
+}
+
+fn aged_claims(figures: &Figures) -> Vec<Claim> {
+    let claim = |row, system, (what, bound, unit): aged::Goal| Claim {
+        what,
+        bar: Bar::AtMost(bound),
+        value: figures.get(row, system, what),
+        unit,
+    };
+    let size = claim(Row::Storage, System::Drover1, (analysis::FEW_PER_SHARD, 12.0, " bytes"));
+    aged::goals().map(|goal| claim(Row::Aged, System::Drover3, goal)).chain([size]).collect()
 }
 
 /// Claims about nodes that join and leave, and about planned moves of leaders.

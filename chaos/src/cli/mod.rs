@@ -4,6 +4,7 @@
 mod bench;
 mod kill;
 mod load;
+#[cfg(feature = "sim")]
 mod run;
 #[cfg(feature = "sim")]
 mod sim;
@@ -31,6 +32,7 @@ enum Job {
     /// Kill nodes of a cluster while devices send, and check what was kept.
     Kill(kill::Kill),
     /// Put a cluster under faults drawn from a seed: networks, disks, power, clocks; and check what was kept.
+    #[cfg(feature = "sim")]
     Run(run::Run),
     /// Run seeds of the simulation.
     #[cfg(feature = "sim")]
@@ -47,6 +49,7 @@ impl Command {
             #[cfg(feature = "sim")]
             Job::Bench(bench) => bench.run().await,
             Job::Kill(kill) => kill.run().await,
+            #[cfg(feature = "sim")]
             Job::Run(run) => run.run().await,
             #[cfg(feature = "sim")]
             Job::Sim(sim) => sim.run().await,

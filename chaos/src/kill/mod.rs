@@ -123,7 +123,7 @@ pub async fn drive<F>(
 
 impl Driven {
     /// Records an error, so that the run can continue to its end.
-    fn note<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
+    pub(crate) fn note<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
         outcome.map_err(|error| self.unfinished.push(format!("{error:#}"))).ok()
     }
 }

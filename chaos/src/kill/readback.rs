@@ -13,7 +13,7 @@ use super::backend::unix_ms;
 use super::device::body;
 use super::ruled::Told;
 use crate::history::commands::{Ended, Ledger};
-use crate::history::{DeviceHistory, FinalTwin, GUEST, PATCH_SLOTS, StoredCopy};
+use crate::history::{AGED, DeviceHistory, FinalTwin, GUEST, PATCH_SLOTS, StoredCopy};
 use crate::nodes::Nodes;
 use crate::promises::Violation;
 use crate::promises::amqp::Event;
@@ -63,7 +63,8 @@ pub(crate) async fn read(
                 seen,
             ));
         }
-        for at in first.iter().filter_map(|message| message.enqueued.as_ref()).map(unix_ms) {
+        let of_run = first.iter().filter(|message| !message.device_id.starts_with(AGED));
+        for at in of_run.filter_map(|message| message.enqueued.as_ref()).map(unix_ms) {
             let (earliest, latest) = kept.times.unwrap_or((at, at));
             kept.times = Some((earliest.min(at), latest.max(at)));
         }

@@ -24,14 +24,14 @@ pub(super) struct Routed {
 }
 
 impl Routed {
-    /// Creates the routes. Call this before the first device sends, so that each route starts at the beginning of its stream.
+    /// Creates the routes. They also send the history that the hub has already.
     pub(super) async fn start(nodes: &Nodes) -> anyhow::Result<Self> {
         let node = nodes.ports(0).mqtt.ip();
         // Nodes in their own network namespaces reach the receiver at the address of the clients' namespace.
         let address = if node.is_loopback() { node } else { Lab::client_address().into() };
         let receiver = Receiver::start(address, REFUSED_OF).await?;
         for name in SOURCES.map(Source::name) {
-            let route = json!({"source": name, "url": receiver.url(name)});
+            let route = json!({"source": name, "url": receiver.url(name), "start": "beginning"});
             nodes.admin().define("route", name, &route.to_string()).await?;
         }
         Ok(Self { receiver })

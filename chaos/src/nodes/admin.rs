@@ -17,9 +17,9 @@ use drover_proto::admin::read_stream_request::From as ReadFrom;
 use drover_proto::admin::twins_client::TwinsClient;
 use drover_proto::admin::{
     Authentication, BulkCreateDevicesRequest, ClusterStatus, CopyGroupRequest, CreateDeviceRequest,
-    GetProgressRequest, GetStatusRequest, GetTwinRequest, InitializeRequest, Member, Message,
-    Permission, PutDefinitionRequest, ReadStreamRequest, Secret, ShardProgress, SymmetricKeys,
-    Twin,
+    GetProgressRequest, GetStatusRequest, GetTwinRequest, GroupRecords, InitializeRequest, Member,
+    Message, Permission, PutDefinitionRequest, ReadStreamRequest, Secret, ShardProgress,
+    SymmetricKeys, Twin,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
@@ -148,6 +148,20 @@ impl Admin {
 
     /// Bytes of keys and values in the snapshot of a shard.
     pub async fn snapshot_bytes(&self, shard: u32) -> anyhow::Result<u64> {
+        let mut bytes = 0;
+        self.copy_group(shard, |records| {
+            bytes += records.keys.iter().chain(&records.values).map(Vec::len).sum::<usize>();
+        })
+        .await?;
+        Ok(bytes as u64)
+    }
+
+    /// Passes the records of the group that begins with `shard` to `take`.
+    pub async fn copy_group(
+        &self,
+        shard: u32,
+        mut take: impl FnMut(GroupRecords),
+    ) -> anyhow::Result<()> {
         let mut parts = self
             .anywhere(async |node| {
                 let request = self.request(CopyGroupRequest { shard: Some(shard) });
@@ -155,12 +169,11 @@ impl Admin {
             })
             .await?
             .into_inner();
-        let mut bytes = 0;
         while let Some(part) = timeout(STREAM_TIMEOUT, parts.try_next()).await?? {
             let Some(copy_group_response::Part::Records(records)) = part.part else { continue };
-            bytes += records.keys.iter().chain(&records.values).map(Vec::len).sum::<usize>();
+            take(records);
         }
-        Ok(bytes as u64)
+        Ok(())
     }
 
     /// The same client with new connections.

@@ -22,6 +22,7 @@ pub struct Operator {
     program: PathBuf,
     connection: Vec<String>,
     key_file: PathBuf,
+    patience: Duration,
 }
 
 impl Nodes {
@@ -68,7 +69,17 @@ impl Operator {
         let endpoint = format!("https://{}", address.context("there is no such node")?);
         let ca = layout.write_ca()?.to_string_lossy().into_owned();
         let connection = ["--endpoint", &endpoint, "--ca", &ca].map(str::to_owned).into();
-        Ok(Self { program: program.to_owned(), connection, key_file: layout.key_file() })
+        Ok(Self {
+            program: program.to_owned(),
+            connection,
+            key_file: layout.key_file(),
+            patience: TIMEOUT,
+        })
+    }
+
+    /// The same with another limit for the time of a command.
+    pub fn waiting(self, patience: Duration) -> Self {
+        Self { patience, ..self }
     }
 
     /// Runs `create`, `verify` or `restore`. `Err` is the output of a failed command.
@@ -92,7 +103,7 @@ impl Operator {
         drover.args(command).arg(path).args(arguments).env("DROVER_KEY_FILE", &self.key_file);
         let command = command.join(" ");
         drover.args(&self.connection).stdin(Stdio::null()).kill_on_drop(true);
-        let output = timeout(TIMEOUT, drover.output()).await;
+        let output = timeout(self.patience, drover.output()).await;
         let output = output.with_context(|| format!("{command} does not end"))??;
         if output.status.success() {
             return Ok(Ok(()));

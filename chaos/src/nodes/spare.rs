@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use drover_proto::admin::members_client::MembersClient;
 use drover_proto::admin::{
     CreateJoinTokenRequest, DrainNodeRequest, RebuildReplicaRequest, RemoveNodeRequest,
-    SplitGroupRequest, UndrainNodeRequest,
+    ScrubHistoryRequest, SplitGroupRequest, UndrainNodeRequest,
 };
 use tokio::process::Command;
 
@@ -93,7 +93,7 @@ impl Spare {
         Ok(())
     }
 
-    fn data(&self) -> PathBuf {
+    pub fn data(&self) -> PathBuf {
         self.home.join(format!("data-{}", self.lives))
     }
 }
@@ -149,6 +149,18 @@ impl Admin {
             MembersClient::new(node).split_group(request).await.map(drop)
         })
         .await
+    }
+
+    /// Lets every node begin to check all its files.
+    pub async fn scrub(&self) -> anyhow::Result<()> {
+        let answer = self
+            .anywhere(async |node| {
+                MembersClient::new(node).scrub_history(self.request(ScrubHistoryRequest {})).await
+            })
+            .await?;
+        let silent = answer.into_inner().unreachable_nodes;
+        ensure!(silent.is_empty(), "nodes {silent:?} do not answer");
+        Ok(())
     }
 
     /// Rebuilds a stopped replica from the others.

@@ -10,6 +10,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::backup::Copying;
+use super::files;
 use super::flips;
 use super::herd::Herd;
 use super::member::Churn;
@@ -96,7 +97,10 @@ pub(super) async fn install(site: &Site, nodes: &mut Nodes, draw: &Draw) -> anyh
         Nemesis::Power => cut_power(site, nodes, &[node], &mut random).await,
         Nemesis::PowerAll => {
             let all: Vec<usize> = (0..nodes.count()).collect();
-            cut_power(site, nodes, &all, &mut random).await
+            let named = files::named(nodes).await?;
+            let seen = cut_power(site, nodes, &all, &mut random).await?;
+            let lost = files::on_minority(&named, &files::folders(nodes));
+            Ok(seen.complaining(lost.map(|it| it.to_string())))
         }
         Nemesis::Pause => {
             nodes.process(node)?.signal("STOP").await?;

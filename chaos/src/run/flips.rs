@@ -4,6 +4,8 @@
 //! It must not serve any flipped bit. So this fault reads all streams from the node meanwhile, and compares them with another
 //! node's at the end. The stored data is intact. After the fault, an ended node is restarted and stopped replicas are rebuilt, as
 //! an operator would do.
+//!
+//! Some files of history get a flipped bit that stays. The node must replace them by the end of the run ([`files`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -17,6 +19,7 @@ use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::files;
 use super::seen::Seen;
 use super::site::{self, POLL, Site};
 use crate::disk::{Behaviour, Flips};
@@ -62,6 +65,8 @@ pub(super) async fn install(
     if is_up {
         nodes.kill(node).await?;
     }
+    let damaged = files::damage(disk, nodes, node, random)?;
+    tracing::info!(damaged, "flipped bits in files of history");
     disk.reset_counters();
     let begin = || disk.behave(Behaviour { flips: Some(flips), ..Behaviour::default() });
     if is_log {

@@ -2,6 +2,7 @@
 //!
 //! [`nemesis`] names the faults, and [`plan`] draws their timetable. [`site`] has the nodes with their networks, disks and
 //! clocks, and [`fault`] starts and ends each fault. The workload and its checks are those of the kill test ([`crate::kill`]).
+//! [`files`] gives the hub a history, and checks it on the disks.
 //! [`timeline`], [`around`] and [`outage`] measure what devices noticed. [`report`] gives the verdict, and [`page`] shows it as
 //! HTML.
 //!
@@ -11,6 +12,7 @@
 mod around;
 mod backup;
 mod fault;
+mod files;
 mod flips;
 mod herd;
 mod member;
@@ -41,6 +43,7 @@ use crate::net::lab::Lab;
 use crate::nodes::Nodes;
 use crate::promises::restored::Restored;
 use fault::Fault;
+use files::{Files, Past};
 use nemesis::Nemesis;
 use plan::{Draw, Period, Plan};
 use report::Report;
@@ -73,6 +76,7 @@ async fn run_all(
     plan.nemeses.retain(|nemesis| !left_out.iter().any(|left| left.nemesis == *nemesis));
     let (shards, groups) = (plan.workload.shards, Some(plan.workload.groups));
     let mut nodes = Nodes::start_in(site.setups(), shards, groups).await?;
+    let past = Past::install(&mut nodes, shards).await.context("making an aged hub")?;
     prepare(&plan, &mut site, &nodes).await?;
     let driven = kill::drive(&plan.workload, &mut nodes, async |nodes, begin| {
         let mut faults = Vec::new();
@@ -88,7 +92,9 @@ async fn run_all(
     })
     .await;
     let driven = match driven {
-        Ok((applied, driven)) => Ok(restore_backup(&plan, &site, &nodes, applied, driven).await),
+        Ok((applied, driven)) => {
+            Ok(check_copies(&plan, &site, &nodes, &past, applied, driven).await)
+        }
         Err(error) => Err(error),
     };
     // A disk can only be unmounted when no process has files open on it.
@@ -96,7 +102,9 @@ async fn run_all(
         nodes.end(node).await?;
     }
     let judged = driven
-        .map(|(faults, driven, restored)| Report::new(&plan, faults, driven, restored, left_out))
+        .map(|(faults, driven, restored, files)| {
+            Report::new(&plan, faults, driven, restored, left_out).with_files(files)
+        })
         .with_context(|| plan.replay());
     let has_passed = judged.as_ref().is_ok_and(|report| report.verdict == Verdict::Valid);
     if let Some(logs) = logs.filter(|_| !has_passed) {
@@ -109,25 +117,25 @@ async fn run_all(
 type Applied = (Vec<Fault>, anyhow::Result<()>, Instant);
 
 /// Adds an error during the faults to the findings, so that a cluster that does not recover still gets a report. If there is no
-/// error, restores and checks the last backup.
-async fn restore_backup(
+/// error, checks the last backup and the files of history.
+async fn check_copies(
     plan: &Plan,
     site: &Site,
     nodes: &Nodes,
+    past: &Past,
     (faults, applied, begin): Applied,
     mut driven: Driven,
-) -> (Vec<Fault>, Driven, Restored) {
+) -> (Vec<Fault>, Driven, Restored, Files) {
     driven.unfinished.extend(applied.err().map(|error| format!("{error:#}")));
-    let mut restored = Restored::default();
-    if driven.unfinished.is_empty() {
-        let found =
-            backup::restore(&site.shelf(), nodes, plan.workload.shards, begin, &driven).await;
-        match found {
-            Ok(found) => restored = found,
-            Err(error) => driven.unfinished.push(format!("{error:#}")),
-        }
+    // A run with lying disks only counts what is lost.
+    if !driven.unfinished.is_empty() || plan.has_lying_disks {
+        return (faults, driven, Restored::default(), Files::default());
     }
-    (faults, driven, restored)
+    let shelf = site.shelf();
+    let restored = backup::restore(&shelf, nodes, plan.workload.shards, begin, &driven);
+    let (restored, files) = tokio::join!(restored, past.check(nodes));
+    let (restored, files) = (driven.note(restored), driven.note(files));
+    (faults, driven, restored.unwrap_or_default(), files.unwrap_or_default())
 }
 
 /// Prepares what some nemeses need while the cluster is still healthy.

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::around::{Around, around};
 use super::fault::Fault;
+use super::files::Files;
 use super::nemesis::Nemesis;
 use super::outage::{Failover, failovers, takeovers_in_flight};
 use super::plan::Plan;
@@ -39,6 +40,7 @@ pub struct Report {
     pub checked: Checked,
     /// The contents of the cluster restored from the last backup; empty if there was no backup.
     pub restored: Restored,
+    pub files: Files,
     /// Commands, cancellations and calls that were in flight when a fault began.
     pub under_way_at_faults: u64,
     /// By how much the terms of all Raft groups have grown, added up.
@@ -120,8 +122,19 @@ impl Report {
             timeline: timeline(&histories),
             checked,
             restored,
+            files: Files::default(),
             faults,
         }
+    }
+
+    /// Adds the check of the history.
+    pub(super) fn with_files(mut self, files: Files) -> Self {
+        self.violations.extend(files.violations.iter().map(ToString::to_string));
+        if files.sealed == 0 {
+            self.vacuous.push("no file that the run has sealed was checked".to_owned());
+        }
+        let verdict = Verdict::new(!self.violations.is_empty(), !self.vacuous.is_empty());
+        Self { verdict, files, ..self }
     }
 
     /// For each nemesis, the number of faults and of affected items.
@@ -218,6 +231,8 @@ impl fmt::Display for Report {
             methods.called, methods.answered, methods.unknown, self.under_way_at_faults
         )?;
         writeln!(f, "{routes}\n{rules}\n{rollouts}\n{amqp}\n{broker}")?;
+        let Files { named, sealed, .. } = self.files;
+        writeln!(f, "history    {named} files on each node, {sealed} of them from this run")?;
         if self.restored.owed > 0 {
             let Restored { messages, owed, .. } = self.restored;
             writeln!(f, "restored   {messages} messages, {owed} changes owed by the last backup")?;

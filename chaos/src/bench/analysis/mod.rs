@@ -6,20 +6,19 @@ mod others;
 mod store;
 mod traffic;
 
-use std::ops::{Range, RangeBounds};
+use std::ops::RangeBounds;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use drover_core::ids::LogTime;
 use drover_core::readings::rollup::HOUR_MS;
-use drover_proto::admin::{QuerySqlRequest, SummarizeReadingsRequest};
-use prost_types::Timestamp;
+use drover_proto::admin::QuerySqlRequest;
 use tokio::time::Instant;
 
 use self::history::History;
 use self::traffic::Traffic;
 use super::figures::{System, median};
 use super::{Row, Sitting};
+use crate::aged::{READING, chart};
 use crate::fleet::Fleet;
 use crate::load::{Kind, Payload, open};
 use crate::nodes::backend::Backend;
@@ -39,20 +38,20 @@ pub(super) const SMALL_HUB_SIZES: [&str; 2] = [
     "bytes per sealed message: nine devices, every ten minutes",
     "bytes of rollups per message: every ten minutes",
 ];
+pub(super) const FEW_PER_SHARD: &str = "bytes per sealed message: 340 devices";
 const WITHOUT_TIME: &str = "bytes per sealed message: four readings";
 const WITH_ID: &str = "bytes per sealed message: with a timestamp and a message id";
 const SCAN: &str = "SELECT max(length(body)) FROM messages";
 
 /// Devices that send ten million messages in a week.
 const DEVICES: usize = 1_000;
-const READING: &str = "temperature";
 const QUESTIONS: usize = 100;
 const RATE: u32 = 1_000;
 /// How often each repeat asks for the means.
 const MEANS_ASKED: usize = 3;
 
 pub(super) async fn all(sitting: &mut Sitting) {
-    if sitting.options.wants(Row::Storage) {
+    if sitting.options.wants_any(&[Row::Storage, Row::Aged]) {
         let result = sizes(sitting).await;
         sitting.note("storage", result);
     }
@@ -64,16 +63,20 @@ pub(super) async fn all(sitting: &mut Sitting) {
     }
 }
 
-/// The segments of the fleet are too young to be merged. Those of the small hub are as in a hub that has run for four weeks.
+/// The fleets fill one segment in each shard, of about the least size that is sealed before its day is over. The segments of the
+/// small hub are as in a hub that has run for four weeks.
 async fn sizes(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let fleet = Traffic::sealed(sitting.options.scaled(DEVICES), 3);
-    let small = Traffic { every_ms: 600_000, ..Traffic::sealed(9, 28 * 24) };
-    for (traffic, metrics) in [
-        (fleet, &FLEET_SIZES[..]),
+    let fleet = Traffic::until_midnight(sitting.options.scaled(DEVICES), 3);
+    let small = Traffic { every_ms: 600_000, ..Traffic::until_midnight(9, 28 * 24) };
+    let all = [
+        (Traffic::until_midnight(sitting.options.scaled(340), 6), &[FEW_PER_SHARD][..]),
+        (fleet, &FLEET_SIZES),
         (small, &SMALL_HUB_SIZES),
         (Traffic { payload: Payload::Readings, ..fleet }, &[WITHOUT_TIME]),
         (Traffic { payload: Payload::WithTimeAndId, ..fleet }, &[WITH_ID]),
-    ] {
+    ];
+    let wanted = if sitting.options.wants(Row::Storage) { all.len() } else { 1 };
+    for (traffic, metrics) in all.into_iter().take(wanted) {
         let folder = tempfile::tempdir()?;
         let sizes = store::fill(folder.path(), traffic).await?;
         for (metric, bytes) in metrics.iter().zip([sizes.messages, sizes.rollups]) {
@@ -140,31 +143,6 @@ async fn buckets(history: &History) -> anyhow::Result<Vec<f64>> {
     for device in asked(history) {
         took.push(chart(&history.backend, device, &times, HOUR_MS, count).await?.as_secs_f64());
     }
-    Ok(took)
-}
-
-/// Asks for the buckets of one reading, which must have `expected` values in all.
-async fn chart(
-    backend: &Backend,
-    device_id: String,
-    times: &Range<LogTime>,
-    every_ms: u64,
-    expected: u64,
-) -> anyhow::Result<Duration> {
-    let at = |time: LogTime| Some(Timestamp { seconds: (time.get() / 1_000) as i64, nanos: 0 });
-    let request = SummarizeReadingsRequest {
-        device_id,
-        name: READING.to_owned(),
-        from: at(times.start),
-        until: at(times.end),
-        every: Some(Duration::from_millis(every_ms).try_into()?),
-        ..Default::default()
-    };
-    let began = Instant::now();
-    let answer = backend.readings.clone().summarize_readings(request).await?.into_inner();
-    let took = began.elapsed();
-    let count: u64 = answer.buckets.iter().map(|bucket| bucket.count).sum();
-    ensure!(count == expected, "a chart has {count} readings instead of {expected}");
     Ok(took)
 }
 

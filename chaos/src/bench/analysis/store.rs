@@ -7,36 +7,22 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use drover_cluster::raft::state_machine::StateMachine;
-use drover_cluster::raft::types::{Entry, EntryPayload, Proposal, log_id};
-use drover_cluster::storage::segments::plan::{self, Job, JobKind, Sealing};
-use drover_cluster::storage::segments::seal;
 use drover_cluster::storage::{
-    self, MasterKey, Order, RocksStorage, ScanLimit, Settings, Storage, Table, Write, extents,
-    keys, manifest, state,
+    self, Order, ScanLimit, Storage, Table, Write, keys, manifest, state,
 };
 use drover_cluster::wire::history::FileKind;
 use drover_cluster::wire::message::Content;
-use drover_cluster::wire::record;
-use drover_core::change::{Batch, Change, DeviceChange, DeviceSpec, Sender};
-use drover_core::device::{Authentication, Key, Status};
-use drover_core::document::Object;
-use drover_core::ids::{DeviceId, Etag, GenerationId, GroupId, LogTime, ShardCount, ShardId};
-use drover_core::operations::{Create, Telemetry};
-use futures::executor::block_on;
+use drover_core::change::{DeviceChange, Sender};
+use drover_core::ids::{DeviceId, Etag, GroupId, ShardCount, ShardId};
+use drover_core::operations::Telemetry;
 use futures::future::try_join_all;
-use openraft::storage::RaftStateMachine as _;
 use tokio::task::spawn_blocking;
 
 use super::traffic::{Arrival, Traffic, floor, id};
+use crate::aged::replica::{Replica, create, open_store};
 use crate::load::payload::now;
-use crate::nodes::DEVICE_KEY;
 
-/// Entries that are applied in one batch.
-const ENTRIES_MAX: usize = 4_096;
 const PAGE: ScanLimit = ScanLimit { records: usize::MAX, bytes: 16 << 20 };
 
 /// The keys and values of a store, before RocksDB compresses them.
@@ -49,10 +35,7 @@ pub(super) struct Sizes {
 
 /// Creates the devices and stores their messages. The store must have no devices, and its node must be stopped.
 pub(super) async fn fill(folder: &Path, traffic: Traffic) -> anyhow::Result<Sizes> {
-    let id = storage::needed_key(folder)?.unwrap_or_default();
-    let keys = vec![MasterKey { id, bytes: crate::nodes::ENCRYPTION_KEY }];
-    let settings = Settings { keys, ..Settings::new(folder.to_owned()) };
-    let storage: Arc<dyn Storage> = Arc::new(RocksStorage::open(settings)?);
+    let storage = open_store(folder)?;
     let shards = ShardCount::new(traffic.shards).context("there are no shards")?;
     let (mut cleared, mut positions) = (Vec::new(), Vec::new());
     for shard in shards.shards() {
@@ -92,8 +75,7 @@ fn fill_shard(
     shards: ShardCount,
     traffic: Traffic,
 ) -> anyhow::Result<()> {
-    let (machine, _) = StateMachine::open(Arc::clone(&storage), GroupId::Shard(shard))?;
-    let mut replica = Replica { storage, shard, machine, index: 0, entries: Vec::new() };
+    let mut replica = Replica::open(Arc::clone(&storage), shard)?;
     let ids = (0..traffic.devices).map(|number| id(number).parse());
     let ids: Vec<DeviceId> = ids.collect::<Result<_, _>>()?;
     let is_here = |number: &usize| ShardId::of(&ids[*number], shards) == shard;
@@ -116,73 +98,9 @@ fn fill_shard(
         replica.propose(received, &ids[number], DeviceChange::Telemetry(telemetry))?;
     }
     replica.seal(&sealing, now())?;
-    let stored = state::stream(&*replica.storage, shard)?.next.get();
+    let stored = state::stream(&*storage, shard)?.next.get();
     ensure!(stored == items, "shard {shard} has stored {stored} of {items} items");
     Ok(())
-}
-
-fn create() -> anyhow::Result<DeviceChange> {
-    let key = Key::new(STANDARD.decode(DEVICE_KEY)?).context("the key has a wrong length")?;
-    let spec = DeviceSpec {
-        status: Status::Enabled,
-        status_reason: None,
-        authentication: Authentication::Sas { primary: key.clone(), secondary: key },
-        tags: Object::new(),
-        desired: Object::new(),
-    };
-    Ok(DeviceChange::Create(Create { generation: GenerationId::new(rand::random()), spec }))
-}
-
-struct Replica {
-    storage: Arc<dyn Storage>,
-    shard: ShardId,
-    machine: StateMachine,
-    index: u64,
-    /// Not applied yet.
-    entries: Vec<Entry>,
-}
-
-impl Replica {
-    fn propose(&mut self, at: LogTime, id: &DeviceId, change: DeviceChange) -> anyhow::Result<()> {
-        self.push(at, Change::Device(id.clone(), change))
-    }
-
-    fn push(&mut self, at: LogTime, change: Change) -> anyhow::Result<()> {
-        let batch = Batch { at, changes: vec![change] };
-        let payload = EntryPayload::Normal(Proposal(record::encode(&batch)));
-        self.index += 1;
-        self.entries.push(Entry { log_id: log_id(1, self.index), payload });
-        if self.entries.len() < ENTRIES_MAX { Ok(()) } else { self.apply() }
-    }
-
-    fn apply(&mut self) -> anyhow::Result<()> {
-        let entries = self.entries.drain(..).map(|entry| Ok((entry, None)));
-        Ok(block_on(self.machine.apply(futures::stream::iter(entries)))?)
-    }
-
-    /// Seals and merges all that a node would by this time.
-    fn seal(&mut self, sealing: &Sealing, now: LogTime) -> anyhow::Result<()> {
-        self.apply()?;
-        let (shard, ever) = (self.shard, LogTime::default());
-        while let Some(job) = plan::sealing(&*self.storage, shard, sealing, now, 0)? {
-            self.put(&job, now)?;
-        }
-        while let [job, ..] = &plan::rewrites(&*self.storage, shard, sealing, now, ever)?[..] {
-            self.put(job, now)?;
-        }
-        Ok(seal::clean(&*self.storage, shard)?)
-    }
-
-    fn put(&mut self, job: &Job, now: LogTime) -> anyhow::Result<()> {
-        let replace = seal::write(&*self.storage, job)?.context("a job was refused")?;
-        if job.kind == JobKind::Seal {
-            for widened in extents::widened(&*self.storage, self.shard, &replace)? {
-                self.push(now, Change::Stream(widened.into()))?;
-            }
-        }
-        self.push(now, Change::Stream(replace.into()))?;
-        self.apply()
-    }
 }
 
 fn bytes(storage: &dyn Storage, shard: ShardId, table: Table) -> anyhow::Result<usize> {

@@ -51,10 +51,16 @@ impl Traffic {
         }
     }
 
-    /// The same until the last hour that is sealed by now.
+    /// The same until the last hour that is old enough to be sealed. A shard with few messages waits for more.
     pub(super) fn sealed(devices: usize, hours: u64) -> Self {
         let traffic = Self::until_now(devices, hours);
         Self { end: floor(traffic.end.minus_ms(traffic.sealing.after_ms), HOUR_MS), ..traffic }
+    }
+
+    /// The same until the end of the last day that is sealed, however few messages it has.
+    pub(super) fn until_midnight(devices: usize, hours: u64) -> Self {
+        let traffic = Self::sealed(devices, hours);
+        Self { end: floor(traffic.end, DAY_MS), ..traffic }
     }
 
     /// When the messages arrive.

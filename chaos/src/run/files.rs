@@ -1,0 +1,233 @@
+//! Checks the files of history on the nodes' disks, and damages some of them.
+//!
+//! A run begins with a small aged hub, and seals every few seconds. The simulation checks the order of the steps. This checks what
+//! real processes leave in real folders.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use drover_cluster::storage::{Chunk, Table, manifest};
+use drover_cluster::wire::history::{FileName, HistoryFile};
+use drover_core::readings::rollup::DAY_MS;
+use drover_proto::admin::Message;
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom as _;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use crate::aged::{Age, Aged, history_in};
+use crate::disk::Disk;
+use crate::nodes::{Nodes, status};
+use crate::peers::until_ok;
+use crate::promises::Violation;
+
+const AGE: Age = Age { devices: 24, days: 6, filler_bytes: 20_000 };
+const DAMAGED_AT_ONCE: usize = 4;
+/// Several rounds of the nodes' upkeep.
+const PATIENCE: Duration = Duration::from_mins(1);
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The history at the end of a run.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Files {
+    /// Files that the manifests name.
+    pub named: usize,
+    /// Those that were written during the run.
+    pub sealed: usize,
+    pub violations: Vec<Violation>,
+}
+
+/// The aged history, and its items as the cluster served them before the faults.
+pub(super) struct Past {
+    aged: Aged,
+    items: Vec<Message>,
+}
+
+impl Past {
+    pub(super) async fn install(nodes: &mut Nodes, shards: u32) -> anyhow::Result<Self> {
+        let mut aged = Aged::new(AGE, shards)?;
+        aged.grow(AGE.days).await?;
+        aged.install(nodes).await?;
+        let items = until_ok("it is read", PATIENCE, async || read(&aged, nodes).await).await?;
+        Ok(Self { aged, items })
+    }
+
+    /// Call this when all faults have ended.
+    pub(super) async fn check(&self, nodes: &Nodes) -> anyhow::Result<Files> {
+        until_ok("a scrub begins", PATIENCE, async || nodes.admin().scrub().await).await?;
+        let (named, folders) = (named(nodes).await?, folders(nodes));
+        let (mut violations, begin) = (differences(&named, &folders), Instant::now());
+        // Sealing continues, so only a difference that lasts counts.
+        while !violations.is_empty() && begin.elapsed() < PATIENCE {
+            sleep(PAUSE).await;
+            let now = differences(&self::named(nodes).await?, &folders);
+            violations.retain(|old| now.iter().any(|new| new.subject == old.subject));
+        }
+        let same = read(&self.aged, nodes).await.and_then(|items| {
+            let other = items.iter().zip(&self.items).find(|(now, before)| now != before);
+            let place = other.map(|(item, _)| (item.shard, item.offset));
+            ensure!(place.is_none(), "another item is at shard and offset {place:?}");
+            Ok(())
+        });
+        violations.extend(
+            same.err().map(|it| Violation::new("H4 reads", "the aged history", format!("{it:#}"))),
+        );
+        let old = self.aged.files()?;
+        let sealed = named.iter().filter(|file| !old.contains(file)).count();
+        Ok(Files { named: named.len(), sealed, violations })
+    }
+}
+
+/// Reads all aged items, and the chart of each device from the rollups. Fails if something is missing.
+async fn read(aged: &Aged, nodes: &Nodes) -> anyhow::Result<Vec<Message>> {
+    let mut all = Vec::new();
+    for (shard, count) in aged.items()?.into_iter().enumerate() {
+        let items = nodes.admin().stream(shard % nodes.count(), shard as u32, count).await?;
+        ensure!(items.len() as u64 == count, "shard {shard} has {} of {count} items", items.len());
+        all.extend(items);
+    }
+    let backends = nodes.admin().backends();
+    for device in 0..AGE.devices {
+        aged.chart(&backends[device % backends.len()], device, AGE.days, DAY_MS).await?;
+    }
+    Ok(all)
+}
+
+/// The files in the leaders' manifests.
+pub(super) async fn named(nodes: &Nodes) -> anyhow::Result<Vec<HistoryFile>> {
+    until_ok("the manifests are read", PATIENCE, async || {
+        let (status, mut parts, mut named) = (nodes.admin().status().await?, vec![], vec![]);
+        for group in status::groups(&status) {
+            nodes.admin().copy_group(group.shard(), |part| parts.push(part)).await?;
+        }
+        for part in parts {
+            let table = Table::applied(part.table).context("an unknown table")?;
+            let [keys, values] = [part.keys, part.values].map(|it| it.into_iter().map(Bytes::from));
+            named
+                .extend(manifest::files_in(&Chunk { table, records: keys.zip(values).collect() })?);
+        }
+        Ok(named)
+    })
+    .await
+}
+
+pub(super) fn folders(nodes: &Nodes) -> Vec<PathBuf> {
+    (0..nodes.count()).map(|node| history_in(&nodes.data(node))).collect()
+}
+
+/// The relative paths of all files in a node's folder of history.
+fn list(folder: &Path) -> BTreeSet<String> {
+    let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
+    let files = entries(folder.to_owned()).flat_map(|shard| entries(shard.path()));
+    files.filter_map(|it| Some(it.path().strip_prefix(folder).ok()?.to_str()?.to_owned())).collect()
+}
+
+/// Each node must have every named file intact, and nothing else.
+fn differences(named: &[HistoryFile], folders: &[PathBuf]) -> Vec<Violation> {
+    let mut all = Vec::new();
+    for (folder, node) in folders.iter().zip(1..) {
+        let mut add = |invariant, path: &str, seen: &str| {
+            all.push(Violation::new(invariant, format!("{path} at node {node}"), seen));
+        };
+        let mut others = list(folder);
+        for HistoryFile { name, .. } in named {
+            let path = name.to_string();
+            others.remove(&path);
+            match fs::read(folder.join(&path)) {
+                Ok(bytes) if name.matches(&bytes) => {}
+                Ok(_) => add("H6 repair", &path, "it stays damaged"),
+                Err(_) => add("H6 repair", &path, "it stays missing"),
+            }
+        }
+        for path in others {
+            add("H5 removal", &path, "no manifest names it");
+        }
+    }
+    all
+}
+
+/// After a power cut, a majority must have each file that was named before, or its replacement (H1, H2).
+///
+/// This compares only lengths, because the run may have flipped bits.
+pub(super) fn on_minority(named: &[HistoryFile], folders: &[PathBuf]) -> Option<Violation> {
+    let held = |folder: &PathBuf| -> Vec<(FileName, u64)> {
+        let file = |path: &String| {
+            let bytes = fs::metadata(folder.join(path)).ok()?.len();
+            Some((path.trim_end_matches(".damaged").parse().ok()?, bytes))
+        };
+        list(folder).iter().filter_map(file).collect()
+    };
+    let held: Vec<_> = folders.iter().map(held).collect();
+    named.iter().find_map(|&HistoryFile { name, bytes, .. }| {
+        let serves = |&(other, length): &(FileName, u64)| {
+            let is_alike = (other.shard, other.kind) == (name.shard, name.kind);
+            let replaces = other.version > name.version && other.overlaps(&name.offsets());
+            (other, length) == (name, bytes) || is_alike && replaces
+        };
+        let copies = held.iter().filter(|files| files.iter().any(serves)).count();
+        let seen = format!("{copies} of {} nodes have it after a power cut", held.len());
+        (2 * copies <= held.len()).then(|| Violation::new("H1 durable", name.to_string(), seen))
+    })
+}
+
+/// Flips a stored bit in some files of a stopped node, and returns their number.
+///
+/// The hash of a file decides which node may damage it, so a good copy always remains.
+pub(super) fn damage(
+    disk: &Disk,
+    nodes: &Nodes,
+    node: usize,
+    random: &mut StdRng,
+) -> anyhow::Result<usize> {
+    let folder = history_in(&nodes.data(node));
+    let names = list(&folder).into_iter().filter_map(|path| path.parse::<FileName>().ok());
+    let own = names.filter(|name| usize::from(name.sha256[31]) % nodes.count() == node);
+    let chosen = own.choose_multiple(random, DAMAGED_AT_ONCE);
+    for name in &chosen {
+        let path = folder.join(name.to_string());
+        let byte = random.random_range(0..fs::metadata(&path)?.len().max(1));
+        disk.flip_bit(path.strip_prefix(disk.mountpoint())?, byte, random.random_range(0..8))?;
+    }
+    Ok(chosen.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(version: u64, content: &str) -> HistoryFile {
+        let like: FileName = format!("0/0-9-0-{:064}.parquet", 0).parse().unwrap();
+        let name = FileName::of(like.shard, like.offsets(), version, like.kind, content.as_bytes());
+        HistoryFile { name, bytes: content.len() as u64, times: Default::default() }
+    }
+
+    #[test]
+    fn a_damaged_torn_missing_or_surplus_file_is_found() {
+        let (root, named) = (tempfile::tempdir().unwrap(), [file(1, "good")]);
+        let folders = ["a", "b", "c"].map(|node| root.path().join(node));
+        let path = |node: usize, file: &HistoryFile| folders[node].join(file.name.to_string());
+        let found = || {
+            let seen: Vec<_> =
+                differences(&named, &folders).into_iter().map(|it| it.seen).collect();
+            (seen.join(", "), on_minority(&named, &folders).is_some())
+        };
+        for (node, folder) in folders.iter().enumerate() {
+            fs::create_dir_all(folder.join("0")).unwrap();
+            fs::write(path(node, &named[0]), "good").unwrap();
+        }
+        assert_eq!(found(), (String::new(), false));
+        fs::remove_file(path(0, &named[0])).unwrap();
+        fs::write(path(1, &named[0]), "food").unwrap();
+        let both = "it stays missing, it stays damaged";
+        assert_eq!(found(), (both.to_owned(), false));
+        fs::write(path(1, &named[0]), "go").unwrap();
+        assert_eq!(found(), (both.to_owned(), true));
+        fs::write(path(1, &file(2, "merged")), "merged").unwrap();
+        assert_eq!(found(), (format!("{both}, no manifest names it"), false));
+    }
+}
