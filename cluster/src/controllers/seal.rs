@@ -137,8 +137,8 @@ async fn carry_out(leader: &ShardLeader, group: &ShardGroup, job: &Job) -> Resul
     }
     let _counting = history.counting.lock().await;
     let now = group.replicas();
-    if now.is_changing || now.voters != voters {
-        return Err("the group has changed its voters".to_owned());
+    if now.is_changing || now.voters != voters || !group.span().contains(job.shard) {
+        return Err("the group has changed its voters or its shards".to_owned());
     }
     leader.commit(replace).await.map_err(text)?;
     leader.storage().files().upkeep.notify_one();

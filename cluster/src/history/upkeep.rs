@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::ids::{Offset, ShardId};
+use drover_core::ids::{NodeId, Offset, ShardId};
 use drover_core::meta::Meta;
 use drover_core::stream::SealState;
 use futures::future::join_all;
@@ -77,7 +77,13 @@ impl History {
         for shard in meta.shard_count.shards() {
             match self.look(meta, shard, done.entry(shard).or_default(), &mut missing) {
                 Ok(files) => garbage.extend((!files.is_empty()).then_some((shard, files))),
-                Err(error) => warn!(%shard, %error, "the upkeep of history has failed"),
+                Err(error) => {
+                    warn!(%shard, %error, "the upkeep of history has failed");
+                    // Otherwise the replica would keep replaced and erased files for good.
+                    if let Some(group) = self.groups.shard(shard) {
+                        group.note_unreadable(&error);
+                    }
+                }
             }
         }
         if let Err(error) = self.remove(garbage).await {
@@ -113,8 +119,12 @@ impl History {
             at_length(|| seal::clean(storage, shard))?;
             done.cleaned = survey.sealed.until;
         }
+        self.removable(shard, &survey)
+    }
+
+    fn removable(&self, shard: ShardId, survey: &Survey) -> Result<Vec<Found>, Error> {
         let mut garbage = survey.replaced.clone();
-        if !garbage.is_empty() && !erasure::is_pending(storage, shard)? {
+        if !garbage.is_empty() && !erasure::is_pending(&*self.storage, shard)? {
             // A file stays until its replacement is here (H2).
             garbage.retain(|old| {
                 !survey.missing.iter().any(|new| new.name.overlaps(&old.name.offsets()))
@@ -137,21 +147,30 @@ impl History {
             return Ok(());
         }
         // A backup that begins after these answers copies a later manifest.
-        let holds: Vec<_> =
-            self.members().into_iter().map(|node| self.ask(node, FileRequest::IsHeld)).collect();
-        if join_all(holds).await.contains(&Ok(true)) && !self.storage.usage()?.is_full() {
+        let holds: Vec<_> = self.members().into_iter().map(|node| self.may_hold(node)).collect();
+        if join_all(holds).await.contains(&true) && !self.storage.usage()?.is_full() {
             return Ok(());
         }
         // Otherwise a power cut could bring back a manifest that names them.
         synced(&*self.storage).await?;
         for (shard, mut files) in garbage {
-            // A replica may have come back meanwhile.
+            // Meanwhile a replica may have come back, or a replacement may have been found damaged.
+            let meta = self.groups.meta().borrow().clone();
             if let Some(survey) = self.survey(shard) {
-                files.retain(|file| survey.replaced.binary_search(file).is_ok());
+                let removable = self.removable(shard, &survey)?;
+                files.retain(|file| removable.binary_search(file).is_ok());
+            } else if !meta.map_or(Ok(false), |meta| self.has_left(&meta, shard))? {
+                continue;
             }
             at_length(|| self.storage.files().remove(shard, &files))?;
         }
         Ok(())
+    }
+
+    /// A call also fails at a busy peer, and right after this node's start. So only a silent peer counts as running no backup.
+    async fn may_hold(&self, node: NodeId) -> bool {
+        let answer = self.ask(node, FileRequest::IsHeld).await;
+        answer.unwrap_or_else(|_| !self.groups.is_silent(node))
     }
 
     /// `None`: this node has no replica that it can read now.
