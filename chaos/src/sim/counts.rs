@@ -99,6 +99,10 @@ counters! {
         actions_retried,
         /// Snapshots that replicas installed because the log entries that they lacked were gone.
         snapshots_installed,
+        /// Files of history that took the place of several others.
+        files_merged,
+        /// Reads that failed because no copy of a file could be had.
+        reads_without_file,
     }
 }
 
@@ -153,6 +157,10 @@ counters! {
         groups_split,
         /// Replicas that lost shards to a split without founding the new group, because they got a snapshot instead of the entry.
         splits_missed,
+        backups,
+        devices_erased,
+        /// Files of history without an intact copy that were brought back.
+        files_restored,
     }
 }
 
@@ -170,6 +178,9 @@ counters! {
         devices_cut_off,
         /// Records that were damaged on one node's disk.
         records_rotted,
+        /// Copies of files of history with a flipped bit, and writes of such files that failed.
+        files_damaged,
+        files_refused,
         holds,
         slow_periods,
         quiet_periods,
@@ -247,6 +258,18 @@ counters! {
         spans,
         /// Read barriers of handles that may be older than a split, compared with what was committed before them (P2).
         barriers,
+        /// New files of a manifest, checked for a majority and compared with the messages that they replace (H1).
+        new_files,
+        /// Rows that a replica gave up before it had their file, checked for a spill (H2).
+        spills,
+        /// Files whose copies were counted after a change of voters (H3).
+        moved_files,
+        /// Messages that a page had to contain (H4).
+        expected_messages,
+        /// Removed files, compared with the manifest and with the running backup (H2, H5).
+        removed_files,
+        /// Files with readings that were erased later, and had to leave all disks (H7).
+        erased_files,
     }
 }
 

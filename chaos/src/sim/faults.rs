@@ -1,5 +1,6 @@
 //! Injects the faults of a run. Time is divided into periods of a few seconds, each with its own random faults or none.
 
+mod files;
 mod splits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use turmoil::Sim;
 
+use self::files::FileFault;
 use super::history::History;
 use super::network::host;
 use super::node::Machine;
@@ -45,6 +47,7 @@ enum Act {
     Leave(u32, GroupId),
     /// Starts a machine that was off during a split of this group.
     Return(u32, GroupId),
+    File(FileFault),
 }
 
 pub(super) struct Faults {
@@ -52,6 +55,7 @@ pub(super) struct Faults {
     /// For kinds of faults that were added later, so that kept seeds still draw the same faults from `draw`.
     other_draw: StdRng,
     split_draw: StdRng,
+    file_draw: StdRng,
     plan: Plan,
     history: History,
     operator: Operator,
@@ -79,6 +83,7 @@ impl Faults {
             draw,
             other_draw: stream(plan.seed, "other faults", 0),
             split_draw: stream(plan.seed, "splits", 0),
+            file_draw: stream(plan.seed, "files", 0),
             plan: plan.clone(),
             history,
             operator,
@@ -91,6 +96,7 @@ impl Faults {
         for after_ms in &plan.splits_ms {
             faults.plan_at(now_ms + after_ms, Act::Split);
         }
+        faults.plan_file_faults(now_ms);
         faults
     }
 
@@ -131,6 +137,7 @@ impl Faults {
                 }
                 Act::Start(node) => self.start(node, sim),
                 Act::Rot(node) => self.rot(&machines[node as usize - 1], observer),
+                Act::File(fault) => self.harm_files(fault, now_ms, machines, observer),
                 Act::Restore => self.restore(sim),
                 Act::Period if self.is_over => {}
                 Act::Period => self.begin_period(now_ms, sim),
@@ -159,7 +166,9 @@ impl Faults {
         self.restore(sim);
         for machine in machines {
             machine.disk.set_behaviour(self.plan.disk.sound());
+            machine.disk.set_refuses_files(false);
         }
+        self.history.lock().wants_scrub = true;
         for node in self.down.clone() {
             self.start(node, sim);
         }

@@ -6,10 +6,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_cluster::core::ids::{GroupId, ReplicaId, ShardId};
+use bytes::Bytes;
+use drover_cluster::core::change::Message;
+use drover_cluster::core::ids::{DeviceId, GroupId, NodeId, Offset, ReplicaId, ShardId};
+use drover_cluster::core::message::{Source, StoredMessage};
+use drover_cluster::hub::history::FileName;
 use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest, Sha256};
 
@@ -22,6 +28,14 @@ use crate::rollouts::Record;
 
 /// Number of recent events that are kept for the report of a failing run.
 const RECENT_MAX: usize = 4_000;
+
+/// The device that is erased, and the name of a reading that no other device sends.
+const ERASED: &str = "guest-erased";
+pub(super) const SECRET: &str = "confidential";
+
+pub(super) fn erased_device() -> DeviceId {
+    ERASED.parse().expect("a legal id")
+}
 
 /// The phase of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +56,7 @@ pub(super) struct Append {
     pub(super) device: String,
     pub(super) epoch: u64,
     /// Positions of the messages on their connection.
-    pub(super) positions: std::ops::Range<u32>,
+    pub(super) positions: Range<u32>,
     /// The device's count of messages.
     pub(super) first_sequence: u64,
     pub(super) begun: u64,
@@ -78,6 +92,24 @@ pub(super) enum Section {
     Reported,
 }
 
+/// How far the erasure of a run is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Erasure {
+    Unwanted,
+    Wanted,
+    Acknowledged,
+}
+
+/// A backup that runs.
+#[derive(Debug)]
+pub(super) struct Backup {
+    pub(super) node: NodeId,
+    /// The files that its copy names.
+    pub(super) files: BTreeSet<FileName>,
+    /// Machines that have lost contact with its node, and so cannot know of it.
+    pub(super) unaware: BTreeSet<u32>,
+}
+
 /// The record of a run. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct History {
@@ -98,8 +130,13 @@ pub(super) struct Inner {
     /// The last number written to each section, and sent by each device.
     numbers: BTreeMap<(String, Section), u64>,
     sequences: BTreeMap<String, u64>,
-    /// Hash of the message at each shard and offset, as it was first read.
-    offsets: BTreeMap<(u32, u64), u64>,
+    /// Hash of the message at each shard and offset, as it was first read, and its device if it is telemetry.
+    offsets: BTreeMap<(u32, u64), (u64, Option<DeviceId>)>,
+    /// The files that a fault has damaged, as they were before.
+    pub(super) damaged: BTreeMap<FileName, Bytes>,
+    pub(super) wants_scrub: bool,
+    pub(super) erasure: Erasure,
+    pub(super) backup: Option<Backup>,
     pub(super) mailboxes: Mailboxes,
     pub(super) rollouts: Record,
     /// Whether all campaigns and jobs have ended, and no more will begin.
@@ -138,6 +175,10 @@ impl History {
             numbers: BTreeMap::new(),
             sequences: BTreeMap::new(),
             offsets: BTreeMap::new(),
+            damaged: BTreeMap::new(),
+            wants_scrub: false,
+            erasure: Erasure::Unwanted,
+            backup: None,
             mailboxes: Mailboxes::default(),
             rollouts: Record::default(),
             has_rolled_out: false,
@@ -295,9 +336,29 @@ impl Inner {
         self.offsets.range((shard, 0)..=(shard, u64::MAX)).next_back().map(|((_, last), _)| *last)
     }
 
-    /// Checks that all reads of an offset return the same message (I-2).
-    pub(super) fn read_offset(&mut self, shard: u32, offset: u64, hash: u64, by: &dyn Display) {
-        let Some(first) = self.offsets.insert((shard, offset), hash) else { return };
+    /// The items at these offsets that were read anywhere. Those that are telemetry come with their device.
+    pub(super) fn known(
+        &self,
+        shard: ShardId,
+        offsets: Range<Offset>,
+    ) -> impl Iterator<Item = (Offset, Option<&DeviceId>)> {
+        let (shard, start) = (shard.number(), offsets.start.get());
+        let known = self.offsets.range((shard, start)..(shard, offsets.end.get().max(start)));
+        known.map(|((_, offset), (_, device))| (Offset::new(*offset), device.as_ref()))
+    }
+
+    /// Checks that all reads of an offset return the same message (I-2). Those of the erased device may vanish, and are ignored.
+    pub(super) fn read_offset(&mut self, stored: &StoredMessage, by: &dyn Display) {
+        if stored.device.as_str() == ERASED {
+            return;
+        }
+        let (shard, offset) = (stored.shard.number(), stored.offset.get());
+        let mut hasher = DefaultHasher::new();
+        let described = StoredMessage { message: Message(Bytes::new()), ..stored.clone() };
+        (format!("{described:?}"), &stored.message.0).hash(&mut hasher);
+        let hash = hasher.finish();
+        let device = (stored.source == Source::Telemetry).then(|| stored.device.clone());
+        let Some((first, _)) = self.offsets.insert((shard, offset), (hash, device)) else { return };
         self.counts.checks.repeated_offsets += 1;
         if first != hash {
             let seen = format!("{by} reads another message than was read before");

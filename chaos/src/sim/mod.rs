@@ -57,6 +57,7 @@ const LOOK_EVERY_MS: u64 = 500;
 /// Splits are noticed before the followers have applied them.
 const SPLITS_EVERY_MS: u64 = 10;
 const SPANS_EVERY_MS: u64 = 50;
+const FILES_EVERY_MS: u64 = 100;
 /// Time for creating the cluster.
 const START_MS_MAX: u64 = 60_000;
 /// Time for finishing the operator's actions after the faults.
@@ -67,6 +68,10 @@ const HEAL_MS_MAX: u64 = 30_000;
 const ROLLOUTS_MS_MAX: u64 = 180_000;
 /// Time for the clients of the broker to receive everything. It does not count either.
 const BROKER_MS_MAX: u64 = 60_000;
+/// Time for repairing, fetching and removing files of history. It does not count either.
+const FILES_MS_MAX: u64 = 30_000;
+/// After this time under load, every shard has files.
+const SEALED_MS: u64 = 3_000;
 /// Buffer size of a socket, in segments.
 const SOCKET_SEGMENTS: usize = 4_096;
 
@@ -143,7 +148,7 @@ impl Run {
             return self.give_up("I-38 start", "the cluster did not start");
         }
         self.enter(Phase::Load);
-        self.operator.begin(self.now_ms());
+        self.operator.begin(self.now_ms() + if self.plan.starves_moves() { SEALED_MS } else { 0 });
         let (history, operator) = (self.history.clone(), self.operator.clone());
         let mut faults = Faults::new(&self.plan, history, operator, &self.machines, self.now_ms());
         self.step_until(self.plan.faults_ms, Some(&mut faults), |_| false);
@@ -173,6 +178,14 @@ impl Run {
         if self.broker.is_some() && !self.step_until(BROKER_MS_MAX, Some(faults), has_brokered) {
             return self.give_up("I-38 heal", "the clients of the broker do not finish");
         }
+        let unsettled = |run: &mut Self| run.observer.unsettled_file(&run.machines);
+        let has_files =
+            |run: &mut Self| run.now_ms().is_multiple_of(LOOK_EVERY_MS) && unsettled(run).is_none();
+        if !self.step_until(FILES_MS_MAX, Some(faults), has_files)
+            && let Some(violation) = unsettled(self)
+        {
+            return self.history.violate(violation);
+        }
         let until_ms = self.now_ms() + spare_ms;
         let left_ms = |run: &Self| until_ms.saturating_sub(run.now_ms());
         self.enter(Phase::Final);
@@ -184,7 +197,6 @@ impl Run {
         if !self.step_until(left_ms(self), Some(faults), finished) {
             return self.give_up("I-38 heal", "not every node could write and read everything");
         }
-        self.observer.forget_streams();
         if !self.step_until(left_ms(self), Some(faults), Self::replicas_agree) {
             self.give_up("I-38 heal", "the replicas have not come together");
         }
@@ -224,6 +236,9 @@ impl Run {
                 self.observer.look(&self.machines);
             } else if now_ms.is_multiple_of(SPANS_EVERY_MS) {
                 self.observer.check_spans(&self.machines);
+                if now_ms.is_multiple_of(FILES_EVERY_MS) {
+                    self.observer.check_files(&self.machines);
+                }
             }
             if now_ms.is_multiple_of(10) && (is_done(self) || self.has_found_mutant()) {
                 return true;
@@ -262,7 +277,8 @@ impl Run {
         })
     }
 
-    fn judge(self) -> Verdict {
+    fn judge(mut self) -> Verdict {
+        self.observer.check_files(&self.machines);
         let simulated_ms = self.now_ms();
         if let Some(clients) = &self.broker {
             broker::judge(clients);

@@ -24,13 +24,13 @@ use drover_cluster::storage::segments::plan::Sealing;
 use drover_cluster::storage::simulated::SimulatedDisk;
 use drover_cluster::{Cluster, Error};
 use drover_mqtt as mqtt;
-use futures::future::join;
+use futures::future::join3;
 use rand::Rng;
 use tokio::time::sleep;
 
 use super::broker;
 use super::clock::WallClock;
-use super::history::{History, Phase};
+use super::history::{History, Phase, erased_device};
 use super::network::{Directory, SimulatedNetwork, address, serve_devices};
 use super::operator::Operator;
 use super::plan::{Plan, REPLICATION_FACTOR, stream};
@@ -149,9 +149,9 @@ impl Machine {
         config.log_retention.entries = self.plan.log_entries_kept;
         config.log_retention.outage_bytes = 200 * self.plan.log_entries_kept;
         config.retention = Retention { age_ms_max: None, bytes_max: None };
-        // Small segments, so that a run of some seconds has many.
+        // Small segments, so that a run of some seconds has many. Their "day" ends after 16 seconds, and then they are merged.
         config.sealing =
-            Sealing { after_ms: 500, span_ms: 2_000, messages_max: 50, ..Sealing::default() };
+            Sealing { after_ms: 500, span_ms: 2_000, messages_max: 300, ..Sealing::default() };
         config.limits.retention_interval = Duration::from_millis(500);
         config.limits.deadline = DEADLINE;
         config.commands.limits.depth_max = MAILBOX_DEPTH;
@@ -178,7 +178,7 @@ impl Machine {
             workload.run(life).await;
         };
         // Repair runs beside `begin`, because a replica may be stopped right at the start, and then the node never gets ready.
-        join(serving, workload.repair()).await;
+        join3(serving, workload.repair(), workload.watch_backups()).await;
     }
 
     fn workload(&self, cluster: Cluster) -> Workload {
@@ -252,6 +252,9 @@ impl Machine {
         }
         for pump in rollouts::pumps().filter(|_| self.plan.has_rollouts()) {
             self.create_device(cluster, &pump).await;
+        }
+        if self.plan.loses_history() {
+            self.create_device(cluster, &erased_device()).await;
         }
         self.history.note("every device is created");
         self.history.lock().finished.insert(0, true);

@@ -1,9 +1,10 @@
 //! Reads the disks of all nodes during a run: their logs, what they have applied, and their votes.
 //!
-//! This file reads, and [`claims`] and [`spans`] check. The simulation is paused during a look, so all nodes are seen at the same
+//! This file reads, and [`claims`], [`spans`] and [`files`] check. The simulation is paused during a look, so all nodes are seen at the same
 //! instant.
 
 mod claims;
+mod files;
 mod spans;
 mod voters;
 
@@ -11,21 +12,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
 
 use bytes::Bytes;
-use drover_cluster::core::ids::{
-    CutCount, GroupId, NodeId, Offset, ReplicaId, ShardCount, ShardId, Span,
-};
+use drover_cluster::core::ids::{GroupId, NodeId, Offset, ReplicaId, ShardCount, ShardId, Span};
 use drover_cluster::core::message::{Sources, StoredMessage};
 use drover_cluster::core::meta::Meta;
+use drover_cluster::hub::history::FileName;
 use drover_cluster::raft::log_record::{self, Mark};
 use drover_cluster::raft::stored_span;
 use drover_cluster::raft::types::{EntryPayload, membership_from_record};
 use drover_cluster::storage::simulated::{SimulatedDisk, SimulatedStorage};
 use drover_cluster::storage::stream::{self, PageLimit};
 use drover_cluster::storage::{self, Order, ScanLimit, Storage, Table, keys, state};
-use drover_core::stream::SealState;
 use drover_proto::record;
 
 use self::claims::{Claims, Tail};
+use self::files::Files;
 pub(super) use self::spans::Birth;
 use self::spans::Spans;
 use self::voters::Voters;
@@ -46,7 +46,7 @@ pub(super) struct Observer {
     claims: Claims,
     spans: Spans,
     seen: BTreeMap<(ReplicaId, GroupId), Seen>,
-    sums: BTreeMap<(ReplicaId, GroupId, ShardId), StreamSum>,
+    files: Files,
     /// Replicas that were added after their group was created.
     arrived: BTreeSet<(ReplicaId, GroupId)>,
     /// Stopped replicas, in the state in which they were first seen stopped.
@@ -89,15 +89,15 @@ impl Observer {
     pub(super) fn new(history: History, plan: &Plan, directory: Directory) -> Self {
         let claims = Claims::new(history.clone(), directory.clone());
         let (plan, seen, arrived) = (plan.clone(), BTreeMap::new(), BTreeSet::new());
-        let (stopped, sums, imported) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let (stopped, imported) = (BTreeMap::new(), BTreeMap::new());
         Self {
+            files: Files::new(history.clone(), &plan, directory.clone()),
             spans: Spans::new(history.clone(), plan.shard_count()),
             history,
             plan,
             directory,
             claims,
             seen,
-            sums,
             arrived,
             stopped,
             imported,
@@ -159,11 +159,41 @@ impl Observer {
         self.stopped.retain(|(stopped, _), _| Some(stopped.node()) != node);
         self.history.lock().stopped.retain(|(stopped, _)| Some(stopped.node()) != node);
         self.claims.forget(machine);
+        self.files.forget(machine);
     }
 
-    /// Makes the next look read all streams from their start, with the segments that it has checked before.
-    pub(super) fn forget_streams(&mut self) {
-        self.sums.clear();
+    /// A machine's records, with an intact copy of every file that any node has written.
+    pub(super) fn inspect(&self, machine: &Machine) -> SimulatedStorage {
+        self.files.inspect(machine)
+    }
+
+    /// Checks what has happened to files of history and to manifests since the last call.
+    pub(super) fn check_files(&mut self, machines: &[Machine]) {
+        self.files.check(machines);
+    }
+
+    /// The files that the newest manifests name.
+    pub(super) fn named_files(&self) -> Vec<FileName> {
+        self.files.named()
+    }
+
+    /// What is still wrong with the files of the members. After the faults, nothing may be left.
+    pub(super) fn unsettled_file(&self, machines: &[Machine]) -> Option<Violation> {
+        let members = self.hosts(GroupId::Meta);
+        let mut machines = machines.iter().filter(|machine| members.contains(&machine.number));
+        machines.find_map(|machine| self.files.unsettled(machine))
+    }
+
+    /// The whole stream of a shard, from the node that has most of it.
+    pub(super) fn stream(
+        &self,
+        machines: &[Machine],
+        shard: ShardId,
+    ) -> Result<Vec<StoredMessage>, storage::Error> {
+        let end = |it: &SimulatedStorage| state::stream(it, shard).ok().map(|stream| stream.next);
+        let longest = machines.iter().map(|machine| self.inspect(machine)).max_by_key(end);
+        let longest = longest.expect("a run has machines");
+        stream::read(&longest, shard, Offset::new(0), PAGE).map(|page| page.messages)
     }
 
     /// Notices splits. It reads only a few records, so it can be called often. Errors are left to the next look.
@@ -185,9 +215,10 @@ impl Observer {
         let mut standings = Standings::new();
         let mut tails: BTreeMap<(GroupId, u32), Tail> = BTreeMap::new();
         self.check_spans(machines);
+        self.check_files(machines);
         for machine in machines {
             let Some(node) = self.directory.node(machine.number) else { continue };
-            let storage = machine.disk.inspect();
+            let storage = self.inspect(machine);
             self.look_at_meta(&storage);
             self.spans.check_uncovered(machine.number, &storage).ok();
             // Any shard may be the first of a group that the meta state does not show yet.
@@ -268,7 +299,7 @@ impl Observer {
         let mut state = 0_u64;
         // A replica that has moved in after a split replays the log for fewer shards, so each shard is compared by itself.
         for part in span.into_iter().flat_map(parts) {
-            let records = self.state_hash(place, storage, part)?;
+            let records = state_hash(storage, part)?;
             let of_part = hash([position.as_bytes(), &records.to_be_bytes()[..]]);
             self.claims.see_state(machine, part, applied, of_part);
             self.look_at_stream(place, storage, part)?;
@@ -279,35 +310,6 @@ impl Observer {
         let standing = Standing { applied, last, state, span };
         self.look_at_stopped(place, &standing);
         Ok((standing, tail))
-    }
-
-    /// A hash of everything that a replica has applied to one shard, or to the meta state. Replicas seal at their own pace, so
-    /// their streams are compared as readers see them. `samples` checks their rollups.
-    fn state_hash(
-        &mut self,
-        Place { replica, group, .. }: Place,
-        storage: &SimulatedStorage,
-        part: GroupId,
-    ) -> Result<u64, storage::Error> {
-        let mut records = Vec::new();
-        let is_of_stream =
-            |table| matches!(table, Table::Stream | Table::History | Table::StreamNote);
-        for table in Table::APPLIED.into_iter().filter(|table| !is_of_stream(*table)) {
-            let mut found =
-                storage.scan(table, keys::all(part), Order::Ascending, ScanLimit::NONE)?;
-            if table == Table::Group {
-                found.retain(|(key, _)| key[..] != keys::applied(part)[..]);
-            }
-            records.extend(found);
-        }
-        let mut messages = 0;
-        if let GroupId::Shard(shard) = part {
-            let sum = self.sums.entry((replica, group, shard)).or_default();
-            sum.update(storage, shard)?;
-            messages = sum.messages;
-        }
-        let records = records.iter().flat_map(|(key, value)| [key.as_ref(), value.as_ref()]);
-        Ok(hash(records.chain([&messages.to_be_bytes()[..]])))
     }
 
     /// A stopped replica must not change any more (I-34).
@@ -453,8 +455,7 @@ impl Observer {
         let mut history = self.history.lock();
         let reader = format!("node {machine}");
         for stored in &page.messages {
-            let hash = message_hash(stored);
-            history.read_offset(shard.number(), stored.offset.get(), hash, &reader);
+            history.read_offset(stored, &reader);
         }
         Ok(())
     }
@@ -501,17 +502,6 @@ pub(super) fn ruled_until(disk: &SimulatedDisk, shard: u32, shards: u32) -> u64 
     rules.next.unwrap_or_default().get()
 }
 
-/// The whole stream of a shard on one node.
-pub(super) fn stream_of(
-    disk: &SimulatedDisk,
-    shard: u32,
-    shards: u32,
-) -> Result<Vec<StoredMessage>, storage::Error> {
-    let shard = ShardCount::new(shards).and_then(|count| ShardId::new(shard, count));
-    let shard = shard.expect("a plan has a few shards");
-    stream::read(&disk.inspect(), shard, Offset::new(0), PAGE).map(|page| page.messages)
-}
-
 fn applied(stored: Option<Bytes>) -> Result<u64, storage::Error> {
     let applied = decoded::<record::Applied>(stored)?.and_then(|applied| applied.last);
     Ok(applied.map_or(0, |last| last.index))
@@ -524,47 +514,18 @@ fn decoded<M: prost::Message + Default>(
     decoded.map_err(|error| storage::Error::Corrupt { what: error.to_string() })
 }
 
-/// The sum of the hashes of a stream's messages. It reads new messages, those that were sealed since, and all after a cut.
-#[derive(Debug, Default)]
-struct StreamSum {
-    messages: u64,
-    hashes: BTreeMap<Offset, u64>,
-    end: Offset,
-    cuts: CutCount,
-    sealed: SealState,
-}
-
-impl StreamSum {
-    fn update(&mut self, storage: &SimulatedStorage, shard: ShardId) -> Result<(), storage::Error> {
-        let now = state::stream(storage, shard)?;
-        let sealed = now.sealed;
-        if now.cuts != self.cuts || sealed.until < self.sealed.until || now.next < self.end {
-            *self = Self { cuts: now.cuts, ..Self::default() };
+/// A hash of everything that a replica has applied to one shard, or to the meta state. It leaves out the index by device, which
+/// each replica cleans at its own pace.
+fn state_hash(storage: &SimulatedStorage, part: GroupId) -> Result<u64, storage::Error> {
+    let mut records = Vec::new();
+    for table in Table::APPLIED.into_iter().filter(|table| *table != Table::History) {
+        let mut found = storage.scan(table, keys::all(part), Order::Ascending, ScanLimit::NONE)?;
+        if table == Table::Group {
+            found.retain(|(key, _)| key[..] != keys::applied(part)[..]);
         }
-        if sealed != self.sealed {
-            self.end = self.end.min(self.sealed.until);
-            let stale = self.hashes.split_off(&self.end).into_values();
-            self.messages = stale.fold(self.messages, u64::wrapping_sub);
-            self.sealed = sealed;
-        }
-        loop {
-            let page = stream::read(storage, shard, self.end, PAGE)?;
-            for stored in &page.messages {
-                let hash = message_hash(stored);
-                self.hashes.insert(stored.offset, hash);
-                self.messages = self.messages.wrapping_add(hash);
-            }
-            if page.next == self.end {
-                return Ok(());
-            }
-            self.end = page.next;
-        }
+        records.extend(found);
     }
-}
-
-/// A hash of a message with everything that is stored about it.
-pub(super) fn message_hash(stored: &StoredMessage) -> u64 {
-    hash([format!("{stored:?}").as_bytes()])
+    Ok(hash(records.iter().flat_map(|(key, value)| [key.as_ref(), value.as_ref()])))
 }
 
 fn hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {

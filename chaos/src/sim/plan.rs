@@ -174,6 +174,16 @@ impl Plan {
         self.seed % 4 == 3
     }
 
+    /// Whether a device is erased, and all copies of some files are damaged. An erasure suspends H2, so only every second seed has one.
+    pub fn loses_history(&self) -> bool {
+        self.seed.is_multiple_of(2)
+    }
+
+    /// Whether the first moves meet disks that refuse files. The moves then wait, which would leave no time to replace a node.
+    pub fn starves_moves(&self) -> bool {
+        !self.orders.is_empty() && !self.orders.iter().any(|it| matches!(it, Order::Remove(_)))
+    }
+
     /// Whether a lock can expire before its connection ends. A wrong clock does not cause that.
     pub fn locks_may_run_out(&self) -> bool {
         self.lock_ms < LOCK_MS_NEVER

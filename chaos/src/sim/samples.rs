@@ -1,6 +1,6 @@
 //! Checks that every replica counts each late sample once.
 //!
-//! Each replica makes its own rollups when it seals. A crash within a sealing, a snapshot or a merge must not change them.
+//! A crash within a sealing, a snapshot, a merge or the erasure of another device must not change the rollups.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub(super) fn check(
         let hosts = evidence.observer.hosts(GroupId::Shard(shard));
         for machine in evidence.machines.iter().filter(|machine| hosts.contains(&machine.number)) {
             let subject = format!("{device} at node {}", machine.number);
-            match compare(&machine.disk.inspect(), shard, device, &sent) {
+            match compare(&evidence.observer.inspect(machine), shard, device, &sent) {
                 Ok(days) => evidence.history.counts.checks.rollups += days as u64,
                 Err(error) => {
                     violations.push(Violation::new("rollups", subject, error.to_string()));

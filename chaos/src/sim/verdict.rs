@@ -8,7 +8,7 @@ use drover_cluster::core::change::{Change, DeviceChange};
 use drover_cluster::core::cluster_time::APART_MS_MAX;
 use drover_cluster::core::document::{Object, Value};
 use drover_cluster::core::event::Event;
-use drover_cluster::core::ids::{DeviceId, SessionEpoch, ShardId};
+use drover_cluster::core::ids::{DeviceId, Offset, SessionEpoch, ShardId};
 use drover_cluster::core::message::{Source, StoredMessage};
 use drover_cluster::core::operations::{PatchReported, UpdateTwin};
 use drover_cluster::raft::log_record;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::clock::{EPOCH_MS, SET_EVERY};
 use super::counts::Counts;
-use super::history::{AppendEnd, Inner, NEVER, Section};
+use super::history::{AppendEnd, Inner, NEVER, Section, erased_device};
 use super::ledgers::ledgers;
 use super::node::Machine;
 use super::observe::{self, Observer};
@@ -72,11 +72,11 @@ pub(super) struct Evidence<'a> {
 
 pub(super) fn judge(mut evidence: Evidence<'_>, simulated_ms: u64) -> Verdict {
     let mut problems = std::mem::take(&mut evidence.history.violations);
-    let streams = streams(evidence.plan, evidence.machines, &mut problems);
+    let streams = streams(&evidence, &mut problems);
     let charts = samples::check(&mut evidence, &streams);
     let Evidence { plan, history, observer, machines, devices } = evidence;
     let histories = device_histories(plan, history, devices);
-    let telemetry = p1_telemetry::check(&histories, &copies(&streams));
+    let telemetry = p1_telemetry::check(&histories, &copies(plan, history, &streams));
     history.counts.operations.messages_stored = telemetry.stored;
     history.counts.operations.snapshots_installed =
         machines.iter().map(|machine| machine.disk.snapshots_imported()).sum();
@@ -115,31 +115,25 @@ pub(super) fn judge(mut evidence: Evidence<'_>, simulated_ms: u64) -> Verdict {
 }
 
 fn streams(
-    plan: &Plan,
-    machines: &[Machine],
+    evidence: &Evidence<'_>,
     problems: &mut Vec<Violation>,
 ) -> BTreeMap<u32, Vec<StoredMessage>> {
-    let mut longest = BTreeMap::new();
-    for shard in 0..plan.shards {
-        for machine in machines {
-            match observe::stream_of(&machine.disk, shard, plan.shards) {
-                Ok(stream) => {
-                    let known: &mut Vec<StoredMessage> = longest.entry(shard).or_default();
-                    if known.len() < stream.len() {
-                        *known = stream;
-                    }
-                }
-                Err(error) => {
-                    let subject = format!("node {}, shard {shard}", machine.number);
-                    problems.push(Violation::new("I-6 readable", subject, error.to_string()));
-                }
+    let mut streams = BTreeMap::new();
+    for shard in evidence.plan.shard_count().shards() {
+        match evidence.observer.stream(evidence.machines, shard) {
+            Ok(stream) => streams.extend([(shard.number(), stream)]),
+            Err(error) => {
+                let subject = format!("shard {shard}");
+                problems.push(Violation::new("I-6 readable", subject, error.to_string()));
             }
         }
     }
-    longest
+    streams
 }
 
-fn copies(streams: &BTreeMap<u32, Vec<StoredMessage>>) -> Streams {
+/// It fills the holes that the erasure may have left: those in its shard where no item of another device was ever read.
+fn copies(plan: &Plan, history: &Inner, streams: &BTreeMap<u32, Vec<StoredMessage>>) -> Streams {
+    let erased = plan.loses_history().then(|| ShardId::of(&erased_device(), plan.shard_count()));
     let copy = |stored: &StoredMessage| {
         let offset = stored.offset.get();
         if stored.source != Source::Telemetry || stored.device.as_str().starts_with(GUEST) {
@@ -147,7 +141,19 @@ fn copies(streams: &BTreeMap<u32, Vec<StoredMessage>>) -> Streams {
         }
         copy_of(stored).ok_or_else(|| (offset, "nobody sent this".to_owned()))
     };
-    streams.iter().map(|(shard, stream)| (*shard, stream.iter().map(copy).collect())).collect()
+    let mut copies = Streams::new();
+    for (shard, stream) in streams {
+        let all = copies.entry(*shard).or_default();
+        for stored in stream {
+            let hole = all.len() as u64..stored.offset.get();
+            let mut known = history.known(stored.shard, Offset::new(hole.start)..stored.offset);
+            if erased == Some(stored.shard) && known.next().is_none() {
+                all.extend(hole.map(|offset| Ok(StoredCopy::foreign(offset, "erased"))));
+            }
+            all.push(copy(stored));
+        }
+    }
+    copies
 }
 
 pub(super) fn copy_of(stored: &StoredMessage) -> Option<StoredCopy> {
@@ -218,11 +224,12 @@ fn check_offsets(
     for append in &history.appends {
         let AppendEnd::Stored { offset, .. } = append.end else { continue };
         let Ok(device) = append.device.parse::<DeviceId>() else { continue };
-        let stream = streams.get(&shard_of(plan, &device));
+        let stream = streams.get(&shard_of(plan, &device)).map_or(&[][..], Vec::as_slice);
         for (sequence, offset) in
             (append.first_sequence..).zip(offset..).take(append.positions.len())
         {
-            let stored = stream.and_then(|stream| stream.get(offset as usize)).and_then(copy_of);
+            let place = stream.binary_search_by_key(&offset, |stored| stored.offset.get());
+            let stored = place.ok().and_then(|place| copy_of(&stream[place]));
             let is_it = stored
                 .is_some_and(|copy| copy.device == append.device && copy.sequence == sequence);
             history.counts.checks.acknowledged_messages += 1;

@@ -67,6 +67,20 @@ named! {
         ParentAppliesForChild = "parent-applies-for-child",
         /// A leader reads a shard that a split has taken from its group (P2).
         ReadOutsideSpan = "read-outside-span",
+        /// A leader commits a file that only its own disk has (H1).
+        FileOnLeaderOnly = "file-on-leader-only",
+        /// A replica gives up rows whose file it lacks (H2).
+        NoSpill = "no-spill",
+        /// A group changes its voters without counting the copies of its files (H3).
+        MoveWithoutFiles = "move-without-files",
+        /// A read of a stream skips a missing file (H4).
+        MissingFileSkipped = "missing-file-skipped",
+        /// Replaced files are removed during a backup (H5).
+        HoldIgnored = "hold-ignored",
+        /// A read of a file compares no checksum (H6).
+        FileUnchecked = "file-unchecked",
+        /// A rewritten file of rollups still has the erased devices (H7).
+        ErasedRollupsStay = "erased-rollups-stay",
     }
 }
 

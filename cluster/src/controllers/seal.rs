@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::ids::{LogTime, NodeId, ReplicaId};
+use drover_core::mutants::{Mutation, is_planted};
 use drover_core::readings::rollup::DAY_MS;
 use drover_core::shard_operations::Replace;
 use tokio::time::{Instant, sleep};
@@ -154,7 +155,9 @@ async fn write(
     let (history, replicas) = (&leader.shared.history, group.replicas());
     let is_fit = |voter: &&ReplicaId| **voter != group.replica() && replicas.has_caught_up(**voter);
     let followers: Vec<_> = replicas.voters.iter().filter(is_fit).map(|it| it.node()).collect();
-    if let Some(&follower) = followers.get(job.shard.number() as usize % followers.len().max(1)) {
+    if let Some(&follower) = followers.get(job.shard.number() as usize % followers.len().max(1))
+        && !is_planted(Mutation::FileOnLeaderOnly)
+    {
         match history.write_at(follower, job).await {
             Ok(replace) => return Ok((follower, replace)),
             Err(problem) => debug!(shard = %job.shard, problem, "the leader writes a file itself"),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drover_core::ids::{NodeId, ReplicaId, ShardId};
+use drover_core::mutants::{Mutation, is_planted};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -29,6 +30,9 @@ impl History {
         source: NodeId,
         voters: &BTreeSet<NodeId>,
     ) -> Result<(), String> {
+        if is_planted(Mutation::FileOnLeaderOnly) {
+            return Ok(());
+        }
         let fetch = |&node| async move {
             self.call(node, FileRequest::Fetch(files.to_vec(), source)).await.map(|_| node)
         };
@@ -64,7 +68,7 @@ impl History {
         wanted: &BTreeSet<NodeId>,
     ) -> bool {
         let Some(own) = self.survey(shard) else { return false };
-        if own.files == 0 {
+        if own.files == 0 || is_planted(Mutation::MoveWithoutFiles) {
             return true;
         }
         let changes = own.sealed.changes;

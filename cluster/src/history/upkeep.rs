@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use drover_core::ids::{NodeId, Offset, ShardId};
 use drover_core::meta::Meta;
+use drover_core::mutants::{Mutation, is_planted};
 use drover_core::stream::SealState;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -171,6 +172,7 @@ impl History {
     async fn may_hold(&self, node: NodeId) -> bool {
         let answer = self.ask(node, FileRequest::IsHeld).await;
         answer.unwrap_or_else(|_| !self.groups.is_silent(node))
+            && !is_planted(Mutation::HoldIgnored)
     }
 
     /// `None`: this node has no replica that it can read now.

@@ -10,6 +10,7 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
+use drover_core::mutants::{Mutation, is_planted};
 use drover_core::readings;
 use drover_core::readings::rollup::{DAY_MS, Day, Hours};
 use drover_core::readings::samples::Sample;
@@ -226,7 +227,8 @@ pub(super) fn merge(
         let file = file_of(shard, source);
         for Pair { key, value } in file.all(storage.files())? {
             let (device, (day, _)) = parts_of(&key);
-            if day >= first_day && !source.erased.iter().any(|it| it.as_bytes() == device) {
+            let is_erased = source.erased.iter().any(|it| it.as_bytes() == device);
+            if day >= first_day && (!is_erased || is_planted(Mutation::ErasedRollupsStay)) {
                 let day = record::decode(value).map_err(|error| file.malformed(error))?;
                 days.entry(key).or_default().absorb(day);
             }

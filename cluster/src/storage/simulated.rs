@@ -57,6 +57,15 @@ impl Behaviour {
     }
 }
 
+/// What a node has done with a file of history.
+#[derive(Debug, Clone)]
+pub enum FileEvent {
+    Written(Bytes),
+    /// A write has failed.
+    Refused,
+    Removed,
+}
+
 /// A node's disk. Cheap to clone; all clones are the same disk.
 #[derive(Debug, Clone)]
 pub struct SimulatedDisk {
@@ -74,6 +83,8 @@ struct Disk {
     visible: Records,
     /// The files of history, by path.
     files: BTreeMap<String, Bytes>,
+    refuses_files: bool,
+    file_events: Vec<(String, FileEvent)>,
     /// Batches that are visible but not durable, oldest first.
     unsynced: Vec<Batch>,
     /// How many batches have become durable in all. A sync computes from it how many it still has to write.
@@ -110,6 +121,8 @@ impl SimulatedDisk {
             durable: Records::new(),
             visible: Records::new(),
             files: BTreeMap::new(),
+            refuses_files: false,
+            file_events: Vec::new(),
             unsynced: Vec::new(),
             synced: 0,
             imported: 0,
@@ -136,6 +149,11 @@ impl SimulatedDisk {
     /// Opens the disk for a test that wants the records as they were written, even if they are damaged now.
     pub fn inspect(&self) -> SimulatedStorage {
         SimulatedStorage { sees_through_rot: true, ..self.open() }
+    }
+
+    /// The same, with the files of history of another disk.
+    pub fn inspect_with_files_of(&self, other: &Self) -> SimulatedStorage {
+        SimulatedStorage { files: other.open().files, ..self.inspect() }
     }
 
     /// Cuts the power. Unsynced writes survive up to a random point, and waiting syncs are never answered. Returns the number of
@@ -195,6 +213,16 @@ impl SimulatedDisk {
     /// Inspects or damages the files of history.
     pub fn with_files<T>(&self, work: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T) -> T {
         work(&mut self.lock().files)
+    }
+
+    /// Makes writes of files fail, or work again.
+    pub fn set_refuses_files(&self, refuses: bool) {
+        self.lock().refuses_files = refuses;
+    }
+
+    /// The events since the last call, oldest first, each with its path.
+    pub fn take_file_events(&self) -> Vec<(String, FileEvent)> {
+        std::mem::take(&mut self.lock().file_events)
     }
 
     /// Changes the free space.
@@ -470,6 +498,10 @@ impl SimulatedFolder {
         }
         work(&mut disk.files).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
+
+    fn note(&self, path: &str, event: FileEvent) {
+        self.disk.lock().file_events.push((path.to_owned(), event));
+    }
 }
 
 impl Folder for SimulatedFolder {
@@ -486,15 +518,24 @@ impl Folder for SimulatedFolder {
     }
 
     fn write(&self, path: &str, bytes: &Bytes) -> io::Result<()> {
-        self.with(|files| Some(files.insert(path.to_owned(), bytes.clone()))).map(drop)
+        if self.disk.lock().refuses_files {
+            self.note(path, FileEvent::Refused);
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.with(|files| Some(files.insert(path.to_owned(), bytes.clone())))?;
+        self.note(path, FileEvent::Written(bytes.clone()));
+        Ok(())
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.write(to, &self.with(|files| files.remove(from))?)
+        let bytes = self.with(|files| files.remove(from))?;
+        self.with(|files| Some(files.insert(to.to_owned(), bytes))).map(drop)
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {
-        self.with(|files| files.remove(path)).map(drop)
+        self.with(|files| files.remove(path))?;
+        self.note(path, FileEvent::Removed);
+        Ok(())
     }
 
     fn sync(&self, _: &str) -> io::Result<()> {

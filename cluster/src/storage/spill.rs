@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use drover_core::ids::{Offset, ShardId};
+use drover_core::mutants::{Mutation, is_planted};
 use drover_core::shard_operations::Replace;
 use drover_proto::record;
 use prost::Message as _;
@@ -45,6 +46,9 @@ pub(crate) fn before_snapshot(storage: &dyn Storage, shard: ShardId) {
 
 /// A failure does not stop the replica: a majority has the replacement, and the group needs this vote.
 fn keep(storage: &dyn Storage, shard: ShardId, table: Table, offsets: &Range<Offset>) {
+    if is_planted(Mutation::NoSpill) {
+        return;
+    }
     let (mut spill, mut bytes) = (record::Spill::default(), 0);
     let kept = at_length(|| {
         for_each(storage, table, keys::chunks(shard, offsets), |(_, value)| {

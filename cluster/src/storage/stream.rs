@@ -11,6 +11,7 @@ use bytes::Bytes;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage, StreamPage};
+use drover_core::mutants::{Mutation, is_planted};
 use drover_core::stream::{SealState, Stream};
 use drover_proto::record;
 use prost::Message as _;
@@ -156,6 +157,9 @@ fn read_page(
             }
             match Segment::of(storage, shard, &chunk) {
                 Some(segment) => match page.add_segment(&segment) {
+                    Err(Error::Missing(_)) if is_planted(Mutation::MissingFileSkipped) => {
+                        page.read.next = segment.end();
+                    }
                     // The reader gets all that comes before a missing file.
                     Err(Error::Missing(_)) if page.read.next > next => return Ok(page.read),
                     added => added?,

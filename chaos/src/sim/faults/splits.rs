@@ -55,7 +55,13 @@ impl Faults {
     }
 
     /// Switches off a replica of the group other than `spared`.
-    fn send_away(&mut self, group: GroupId, spared: Option<u32>, now_ms: u64, observer: &Observer) {
+    pub(super) fn send_away(
+        &mut self,
+        group: GroupId,
+        spared: Option<u32>,
+        now_ms: u64,
+        observer: &Observer,
+    ) {
         let others = observer.hosts(group).into_iter().filter(|node| Some(*node) != spared);
         if let Some(node) = others.choose(&mut self.split_draw) {
             self.plan_at(now_ms, Act::Leave(node, group));

@@ -2,11 +2,9 @@
 
 use drover_cluster::Error;
 use drover_cluster::core::change::{Condition, Refusal, TwinUpdate};
-use drover_cluster::core::ids::{DeviceId, Etag, Offset, ShardId, Version};
-use drover_cluster::core::message::Sources;
+use drover_cluster::core::ids::{DeviceId, Etag, Version};
 use drover_cluster::core::operations::UpdateTwin;
 use drover_cluster::core::twin::Twin;
-use drover_cluster::hub::streams::ReadLimits;
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -16,7 +14,6 @@ use super::content::{is_unknown, patch, query, states, states_of_row, tags};
 use crate::promises::Violation;
 use crate::promises::twin_section::{SectionOperation, SectionState, WriteAnswer, WriteCondition};
 use crate::sim::history::Section;
-use crate::sim::observe;
 
 impl Workload {
     pub(super) async fn serve_often(&self, mut draw: StdRng) {
@@ -25,12 +22,13 @@ impl Workload {
         while self.is_working() {
             self.pause(&mut draw, 1).await;
             let device = &self.devices[draw.random_range(0..self.devices.len())];
-            match draw.random_range(0..17) {
+            match draw.random_range(0..18) {
                 0..4 => self.desire(device, known.as_ref(), &mut draw).await,
                 4..8 => known = self.read_twin(device).await,
                 8..12 => self.send_command(device, &mut sender, &mut draw).await,
                 12 => self.cancel_command(device, &mut draw).await,
                 13..15 => self.find(device).await,
+                15 => self.read_history(device, &mut draw).await,
                 _ => self.read_stream(&mut draw).await,
             }
         }
@@ -158,29 +156,6 @@ impl Workload {
             let read = SectionOperation::Read(state);
             let operation = history.begin_twin(device.as_str(), section, read.clone(), begun);
             history.end_twin(operation, Some((read, at)));
-        }
-    }
-
-    async fn read_stream(&self, draw: &mut StdRng) {
-        let shards = self.plan.shard_count();
-        let number = draw.random_range(0..self.plan.shards);
-        let shard = ShardId::new(number, shards).expect("below the count");
-        let Ok(state) = self.cluster.stream_state(shard).await else { return };
-        let from = Offset::new(draw.random_range(0..=state.next.get()));
-        let limits = ReadLimits {
-            messages_max: 50,
-            bytes_max: 100_000,
-            wait_ms: 0,
-            sources: Sources::TELEMETRY,
-        };
-        let Ok(page) = self.cluster.read_stream(shard, from, limits).await else { return };
-        let mut history = self.history.lock();
-        history.note(format_args!("shard {number}: read {} from {from}", page.messages.len()));
-        history.counts.operations.pages_read += 1;
-        let reader = format!("a client of node {}", self.node);
-        for stored in &page.messages {
-            let hash = observe::message_hash(stored);
-            history.read_offset(number, stored.offset.get(), hash, &reader);
         }
     }
 }

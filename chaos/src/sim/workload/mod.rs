@@ -9,7 +9,9 @@ mod backends;
 mod commands;
 pub(super) mod content;
 mod devices;
+mod files;
 mod outcast;
+mod pages;
 mod presence;
 mod repair;
 mod rollouts;
@@ -56,7 +58,9 @@ impl Workload {
         let devices = (0..).zip(&self.devices[..at_nodes]);
         let connections = devices.map(|(client, device)| self.connect_often(device, draw(client)));
         let back_ends = (0..BACK_ENDS).map(|client| self.serve_often(draw(1000 + client)));
-        let clients = join3(join_all(connections), join_all(back_ends), self.read_slowly());
+        let files =
+            Box::pin(join3(self.back_up_often(draw(3000)), self.erase(), self.mend_files()));
+        let clients = join4(join_all(connections), join_all(back_ends), self.read_slowly(), files);
         join4(clients, self.administer(), self.split_often(), self.roll_out(draw(2000))).await;
         while self.history.phase() < Phase::Final {
             sleep(POLL).await;

@@ -12,6 +12,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::mutants::{Mutation, is_planted};
 use drover_proto::record;
 use parking_lot::Mutex;
 use rustix::io::Errno;
@@ -112,7 +113,9 @@ impl Files {
         is_intact: impl FnOnce(&[u8]) -> bool,
     ) -> Option<Bytes> {
         match self.folder.read(&name.to_string(), range) {
-            Ok(bytes) if is_intact(&bytes) => return Some(bytes),
+            Ok(bytes) if is_intact(&bytes) || is_planted(Mutation::FileUnchecked) => {
+                return Some(bytes);
+            }
             Ok(_) => self.set_aside(name),
             Err(error) if error.kind() == ErrorKind::NotFound => self.note_change(name.shard),
             // The error may pass, so the file keeps its name until a copy replaces it.
