@@ -34,6 +34,7 @@ npm-clients: setup
 clients: npm-clients ## install the clients and servers of `make test-extended`; asks first
 	@.ci/setup extended
 	@.ci/clients python
+	@.ci/clients seaweedfs
 
 run: setup ## run a hub with a demo on this machine: make run ARGS="--no-demo --nodes 3"
 	@.ci/dev --demo $(ARGS)

@@ -24,6 +24,7 @@ static DECLARED: Mutex<Vec<&str>> = Mutex::new(Vec::new());
 /// | `npm`, `npm:FOLDER` | the packages of `tests/clients/package.json`, or those of a large client |
 /// | `python:NAME` | this package of a requirements file in `tests/clients` |
 /// | `debian-python:NAME` | this module of Debian's Python |
+/// | `seaweedfs` | this server of S3, from conda-forge |
 /// | `file:PATH` | this file |
 /// | `fuse`, `namespaces` | the right to mount with FUSE, or to create user, mount and network namespaces |
 /// | `time` | a long run that is not the main path of a feature |
@@ -52,6 +53,7 @@ fn obstacle(need: &str) -> Option<String> {
         ("npm", folder) => has_npm_packages(if folder.is_empty() { "node" } else { folder }),
         ("python", package) => has_python_package(package),
         ("debian-python", module) => succeeds(DEBIAN_PYTHON, &["-c", &format!("import {module}")]),
+        ("seaweedfs", _) => clients(need, "seaweedfs/bin/weed").join("seaweedfs/bin/weed").exists(),
         ("file", path) => Path::new(path).exists(),
         ("libfaketime", _) => faketime::library().is_some(),
         ("postgres", _) => postgres::program(need).is_ok(),

@@ -157,6 +157,14 @@ groups:
           summary: "{{ $labels.instance }} has reached its connection limit"
           action: "Raise limits.connections and LimitNOFILE, or add a node."
 
+      - alert: DroverBackupsFail
+        expr: max(drover_backup_failing) > 0 or time() - max(drover_backup_last_success_timestamp_seconds > 0) > 2 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "Scheduled backups fail, or the last one is two days old"
+          action: "Read why with drover cluster status."
+
       - alert: DroverCampaignStopped
         expr: increase(drover_firmware_campaign_stops_total[1h]) > 0
         labels: { severity: warning }

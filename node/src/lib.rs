@@ -5,6 +5,7 @@
 
 mod acme;
 mod artifacts;
+mod backups;
 mod certificates;
 pub mod commands;
 pub mod error;

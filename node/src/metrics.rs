@@ -3,6 +3,10 @@
 drover_cluster::declare_metrics! {
     /// Consecutive failed ACME orders.
     pub const ACME_FAILURES: Gauge = "drover_acme_failures";
+    /// 1 if this node's last attempt at a scheduled backup has failed.
+    pub const BACKUP_FAILING: Gauge = "drover_backup_failing";
+    /// When the last complete backup in `backup.url` began, in Unix time. 0: none was found.
+    pub const BACKUP_LAST_SUCCESS: Gauge = "drover_backup_last_success_timestamp_seconds";
     /// Memory that the program has asked for (RocksDB's included).
     pub const PROCESS_ALLOCATED_BYTES: Gauge = "drover_process_allocated_bytes";
     /// Memory that the allocator holds in RAM; what it has above the allocated is not given back yet.

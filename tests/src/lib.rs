@@ -8,6 +8,7 @@ pub mod nodes;
 pub mod pebble;
 pub mod programs;
 pub mod receivers;
+pub mod seaweedfs;
 pub mod service_sdks;
 pub mod throttle;
 pub mod websocket;

@@ -458,6 +458,11 @@ impl Nodes {
         self.members[index].settings.push(variable(key, value));
     }
 
+    /// Sets variables of the environment for the next start of a node.
+    pub fn set_variables(&mut self, index: usize, variables: &[(String, String)]) {
+        self.members[index].settings.extend_from_slice(variables);
+    }
+
     /// The id of a node's child process, which is its SQL engine.
     pub fn engine(&self, index: usize) -> Option<u32> {
         let parent = format!("\nPPid:\t{}\n", self.members[index].process.as_ref()?.id());

@@ -82,7 +82,7 @@ impl Operator {
         Self { patience, ..self }
     }
 
-    /// Runs `create`, `verify` or `restore`. `Err` is the output of a failed command.
+    /// Runs a command of `drover cluster backup`. `Err` is the output of a failed command.
     pub async fn backup(
         &self,
         command: &str,

@@ -4,8 +4,7 @@
 //! complete backup is restored into a new node, and its contents are compared with what clients were told
 //! ([`crate::promises::restored`]).
 
-use std::cell::{Cell, RefCell};
-use std::fs;
+use std::cell::RefCell;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,35 +22,24 @@ use crate::promises::restored::{self, Restored, Taken};
 /// Pause between two backups, because they share the machine with nodes and devices.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The backups of a run. Only the last complete one is kept.
+/// The backups of a run. They share one target, so each builds on the earlier ones and on the pruning between them.
 #[derive(Debug)]
 pub(super) struct Shelf {
     folder: PathBuf,
-    made: Cell<u32>,
     last: RefCell<Option<Whole>>,
 }
 
 #[derive(Debug)]
 struct Whole {
-    location: PathBuf,
+    /// Its number in the target.
+    number: u32,
     began: Instant,
     ended: Instant,
 }
 
 impl Shelf {
     pub(super) fn new(folder: PathBuf) -> Rc<Self> {
-        Rc::new(Self { folder, made: Cell::new(0), last: RefCell::new(None) })
-    }
-
-    /// A path for a new backup.
-    fn location(&self) -> PathBuf {
-        self.made.set(self.made.get() + 1);
-        self.folder.join(self.made.get().to_string())
-    }
-
-    fn keep(&self, whole: Whole) -> anyhow::Result<()> {
-        let former = self.last.replace(Some(whole));
-        former.map_or(Ok(()), |former| Ok(fs::remove_dir_all(former.location)?))
+        Rc::new(Self { folder, last: RefCell::new(None) })
     }
 }
 
@@ -66,17 +54,25 @@ impl Copying {
     pub(super) async fn repeat(self, mut over: watch::Receiver<bool>) -> anyhow::Result<Seen> {
         let (mut whole, mut failed, mut complaint) = (0, Vec::new(), None);
         loop {
-            let location = self.shelf.location();
+            let location = &self.shelf.folder;
+            let number = self.shelf.last.borrow().as_ref().map_or(1, |last| last.number + 1);
+            let this = ["--backup", &number.to_string()];
             let began = Instant::now();
-            let made = self.operator.backup("create", &location, &[]).await?;
+            let made = self.operator.backup("create", location, &[]).await?;
             let ended = Instant::now();
-            let verified = self.operator.backup("verify", &location, &[]).await?;
+            let verified = self.operator.backup("verify", location, &this).await?;
             match judge(made, verified) {
                 Judged::Whole => {
                     whole += 1;
-                    self.shelf.keep(Whole { location, began, ended })?;
+                    self.shelf.last.replace(Some(Whole { number, began, ended }));
+                    let pruned = self.operator.backup("prune", location, &["--keep", "1"]).await?;
+                    complaint = pruned.err().or(complaint);
                 }
-                Judged::Failed(said) => failed.push(said),
+                Judged::Failed(said) => {
+                    // It exists only if it lacks files, whose nodes were down.
+                    self.operator.backup("delete", location, &this).await?.ok();
+                    failed.push(said);
+                }
                 Judged::Wrong(what) => complaint = Some(what),
             }
             if *over.borrow() {
@@ -123,10 +119,10 @@ pub(super) async fn restore(
     begin: Instant,
     driven: &Driven,
 ) -> anyhow::Result<Restored> {
-    let Some(Whole { location, began, ended }) = shelf.last.take() else {
+    let Some(Whole { began, ended, .. }) = shelf.last.take() else {
         return Ok(Restored::default());
     };
-    let fresh = nodes.restored(&location).await.context("restoring the last backup")?;
+    let fresh = nodes.restored(&shelf.folder).await.context("restoring the last backup")?;
     let kept = readback::read(&fresh, shards, &driven.histories).await;
     let kept = kept.context("reading what was restored")?;
     let since = |moment: Instant| (moment - begin).as_millis() as u64;

@@ -10,7 +10,7 @@ use crate::error::unreadable;
 use crate::raft::group::Group;
 use crate::shard::shared::Shared;
 use crate::storage::{Usage, state};
-use crate::wire::request::{GroupSummary, NodeSummary, ShardSummary, Validity};
+use crate::wire::request::{BackupReport, GroupSummary, NodeSummary, ShardSummary, Validity};
 
 /// The certificates that this node serves, as the program has last reported them.
 #[derive(Default)]
@@ -29,10 +29,12 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
     let problems = problems.chain(history.problems());
     let replicas = shared.router.replicas();
     let actors: usize = replicas.values().map(|replica| replica.group.held().actors()).sum();
+    let backups = shared.state::<Mutex<Option<BackupReport>>>().lock().clone();
     NodeSummary {
         version: shared.config.version.clone(),
         sessions: u32::try_from(shared.sessions.count()).unwrap_or(u32::MAX),
         actors: u32::try_from(actors).unwrap_or(u32::MAX),
+        backups,
         started: shared.started,
         certificates: shared.state::<ServedCertificates>().0.lock().clone(),
         disk_free_bytes: usage.map_or(0, |usage| usage.free_bytes),

@@ -117,6 +117,25 @@ pub struct NodeSummary {
     /// The certificates that it serves, by their purpose.
     #[n(17)]
     pub certificates: BTreeMap<String, Validity>,
+    /// `None`: it has no schedule.
+    #[n(18)]
+    pub backups: Option<BackupReport>,
+}
+
+/// A node's report about its scheduled backups.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+pub struct BackupReport {
+    #[n(0)]
+    pub every_ms: u64,
+    /// When the last complete backup in the target began, whichever program made it.
+    #[n(1)]
+    pub last: Option<LogTime>,
+    /// Why the last attempt has failed.
+    #[n(2)]
+    pub problem: Option<String>,
+    /// Whether an attempt has ended since the node started.
+    #[n(3)]
+    pub has_tried: bool,
 }
 
 /// The validity period of a certificate, in seconds since 1970.

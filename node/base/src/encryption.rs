@@ -62,6 +62,9 @@ impl fmt::Debug for Key {
 }
 
 impl Key {
+    /// Encryption adds this much.
+    pub const OVERHEAD_BYTES: usize = MAX_TAG_LEN + NONCE_LEN;
+
     pub fn generate() -> Self {
         Self(rand::random())
     }
@@ -86,7 +89,7 @@ impl Key {
     /// The nonce is random, so a key may encrypt at most 2^32 times (NIST SP 800-38D, section 8.3).
     pub fn encrypt(&self, context: &str, mut bytes: Vec<u8>) -> Vec<u8> {
         let nonce: [u8; NONCE_LEN] = rand::random();
-        bytes.reserve_exact(MAX_TAG_LEN + NONCE_LEN);
+        bytes.reserve_exact(Self::OVERHEAD_BYTES);
         let unique = Nonce::assume_unique_for_key(nonce);
         let sealed = self.aes().seal_in_place_append_tag(unique, Aad::from(context), &mut bytes);
         sealed.expect("a message is shorter than 64 GiB");

@@ -68,7 +68,7 @@ pub enum Command {
     /// Show, pause or cancel moves of replicas between nodes.
     #[command(subcommand)]
     Moves(members::Moves),
-    /// Create, verify or restore a backup.
+    /// Create, list, verify, restore or prune backups.
     #[command(subcommand)]
     Backup(backup::Command),
     /// Create, export or rotate the key that encrypts secrets in stores and backups.
@@ -270,6 +270,7 @@ fn show(status: &ClusterStatus, lists: Lists, out: &mut Output<'_>) -> Result<()
         out.line(&history(retention))?;
     }
     out.line(&crate::encryption::summary(status))?;
+    out.line(&backup::summary(status))?;
     if let Some(ca) = &status.ca {
         out.line(&crate::ca::summary(ca))?;
     }

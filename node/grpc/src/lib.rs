@@ -21,7 +21,7 @@ mod anonymous;
 mod audit;
 mod auth;
 mod authorities;
-mod backups;
+pub mod backups;
 mod browser;
 pub mod bus;
 mod calls;

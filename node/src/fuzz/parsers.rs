@@ -382,7 +382,7 @@ fn value(text: &str) -> bool {
 }
 
 const FILES: &[&str] = &[
-    r#"{"format":4,"backup":"a","cluster":"b","drover":"1","began":"","ended":"","shards":1,"groups":[{"shard":null,"term":1,"index":2,"records":3,"objects":[{"name":"meta/000000","bytes":4,"sha256":""}]},{"shard":0,"term":1,"index":2,"records":3,"objects":[{"name":"shard-0000/000000","bytes":4,"sha256":""}]}]}"#,
+    r#"{"format":6,"backup":"a","cluster":"b","drover":"1","began_ms":1,"added_bytes":2,"lacking":{},"files":{"0/a":3},"shards":1,"groups":[{"shard":null,"term":1,"index":2,"records":3,"objects":[{"name":"backups/a/meta/000000","bytes":4,"sha256":""}]},{"shard":0,"term":1,"index":2,"records":3,"objects":[{"name":"backups/a/shard-0000/000000","bytes":4,"sha256":""}]}]}"#,
     "[raft]\nheartbeat = \"200ms\"\n[storage]\nsegment_span = \"1h\"\ncache = \"64MiB\"\n[retention.sources.telemetry]\nage = \"7days\"\n",
 ];
 

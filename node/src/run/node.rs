@@ -111,6 +111,7 @@ impl RunningNode {
         let others =
             service::routes(back_ends, server::registrations(mqtt.authenticator()).merge(pages));
         let downloads = Threads::start(Purpose::Downloads)?;
+        downloads.spawn(crate::backups::schedule(config, &cluster, &stop));
         let firmware = firmware::routes(&cluster, mqtt.authenticator(), config, downloads.handle());
         let websockets = websocket::routes([&[mqtt.websocket()][..], &amqp.websockets()].concat());
         let all = websockets.merge(requests).merge(firmware.clone()).merge(others);

@@ -24,7 +24,7 @@ pub(super) fn builder() -> Builder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Devices,
-    /// Connections that download firmware.
+    /// Connections that download firmware, and scheduled backups.
     Downloads,
     /// Work that can wait, such as sealing.
     Background,

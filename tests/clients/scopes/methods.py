@@ -82,7 +82,7 @@ REFUSED = {
     "Alarms": "CheckRule CompareRule TestContact TestRule",
     "Audit": "GetVersion ListAudit ListVersions RestoreVersion",
     "Authorities": "CreateAuthority DeleteAuthority GenerateVerificationCode GetAuthority ListAuthorities SetAuthorityStatus VerifyAuthority",
-    "Backups": "BeginRestore CopyGroup EndRestore RestoreArtifact RestorePart RestoreShard",
+    "Backups": "BeginRestore CopyFile CopyGroup EndRestore HoldFiles RepairFile RestoreFile RestoreShard",
     "Campaigns": "ControlCampaign DeleteCampaign GetCampaign ListCampaigns StartCampaign",
     "Cluster": "DeletePolicy GetStatus Initialize ListHeld ListPolicies PutPolicy ResumeCluster",
     "Commands": "CommitFeedbackCursor ListFeedbackCursors ReadFeedback SeekFeedbackCursor",

@@ -56,7 +56,7 @@ impl Image {
     }
 }
 
-fn flip(file: &Path) -> Result<()> {
+pub(crate) fn flip(file: &Path) -> Result<()> {
     let mut bytes = fs::read(file)?;
     bytes[70_000] ^= 1;
     Ok(fs::write(file, bytes)?)
@@ -128,7 +128,10 @@ async fn images_in_a_bucket_are_backed_up_and_restored_into_a_cluster_without_on
 
     let place = backup.to_str().context("a path")?;
     nodes.drover(0, &["cluster", "backup", "create", place]).await?;
-    let part = backup.join("artifacts").join(&image.sha256).join("000001");
+    let part = crate::history::files_in(&backup)
+        .into_iter()
+        .find(|it| it.ends_with(format!("{}.000001", image.sha256)))
+        .context("a second part")?;
     flip(&part)?;
     let refused = nodes.drover(0, &["cluster", "backup", "verify", place]).await;
     assert!(format!("{refused:?}").contains("000001 was changed or damaged"), "{refused:?}");

@@ -116,7 +116,7 @@ async fn backed_up(nodes: &Nodes, folder: &Path) -> Result<Before> {
 }
 
 /// Prepares `drover cluster backup restore` for the first node, and waits until that node answers.
-async fn restoring(nodes: &Nodes, members: &[String], folder: &Path) -> Result<Command> {
+pub(crate) async fn restoring(nodes: &Nodes, members: &[String], folder: &Path) -> Result<Command> {
     let token = nodes.data(0).join("admin.token");
     until_ok("the first node's token", async || fs::read_to_string(&token)).await;
     let admin = nodes.stranger(0)?;
@@ -141,7 +141,7 @@ fn backing_up(nodes: &Nodes, command: &[&str], folder: &Path) -> Result<Command>
     Ok(drover)
 }
 
-async fn backup(nodes: &Nodes, command: &[&str], folder: &Path) -> Result<Output> {
+pub(crate) async fn backup(nodes: &Nodes, command: &[&str], folder: &Path) -> Result<Output> {
     programs::output(&mut backing_up(nodes, command, folder)?).await
 }
 
@@ -316,8 +316,8 @@ async fn a_backup_that_is_interrupted_says_how_far_it_was_and_is_none() -> Resul
     running.until_it_says("0 of 4 groups").await?;
     running.interrupt()?;
     let (succeeded, text) = running.end().await?;
-    assert!(!succeeded && text.contains("it was interrupted; what was written"), "{text}");
-    assert!(text.contains("is no backup: remove it"), "{text}");
+    assert!(!succeeded && text.contains("it was interrupted; no backup was made"), "{text}");
+    assert_eq!(fs::read_dir(location.join("locks"))?.count(), 0);
     let verified = backup(&nodes, &["verify"], &location).await?;
     assert!(!verified.status.success() && said(&verified).contains("not finished"), "{verified:?}");
     Ok(())
@@ -335,13 +335,14 @@ async fn a_backup_that_is_not_whole_is_refused_with_the_reason_and_makes_no_clus
     let whole = backup(&nodes, &["verify", "--json"], &location).await?;
     let whole: Value = serde_json::from_slice(&whole.stdout)?;
     assert!(whole["records"].as_u64() > Some(50), "{whole}");
-    let again = backup(&nodes, &["create"], &location).await?;
+    let again = backup(&nodes, &["create"], folder.path()).await?;
     assert!(!again.status.success());
-    assert!(said(&again).contains("is not empty"), "a backup is never written over: {again:?}");
+    assert!(said(&again).contains("is not empty"), "other files are never pruned: {again:?}");
 
-    let object = location.join("shard-0000/000000");
+    let snapshot = location.join("backups").join(whole["backup"].as_str().context("an id")?);
+    let object = snapshot.join("shard-0000/000000");
     let empty = Nodes::start_without_cluster(1)?;
-    let manifest = location.join("manifest.json");
+    let manifest = snapshot.join("manifest.json");
     let break_it: [(&Path, Damage, &str); 3] = [
         (&object, |bytes| bytes[5] ^= 1, "shard-0000/000000 was changed or damaged"),
         (&object, |bytes| bytes.truncate(5), "shard-0000/000000 was changed or damaged"),
@@ -362,7 +363,7 @@ async fn a_backup_that_is_not_whole_is_refused_with_the_reason_and_makes_no_clus
     let refused = answer.expect_err("nobody has a policy yet");
     assert!(refused.message().contains("there is no cluster yet"), "{refused:?}");
 
-    fs::remove_file(location.join("manifest.json"))?;
+    fs::remove_file(manifest)?;
     let verified = backup(&nodes, &["verify"], &location).await?;
     assert!(said(&verified).contains("not finished"), "{verified:?}");
     Ok(())
@@ -371,7 +372,7 @@ async fn a_backup_that_is_not_whole_is_refused_with_the_reason_and_makes_no_clus
 /// Damages the bytes of a file.
 type Damage = fn(&mut Vec<u8>);
 
-fn said(output: &Output) -> String {
+pub(crate) fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
@@ -384,13 +385,15 @@ async fn a_backup_into_a_full_disk_fails_with_the_reason_and_is_no_backup() -> R
     let mut camera = Device::connect(nodes.mqtt(0), "camera", &key).await?;
     let topic = camera.events();
     for _ in 0..20 {
-        camera.publish(&topic, &vec![7; 200_000]).await?;
+        let mut noise = vec![0_u8; 200_000];
+        rand::fill(&mut noise[..]);
+        camera.publish(&topic, &noise).await?;
     }
     // The file system disappears with the last process that has it mounted, so one script runs everything.
     let script = r#"drover=$0; place=$1; shift
         "$drover" cluster backup create "$place" "$@"; echo "create $?"
         "$drover" cluster backup verify "$place"; echo "verify $?"
-        ls "$place""#;
+        ls -R "$place""#;
     let location: PathBuf = folder.path().join("monday");
     let mut both = mounting("1m", folder.path());
     both.args(["sh", "-c", script]).arg(program()?).arg(location).args(nodes.cli_arguments(0)?);
@@ -398,7 +401,7 @@ async fn a_backup_into_a_full_disk_fails_with_the_reason_and_is_no_backup() -> R
     let results = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(results.contains("create 1\nverify 1\n"), "{results} {}", said(&output));
     assert!(said(&output).contains("No space left on device"), "{}", said(&output));
-    assert!(said(&output).contains("there is no manifest.json"), "{}", said(&output));
+    assert!(said(&output).contains("has no backup"), "{}", said(&output));
     assert!(results.contains("meta") && !results.contains("manifest"), "{results}");
     Ok(())
 }
@@ -426,7 +429,7 @@ async fn a_backup_and_the_data_of_a_node_are_for_their_owner_only() -> Result<()
     let folder = location.path().join("backups/monday");
     let made = backup(&nodes, &["create"], &folder).await?;
     ensure!(made.status.success(), "{made:?}");
-    assert!(folder.join("manifest.json").exists());
+    assert!(folder.join("backups").exists());
     assert_eq!(open_to_others(&location.path().join("backups"))?, Vec::<PathBuf>::new());
     assert_eq!(open_to_others(&nodes.data(0))?, Vec::<PathBuf>::new());
     Ok(())

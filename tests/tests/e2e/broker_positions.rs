@@ -18,7 +18,7 @@ const OVER_QUOTA: u8 = 0x97;
 /// A group for each shard, so that a backup copies them at different moments.
 const APART: Layout = Layout { shards: 4, groups: 4 };
 
-/// Each encrypted backup has a key of its own, so only those in plaintext can be mixed.
+/// Encryption binds an object to its backup, so only backups in plaintext can be mixed.
 async fn back_up(nodes: &Nodes, folder: &Path) -> Result<()> {
     let folder = folder.to_str().context("a path")?;
     nodes.drover(0, &["cluster", "backup", "create", folder, "--unencrypted"]).await.map(drop)
@@ -26,6 +26,10 @@ async fn back_up(nodes: &Nodes, folder: &Path) -> Result<()> {
 
 /// Replaces a shard in the backup `late` by its copy in `early`.
 fn mix(early: &Path, late: &Path, shard: ShardId) -> Result<()> {
+    let only = |target: &Path| -> Result<_> {
+        Ok(fs::read_dir(target.join("backups"))?.next().context("a backup")??.path())
+    };
+    let (early, late) = (&only(early)?, &only(late)?);
     let manifest = |folder: &Path| -> Result<Value> {
         Ok(serde_json::from_slice(&fs::read(folder.join("manifest.json"))?)?)
     };
@@ -34,7 +38,8 @@ fn mix(early: &Path, late: &Path, shard: ShardId) -> Result<()> {
     let groups = mixed["groups"].as_array_mut().context("groups")?;
     groups.retain(|group| !is_wanted(&group));
     groups.extend(older["groups"].as_array().context("groups")?.iter().find(is_wanted).cloned());
-    let text = mixed.to_string();
+    let [from, to] = [&older, &mixed].map(|it| it["backup"].as_str().unwrap_or_default());
+    let text = mixed.to_string().replace(from, to);
     fs::write(late.join("manifest.sha256"), hex::encode(Sha256::digest(&text)))?;
     fs::write(late.join("manifest.json"), text)?;
     let name = format!("shard-{:04}", shard.number());

@@ -10,6 +10,7 @@ mod audit;
 mod back_ends;
 mod backtest;
 mod backup;
+mod backup_files;
 mod bad_input;
 mod broker;
 mod broker_differential;

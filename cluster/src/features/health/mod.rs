@@ -2,6 +2,7 @@
 //!
 //! To add a check, declare it in `checks.rs`, add its findings there, and list it in `docs/operate/monitoring.md`.
 
+mod backups;
 mod certificates;
 mod checks;
 mod routes;

@@ -3,7 +3,7 @@
 use drover_core::ids::ShardCount;
 use drover_core::message::Source;
 
-use super::{Cluster, Config, Monitoring, Span, Sql, split_address};
+use super::{Backup, Cluster, Config, Monitoring, Span, Sql, split_address};
 
 /// The longest list of members. The meta group and the status pages are designed for this many.
 const PEERS_MAX: usize = 64;
@@ -11,6 +11,28 @@ const PEERS_MAX: usize = 64;
 /// A throttled connection is closed after half a minute. At this rate, a request of twice the largest message still
 /// gets through in that time.
 const DEVICE_BYTES_PER_SECOND_MIN: u64 = 32 * 1024;
+
+impl Backup {
+    fn problem(&self) -> Option<String> {
+        let starts = ["/", "file:///", "s3://", "az://", "gs://"];
+        let problem = if self.url.is_empty() {
+            return None;
+        } else if !starts.iter().any(|start| self.url.starts_with(start)) {
+            "backup.url must be /folder, s3://bucket/folder, az://container/folder or gs://bucket/folder"
+        } else if !(1_000..=Span::days(365).as_millis()).contains(&self.every.as_millis()) {
+            "backup.every must be between 1s and 365d"
+        } else if self.offset.as_millis() >= self.every.as_millis() {
+            "backup.offset must be shorter than backup.every"
+        } else if self.keep == 0 {
+            "backup.keep must be at least 1"
+        } else if self.key_file.as_os_str().is_empty() != self.unencrypted {
+            "backup.url needs either backup.key_file, of which you keep a copy elsewhere, or backup.unencrypted = true"
+        } else {
+            return None;
+        };
+        Some(problem.to_owned())
+    }
+}
 
 impl Monitoring {
     fn problem(&self) -> Option<String> {
@@ -43,7 +65,8 @@ impl Config {
     pub(super) fn problems(&self) -> Vec<String> {
         let mut problems = self.limit_problems();
         problems.extend(self.sql_problems());
-        problems.extend(self.acme.problem(self.listen.https));
+        problems
+            .extend(self.acme.problem(self.listen.https).into_iter().chain(self.backup.problem()));
         problems.extend(self.map.problem().into_iter().chain(self.monitoring.problem()));
         problems.extend(self.command_problems());
         if !(60_000..=Span::days(1).as_millis()).contains(&self.uploads.time.as_millis()) {

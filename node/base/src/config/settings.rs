@@ -397,6 +397,24 @@ settings! {
         filter: String = "info,openraft=off,rumqttd=off".to_owned(),
     }
 
+    /// [Scheduled backups](../operate/backups.md#schedule-backups).
+    backup: Backup {
+        /// Where this node stores backups: `/folder`, `s3://bucket/folder`, `az://container/folder` or `gs://bucket/folder`.
+        /// Nodes with the same target make one backup between them. If empty, this node makes none.
+        url: String = String::new(),
+        /// Time between two backups. 1s to 365d.
+        every: Span = Span::days(1),
+        /// Shifts the schedule, which counts from midnight UTC. With `2h`, a daily backup begins at 02:00 UTC.
+        offset: Span = Span::seconds(0),
+        /// Number of backups to keep.
+        keep: u32 = 7,
+        /// File whose first key encrypts the backups. All nodes need the same key. A restore needs it too, so keep a copy
+        /// elsewhere.
+        key_file: PathBuf = PathBuf::new(),
+        /// Write backups without a key. They then have all keys and passwords of the cluster in plaintext.
+        unencrypted: bool = false,
+    }
+
     /// The hub's [own alarms and its heartbeat](../operate/monitoring.md). All nodes need the same values.
     monitoring: Monitoring {
         /// How long a problem of the hub must last to raise an alarm, and how long it must be over to clear it. The

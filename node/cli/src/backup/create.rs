@@ -1,53 +1,40 @@
-//! `drover cluster backup create`: copies each group of a running cluster and its firmware into objects, then writes the manifest.
+//! Makes a backup: copies each group of a running cluster, then the files that the target does not have, then writes the manifest.
 //!
 //! If a copy breaks off, because its leader was lost, it starts again and overwrites its objects. Groups may split meanwhile: each copy
 //! says which shards it has, and the next group begins behind them.
 
 use std::collections::BTreeMap;
 
-use drover_base::clock::{self, timestamp};
-use drover_base::encryption::Wrapped;
+use drover_base::encryption::Key;
 use drover_core::ids::LogTime;
 use drover_core::level::FeatureLevel;
 use drover_proto::admin::copy_group_response::Part;
-use drover_proto::admin::{Artifact, ClusterStatus, CopyGroupRequest, GroupMoment};
+use drover_proto::admin::{BackupFile, GroupMoment};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use rand::RngCore as _;
-use tonic::Code;
 
-use super::artifacts;
-use super::manifest::{self, ENCRYPTED, FORMAT, Group, Manifest};
+use super::lock::Lock;
+use super::manifest::{self, FORMAT, Group, Manifest};
 use super::objects::Writer;
 use super::progress::Progress;
+use super::source::{self, Source};
 use super::target::Target;
-use crate::client::Client;
-use crate::{Failure, groups, json};
+use super::{files, prune};
+use crate::{Failure, groups};
 
 /// Groups that are copied at the same time. Each keeps an object in memory here, and a snapshot at its leader.
 const TOGETHER: usize = 4;
-/// Attempts for each group.
-const ATTEMPTS: usize = 5;
-/// Length of the random id that tells this backup from others.
-const ID_BYTES: usize = 8;
 
-/// The artifacts that a group names, by SHA-256.
-type Named = BTreeMap<String, Artifact>;
+/// The files that a group names.
+type Named = BTreeMap<String, BackupFile>;
 
-/// `encryption` is the key of `target`, as the manifest keeps it.
-pub(super) async fn create(
-    client: &Client,
-    target: &Target,
-    encryption: Option<Wrapped>,
+/// The caller holds the lock, and keeps the cluster from removing files. The backup may lack lost files.
+pub async fn create(
+    source: &dyn Source,
+    lock: &Lock<'_>,
+    now: LogTime,
     progress: &Progress,
 ) -> Result<Manifest, Failure> {
-    if !target.is_empty().await? {
-        let place = target.name();
-        return Err(Failure::Failed(format!(
-            "{place} is not empty: choose an empty place for each backup"
-        )));
-    }
-    let began = now();
-    let status = client.cluster_status().await?;
+    let (target, status) = (lock.target, source.status().await?);
     // This program labels the backup with its own format, which is only right for records that it knows.
     if status.active_level > FeatureLevel::LATEST.get().into() {
         return Err(Failure::Failed(format!(
@@ -55,47 +42,40 @@ pub(super) async fn create(
             status.active_level
         )));
     }
-    let written = progress.show(write(client, target, encryption, status, began, progress)).await;
-    written.map_err(|failure| unfinished(target, failure))
-}
-
-async fn write(
-    client: &Client,
-    target: &Target,
-    encryption: Option<Wrapped>,
-    status: ClusterStatus,
-    began: String,
-    progress: &Progress,
-) -> Result<Manifest, Failure> {
+    prune::remove_unfinished(lock, progress).await?;
+    let last = manifest::ids(target).await?.first().and_then(|id| manifest::number(id));
+    let id = &format!("{}-{:08x}", last.unwrap_or(0).saturating_add(1), rand::random::<u32>());
     let shards = status.shards.iter().filter(|shard| shard.shard.is_some()).count() as u32;
     let firsts: Vec<Option<u32>> = groups::of(&status).map(|group| group.first.shard).collect();
-    progress.expect(firsts.len());
-    let ends = firsts.iter().flatten().copied().chain([shards]);
-    let walks = firsts.iter().zip(ends).map(|(first, end)| {
-        walk(*first, end, move |shard| copy_until_done(client, target, shard, progress))
+    progress.expect(firsts.len(), "groups");
+    let ends: Vec<_> = firsts.iter().flatten().copied().chain([shards]).collect();
+    let walks = firsts.into_iter().zip(ends).map(|(first, end)| {
+        walk(first, end, move |shard| {
+            source::with_retries(move || copy(source, target, id, shard, progress))
+        })
     });
     let copies: Vec<_> = stream::iter(walks).buffered(TOGETHER).try_concat().await?;
     let (groups, named): (Vec<Group>, Vec<Named>) = copies.into_iter().unzip();
-    // Firmware that was deleted since the meta group was copied stays readable for `firmware.grace`.
-    let mut artifacts = Vec::new();
-    for artifact in named.iter().flat_map(BTreeMap::values) {
-        artifacts.push(artifacts::copy(client, target, artifact, progress).await?);
-    }
-    let mut id = [0; ID_BYTES];
-    rand::rng().fill_bytes(&mut id);
+    // Firmware comes first: an image that is deleted meanwhile stays readable only for `firmware.grace`.
+    let named: Vec<_> = named.into_iter().flat_map(Named::into_values).collect();
+    let mut files: BTreeMap<_, _> = named.iter().map(|it| (it.name.clone(), it.bytes)).collect();
+    let lacking = files::copy_new(source, target, named, progress).await?;
+    files.retain(|name, _| !lacking.contains_key(name));
     let manifest = Manifest {
-        format: if encryption.is_some() { ENCRYPTED } else { FORMAT },
-        backup: hex::encode(id),
+        format: FORMAT,
+        backup: id.clone(),
         cluster: status.cluster_id,
         drover: env!("CARGO_PKG_VERSION").to_owned(),
-        began,
-        ended: now(),
+        began_ms: now.get(),
+        added_bytes: progress.bytes(),
         shards,
         groups,
-        artifacts,
-        encryption,
+        key: target.key.as_ref().map(Key::id),
+        lacking,
+        files,
     };
     manifest.check().map_err(Failure::Failed)?;
+    lock.renew().await?;
     manifest::write(target, &manifest).await?;
     Ok(manifest)
 }
@@ -117,63 +97,29 @@ async fn walk<F: Future<Output = Result<(Group, Named), Failure>>>(
     }
 }
 
-async fn copy_until_done(
-    client: &Client,
-    target: &Target,
-    shard: Option<u32>,
-    progress: &Progress,
-) -> Result<(Group, Named), Failure> {
-    let mut attempt = 1;
-    loop {
-        match copy(client, target, shard, progress).await {
-            Err(Failure::Call(status)) if attempt < ATTEMPTS && passes(status.code()) => {
-                attempt += 1;
-            }
-            copied => {
-                progress.group_done();
-                return copied;
-            }
-        }
-    }
-}
-
-/// Codes that the loss of a leader or a node can cause. Each call waits for a leader by itself.
-fn passes(code: Code) -> bool {
-    matches!(code, Code::Unavailable | Code::Aborted | Code::Unknown | Code::Cancelled)
-}
-
 async fn copy(
-    client: &Client,
+    source: &dyn Source,
     target: &Target,
+    id: &str,
     shard: Option<u32>,
     progress: &Progress,
 ) -> Result<(Group, Named), Failure> {
-    let mut parts = client.stream(CopyGroupRequest { shard }).await?;
-    let mut writer = Writer::new(target, shard, progress);
+    let mut parts = source.copy_group(shard).await?;
+    let mut writer = Writer::new(target, id, shard, progress);
     let (mut moment, mut named) = (GroupMoment::default(), Named::new());
-    while let Some(response) = parts.message().await? {
+    while let Some(response) = source::next(&mut parts).await? {
         match response.part {
             Some(Part::Moment(sent)) => moment = sent,
             Some(Part::Records(records)) => writer.add(&records).await?,
-            Some(Part::Artifact(artifact)) => drop(named.insert(artifact.sha256.clone(), artifact)),
+            Some(Part::File(file)) => drop(named.insert(file.name.clone(), file)),
             None => {}
         }
     }
     let GroupMoment { term, index, shard_count } = moment;
     let (further_shards, records) = (shard_count.saturating_sub(1), writer.records);
     let objects = writer.finish().await?;
+    progress.one_done();
     Ok((Group { shard, further_shards, term, index, records, objects }, named))
-}
-
-fn unfinished(target: &Target, failure: Failure) -> Failure {
-    let place = target.name();
-    Failure::Failed(format!(
-        "{failure}; what was written to {place} has no manifest and is no backup: remove it"
-    ))
-}
-
-fn now() -> String {
-    json::time_text(&timestamp(LogTime::new(clock::unix_ms())))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The encryption of a backup. Each backup has a key of its own, which its manifest holds, encrypted with the operator's key.
+//! Chooses the key of a backup from the operator's key file. The manifest has its id.
 //!
 //! This program encrypts and decrypts, so a cluster needs no particular key to be restored. A new backup never takes the key of
 //! an installed node unasked: the operator would not know that this file must outlive the machine.
@@ -6,15 +6,13 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use drover_base::encryption::{self, DEV_FILE, Key, KeyFile, USUAL_FILE, Wrapped};
+use drover_base::encryption::{DEV_FILE, Key, KeyFile, USUAL_FILE};
 use drover_proto::admin::ClusterStatus;
 
 use super::manifest::Manifest;
 use super::target::Target;
 use crate::Failure;
 use crate::client::HubArguments;
-
-const CONTEXT: &str = "backup";
 
 /// How a new backup is encrypted.
 #[derive(Debug, Args)]
@@ -49,30 +47,20 @@ impl Choice {
     }
 }
 
-/// Returns a key for the objects of a new backup, and the same key encrypted for its manifest.
-pub(super) fn generate(file: &Path) -> Result<(Key, Wrapped), Failure> {
-    let key = Key::generate();
-    let wrapped = KeyFile::read(file)?.wrap(CONTEXT, &key.bytes());
-    Ok((key, wrapped))
-}
-
 /// The key of a backup's objects. `None` if it is not encrypted, and then the file is not read.
 pub(super) fn open(
     target: &Target,
     manifest: &Manifest,
     file: &Path,
 ) -> Result<Option<Key>, Failure> {
-    let Some(wrapped) = &manifest.encryption else { return Ok(None) };
-    match KeyFile::read(file).and_then(|keys| keys.decrypt(CONTEXT, wrapped)) {
-        Ok(bytes) => {
-            Key::from_bytes(&bytes).map(Some).ok_or_else(|| target.broken("its key is not valid"))
-        }
-        Err(error @ encryption::Error::Damaged(_)) => Err(target.broken(&error.to_string())),
+    let Some(id) = &manifest.key else { return Ok(None) };
+    match KeyFile::read(file).and_then(|keys| keys.find(id).cloned()) {
+        Ok(key) => Ok(Some(key)),
         Err(error) => Err(Failure::Usage(format!(
             "the backup at {} is encrypted with key {}, but {error}. Give the file with that key in --key-file. After a rotation \
              it is a former key of the same file (docs/operate/encryption.md)",
             target.name(),
-            crate::output::printable(&wrapped.key)
+            crate::output::printable(id)
         ))),
     }
 }

@@ -2,8 +2,10 @@
 //! read.
 //!
 //! An object has some megabytes: small enough to keep in memory and to send again, large enough that a bucket gets few
-//! requests. It contains whole messages, each preceded by its length. Its name is the context of its encryption, and its
+//! requests. It contains whole messages, each preceded by its length. It is compressed with zstd, then encrypted. Its
 //! checksum is that of the stored bytes.
+
+use std::io::{self, Read as _};
 
 use bytes::{Buf as _, Bytes};
 use drover_proto::admin::GroupRecords;
@@ -15,12 +17,15 @@ use super::target::Target;
 use crate::Failure;
 
 /// An object is written as soon as it has this many bytes. It can be larger by one message.
-const OBJECT_BYTES: usize = 8 << 20;
+const OBJECT_BYTES: usize = 4 << 20;
+/// Bounds the memory for an object that was forged.
+const UNPACKED_BYTES_MAX: u64 = 256 << 20;
 
 /// Writes the objects of one group.
 pub(super) struct Writer<'a> {
     target: &'a Target,
     progress: &'a Progress,
+    backup: &'a str,
     shard: Option<u32>,
     gathered: Vec<u8>,
     pub(super) records: u64,
@@ -28,8 +33,21 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(target: &'a Target, shard: Option<u32>, progress: &'a Progress) -> Self {
-        Self { target, progress, shard, gathered: Vec::new(), records: 0, written: Vec::new() }
+    pub(super) fn new(
+        target: &'a Target,
+        backup: &'a str,
+        shard: Option<u32>,
+        progress: &'a Progress,
+    ) -> Self {
+        Self {
+            target,
+            progress,
+            backup,
+            shard,
+            gathered: Vec::new(),
+            records: 0,
+            written: Vec::new(),
+        }
     }
 
     pub(super) async fn add(&mut self, records: &GroupRecords) -> Result<(), Failure> {
@@ -49,11 +67,12 @@ impl<'a> Writer<'a> {
     }
 
     async fn write(&mut self) -> Result<(), Failure> {
-        let name = object_name(self.shard, self.written.len());
-        let mut bytes = std::mem::take(&mut self.gathered);
-        if let Some(key) = &self.target.key {
-            bytes = key.encrypt(&name, bytes);
-        }
+        let name = object_name(self.backup, self.shard, self.written.len());
+        let packed = zstd::bulk::compress(
+            &std::mem::take(&mut self.gathered),
+            zstd::DEFAULT_COMPRESSION_LEVEL,
+        );
+        let bytes = self.target.encrypt(&name, packed.expect("the buffer fits any result"));
         let (length, sha256) = (bytes.len() as u64, sum(&bytes));
         self.target.put(&name, bytes).await?;
         self.progress.moved(length);
@@ -87,13 +106,9 @@ impl<'a> Reader<'a> {
             };
         };
         self.next += 1;
-        let (name, mut found) = (&object.name, read(self.target, object, self.progress).await?);
-        if let Some(key) = &self.target.key {
-            let changed =
-                || self.target.broken(&format!("{name} was changed: it cannot be decrypted"));
-            found = key.decrypt(name, found.into()).ok_or_else(changed)?.into();
-        }
-        let messages = decode(found)
+        let (name, found) = (&object.name, read(self.target, object, self.progress).await?);
+        let changed = || self.target.broken(&format!("{name} was changed: it cannot be decrypted"));
+        let messages = decode(&self.target.decrypt(name, found.into()).ok_or_else(changed)?)
             .map_err(|error| self.target.broken(&format!("{name} cannot be read: {error}")))?;
         self.records += messages.iter().map(|message| message.keys.len() as u64).sum::<u64>();
         Ok(Some(messages))
@@ -101,11 +116,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Fails if the object is missing or does not match its checksum.
-pub(super) async fn read(
-    target: &Target,
-    object: &Object,
-    progress: &Progress,
-) -> Result<Bytes, Failure> {
+async fn read(target: &Target, object: &Object, progress: &Progress) -> Result<Bytes, Failure> {
     let Object { name, bytes, sha256 } = object;
     let found = target.get(name, *bytes).await?;
     let found = found.ok_or_else(|| target.broken(&format!("{name} is missing")))?;
@@ -117,8 +128,10 @@ pub(super) async fn read(
     Ok(found)
 }
 
-fn decode(mut bytes: Bytes) -> Result<Vec<GroupRecords>, prost::DecodeError> {
-    let mut messages = Vec::new();
+fn decode(packed: &[u8]) -> io::Result<Vec<GroupRecords>> {
+    let mut bytes = Vec::new();
+    zstd::Decoder::new(packed)?.take(UNPACKED_BYTES_MAX).read_to_end(&mut bytes)?;
+    let (mut bytes, mut messages) = (Bytes::from(bytes), Vec::new());
     while bytes.has_remaining() {
         messages.push(GroupRecords::decode_length_delimited(&mut bytes)?);
     }
@@ -149,7 +162,7 @@ mod tests {
         let mut target = Target::open(folder.path().to_str().expect("text")).expect("a folder");
         target.key = Some(drover_base::encryption::Key::generate());
         let progress = Progress::default();
-        let mut writer = Writer::new(&target, Some(5), &progress);
+        let mut writer = Writer::new(&target, "b", Some(5), &progress);
         let messages = [message(1, OBJECT_BYTES / 2), message(2, OBJECT_BYTES), message(3, 7)];
         for message in &messages {
             writer.add(message).await.expect("room");
@@ -157,11 +170,12 @@ mod tests {
         let records = writer.records;
         let objects = writer.finish().await.expect("room");
         assert_eq!(objects.len(), 2, "two messages make an object, the third another one");
+        assert!(objects[0].bytes < 10_000, "it is compressed");
         let group =
             Group { shard: Some(5), further_shards: 0, term: 1, index: 1, records, objects };
         assert_eq!(read_all(&target, &group).await.as_deref(), Ok(&messages[..]));
 
-        let second = folder.path().join("shard-0005/000001");
+        let second = folder.path().join("backups/b/shard-0005/000001");
         let mut bytes = std::fs::read(&second).expect("a file");
         bytes[3] ^= 1;
         std::fs::write(&second, &bytes).expect("writable");

@@ -1,28 +1,43 @@
-//! The progress of a backup or a restore: groups done, bytes moved.
+//! The progress of a backup or a restore: groups or files done, bytes moved.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use parking_lot::Mutex;
 
 use crate::{Failure, progress};
 
 /// Counters that are updated while the work runs.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
-    bytes: AtomicU64,
-    groups: AtomicUsize,
-    groups_done: AtomicUsize,
+pub struct Progress(Mutex<Counts>);
+
+#[derive(Debug, Default)]
+struct Counts {
+    bytes: u64,
+    noun: &'static str,
+    expected: usize,
+    done: usize,
+    awaited_lock: Option<String>,
 }
 
 impl Progress {
-    pub(super) fn expect(&self, groups: usize) {
-        self.groups.store(groups, Ordering::Relaxed);
+    /// Begins a stage.
+    pub(super) fn expect(&self, expected: usize, noun: &'static str) {
+        let mut counts = self.0.lock();
+        *counts = Counts { bytes: counts.bytes, noun, expected, ..Counts::default() };
+    }
+
+    pub(super) fn wait_for(&self, lock: &str) {
+        self.0.lock().awaited_lock = Some(lock.to_owned());
     }
 
     pub(super) fn moved(&self, bytes: u64) {
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.0.lock().bytes += bytes;
     }
 
-    pub(super) fn group_done(&self) {
-        self.groups_done.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn one_done(&self) {
+        self.0.lock().done += 1;
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.lock().bytes
     }
 
     /// Does the work, and prints the progress meanwhile.
@@ -30,14 +45,18 @@ impl Progress {
         &self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        progress::show(|| self.text(), work).await
+        progress::show(|| self.text(), Box::pin(work)).await
     }
 
     fn text(&self) -> String {
-        let mib = self.bytes.load(Ordering::Relaxed) >> 20;
-        let (done, groups) = (&self.groups_done, &self.groups);
-        let [done, groups] = [done, groups].map(|count| count.load(Ordering::Relaxed));
-        // Groups may split during a backup.
-        format!("{done} of {} groups, {mib} MiB", groups.max(done))
+        let Counts { bytes, noun, expected, done, awaited_lock } = &*self.0.lock();
+        match awaited_lock {
+            Some(lock) => {
+                format!("waiting for {lock}, which ends two minutes after its owner at the latest")
+            }
+            None if noun.is_empty() => "starting".to_owned(),
+            // Groups may split during a backup.
+            None => format!("{done} of {} {noun}, {} MiB", expected.max(done), bytes >> 20),
+        }
     }
 }

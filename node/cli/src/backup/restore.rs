@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
 
-use super::artifacts;
+use super::files;
 use super::manifest::{Group, Manifest};
 use super::objects::Reader;
 use super::progress::Progress;
@@ -40,7 +40,7 @@ pub(super) async fn restore(
     plan: Plan,
     progress: &Progress,
 ) -> Result<String, Failure> {
-    progress.expect(manifest.groups.len());
+    progress.expect(manifest.groups.len(), "groups");
     let meta = manifest.groups.iter().find(|group| group.shard.is_none());
     let meta = meta.ok_or_else(|| target.broken("it has no meta group"))?;
     let request = BeginRestoreRequest {
@@ -57,7 +57,7 @@ pub(super) async fn restore(
     Ok(begun.cluster_id)
 }
 
-/// Restores all groups and artifacts, then lets the cluster serve.
+/// Restores all groups and files, then lets the cluster serve.
 async fn fill(
     client: &Client,
     target: &Target,
@@ -67,13 +67,17 @@ async fn fill(
     let shards = manifest.groups.iter().filter_map(|group| Some((group.shard?, group)));
     let restored = shards.map(|(shard, group)| async move {
         restore_shard(client, shard, Reader::new(target, group, progress)).await?;
-        progress.group_done();
+        progress.one_done();
         Ok::<_, Failure>(())
     });
     stream::iter(restored).buffer_unordered(TOGETHER).try_collect::<()>().await?;
-    for artifact in &manifest.artifacts {
-        artifacts::restore(client, target, artifact, progress).await?;
-    }
+    progress.expect(manifest.files.len(), "files");
+    let sent = stream::iter(&manifest.files).map(|(name, bytes)| {
+        let call =
+            move |parts: files::Parts| async move { client.backups().restore_file(parts).await };
+        files::send(target, name, *bytes, call, progress)
+    });
+    sent.buffer_unordered(files::TOGETHER).try_collect::<()>().await?;
     // No deadline: this waits for every shard, and a large cluster has many.
     client.send(Request::new(EndRestoreRequest {})).await?;
     Ok(())
@@ -96,7 +100,7 @@ async fn read_all(
     while let Some(messages) = reader.next().await? {
         all.extend(messages);
     }
-    progress.group_done();
+    progress.one_done();
     Ok(all)
 }
 

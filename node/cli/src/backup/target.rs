@@ -1,7 +1,11 @@
-//! The place of a backup: a folder, or a bucket of S3, Azure Blob Storage or Google Cloud Storage.
+//! The place of backups: a folder, or a bucket of S3, Azure Blob Storage or Google Cloud Storage.
 //!
 //! An object appears whole or not at all. In a folder it is fsynced before the write is reported as done. Credentials
 //! and endpoints come from the environment, under the names that the vendors' own tools use.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use drover_base::bucket;
@@ -13,20 +17,33 @@ use url::Url;
 
 use crate::Failure;
 
+/// Pruning deletes what no manifest names, so a place must be empty or have this object.
+const MARKER: &str = "drover-backups";
+
+/// An object in a list.
+#[derive(Debug)]
+pub(super) struct Listed {
+    pub(super) bytes: u64,
+    /// By the clock of the target.
+    pub(super) written_ms: i64,
+}
+
 /// A place for objects.
 #[derive(Debug)]
-pub(super) struct Target {
+pub struct Target {
     store: Box<dyn ObjectStore>,
+    /// `None` for a bucket.
+    local: Option<PathBuf>,
     folder: Path,
     /// For messages: without the URL's query, which may contain secrets.
     name: String,
-    /// Encrypts the objects of groups. `None` if the backup is not encrypted.
-    pub(super) key: Option<Key>,
+    /// Encrypts records and files. `None` if the backup is not encrypted.
+    pub key: Option<Key>,
 }
 
 impl Target {
     /// `place` is a URL or a local path.
-    pub(super) fn open(place: &str) -> Result<Self, Failure> {
+    pub fn open(place: &str) -> Result<Self, Failure> {
         Self::open_with(place, bucket::environment())
     }
 
@@ -49,11 +66,74 @@ impl Target {
         };
         let (store, folder) = bucket::open(&url, environment).map_err(|error| unusable(&error))?;
         let name = place.split('?').next().unwrap_or_default().to_owned();
-        Ok(Self { store, folder, name, key: None })
+        let local = url.to_file_path().ok().filter(|_| url.scheme() == "file");
+        Ok(Self { store, local, folder, name, key: None })
+    }
+
+    /// Makes an empty place a target, and refuses one with other content.
+    pub(super) async fn prepare(&self) -> Result<(), Failure> {
+        if self.is_empty().await? {
+            return self.put(MARKER, b"See `drover cluster backup --help`.\n".to_vec()).await;
+        }
+        self.get(MARKER, 1 << 10).await?.map(drop).ok_or_else(|| {
+            let place = &self.name;
+            Failure::Failed(format!(
+                "{place} is not empty: choose an empty place, or one with earlier backups"
+            ))
+        })
+    }
+
+    /// All objects below a folder, by their full names.
+    pub(super) async fn list(&self, folder: &str) -> Result<BTreeMap<String, Listed>, Failure> {
+        let (mut objects, mut all) = (self.store.list(Some(&self.path(folder))), BTreeMap::new());
+        while let Some(object) = objects.next().await {
+            let object = object.map_err(|error| self.failed("list", &error))?;
+            let (path, base): (&str, &str) = (object.location.as_ref(), self.folder.as_ref());
+            let name = path.strip_prefix(base).unwrap_or(path).trim_start_matches('/');
+            let written_ms = object.last_modified.timestamp_millis();
+            all.insert(name.to_owned(), Listed { bytes: object.size, written_ms });
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn delete(&self, name: String) -> Result<(), Failure> {
+        match self.store.delete(&self.path(&name)).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(self.failed(&format!("delete {name} from"), &error)),
+        }
+    }
+
+    /// Removes what no list shows from local folders: empty folders, and the files of interrupted writes.
+    pub(super) async fn tidy(&self, folders: [&str; 2]) {
+        let Some(local) = &self.local else { return };
+        for folder in folders {
+            let folder = local.join(folder);
+            drop(tokio::task::spawn_blocking(move || tidy(&folder)).await);
+        }
+    }
+
+    /// The name is the context of the encryption, so objects cannot be swapped.
+    pub(super) fn encrypt(&self, name: &str, bytes: Vec<u8>) -> Vec<u8> {
+        match &self.key {
+            Some(key) => key.encrypt(name, bytes),
+            None => bytes,
+        }
+    }
+
+    pub(super) fn decrypt(&self, name: &str, bytes: Vec<u8>) -> Option<Vec<u8>> {
+        match &self.key {
+            Some(key) => key.decrypt(name, bytes),
+            None => Some(bytes),
+        }
+    }
+
+    /// The size of this many bytes after [`Self::encrypt`].
+    pub(super) fn stored_bytes(&self, bytes: u64) -> u64 {
+        bytes + self.key.as_ref().map_or(0, |_| Key::OVERHEAD_BYTES as u64)
     }
 
     /// Whether the place has no objects.
-    pub(super) async fn is_empty(&self) -> Result<bool, Failure> {
+    async fn is_empty(&self) -> Result<bool, Failure> {
         let found = self.store.list(Some(&self.folder)).next().await.transpose();
         let found = found.map_err(|error| self.failed("list", &error))?;
         Ok(found.is_none())
@@ -96,6 +176,18 @@ impl Target {
 
     fn failed(&self, what: &str, error: &object_store::Error) -> Failure {
         Failure::Failed(format!("cannot {what} {}: {}", self.name, bucket::describe(error)))
+    }
+}
+
+/// The next pruning tries again if this fails.
+fn tidy(folder: &std::path::Path) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            tidy(&entry.path());
+            fs::remove_dir(entry.path()).ok();
+        } else if entry.file_name().to_string_lossy().contains('#') {
+            fs::remove_file(entry.path()).ok();
+        }
     }
 }
 

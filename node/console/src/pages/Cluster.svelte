@@ -1,13 +1,18 @@
 <!-- For whoever is on call: nodes as rows, shards as columns, leaders filled. -->
 <script lang="ts">
-  import { MemberState, type CaStatus, type ClusterStatus, type RetentionStatus } from '../gen/drover/admin/v1/cluster_pb';
+  import {
+    MemberState,
+    type CaStatus,
+    type ClusterStatus,
+    type RetentionStatus,
+  } from '../gen/drover/admin/v1/cluster_pb';
   import { firstOf, health, number, shardsOf } from '../lib/health';
   import { hub, reason } from '../lib/hub.svelte';
   import { live } from '../lib/live.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
   import { bytes, count, counted } from '../lib/text';
-  import { clock, ms, range, step, time } from '../lib/time.svelte';
+  import { clock, length, ms, range, step, time } from '../lib/time.svelte';
   import { counts, rates } from '../lib/volume.svelte';
   import Act from '../parts/Act.svelte';
   import Age from '../parts/Age.svelte';
@@ -121,6 +126,17 @@
       </div>
       {#if status.retention}<h2>Retention</h2>
         <p class="received mid">{retention(status.retention)}</p>{/if}
+      <h2>Backups</h2>
+      <p class="received mid">
+        {#if status.backups}
+          Scheduled every {length(Number(status.backups.everySeconds) * 1_000)}.
+          {#if status.backups.lastSuccess}Last success: <Age
+              at={Math.min(clock.now, ms(status.backups.lastSuccess) ?? 0)}
+              ago
+            />.{:else}No complete backup was found.{/if}
+        {:else}Not scheduled. Set <code>backup.url</code> on the nodes.{/if}
+      </p>
+      {#if status.backups?.problem}<p class="note">Backups fail at {status.backups.problem}</p>{/if}
       {#if status.ca}<h2>Certificate authority</h2>
         <p class="received mid">{authority(status.ca)}</p>{/if}
       <h2>Nodes</h2>
@@ -205,6 +221,7 @@
     font-size: 12px;
   }
   .note {
+    overflow-wrap: anywhere;
     margin-bottom: 12px;
   }
   @media (max-width: 1080px) {

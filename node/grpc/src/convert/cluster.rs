@@ -158,6 +158,11 @@ pub(crate) fn status(status: &ClusterStatus) -> admin::ClusterStatus {
         active_level: status.meta.levels.active.get().into(),
         held: status.meta.hold().is_some(),
         restoring: status.meta.restoring.clone().unwrap_or_default(),
+        backups: status.backups().map(|it| admin::BackupStatus {
+            every_seconds: it.every_ms / 1_000,
+            last_success: it.last.map(super::timestamp),
+            problem: it.problem.unwrap_or_default(),
+        }),
         upgrade_held: status.meta.levels.is_held,
         replication_factor: status.meta.replication_factor.into(),
         retention: retention(&status.shards, &status.meta),

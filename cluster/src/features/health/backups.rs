@@ -1,0 +1,71 @@
+//! The checks of scheduled backups. The nodes make them in the layer above, and report here.
+
+use drover_core::alarm::Severity;
+use drover_core::alarm::hub::{Check, Finding, Findings};
+use drover_core::documents::iso_time;
+use drover_core::ids::LogTime;
+use parking_lot::Mutex;
+
+use crate::hub::cluster::Cluster;
+use crate::hub::status::ClusterStatus;
+use crate::wire::request::BackupReport;
+
+const BACKUP_FAILED: Check = Check {
+    name: "backup-failed",
+    severity: Severity::Medium,
+    advice: "Check backup.url, its credentials and its free space. The hub retries by itself.",
+};
+const BACKUP_OLD: Check = Check {
+    name: "backup-old",
+    severity: Severity::High,
+    advice: "See `drover cluster status`. Until it is solved, use `drover cluster backup create`.",
+};
+
+impl Cluster {
+    /// Sets this node's report about its schedule, for the status and the alarms.
+    pub fn report_backups(&self, report: BackupReport) {
+        *self.shared.state::<Mutex<Option<BackupReport>>>().lock() = Some(report);
+    }
+}
+
+impl ClusterStatus {
+    /// The reports of all nodes as one. `None`: no reachable node has a schedule.
+    pub fn backups(&self) -> Option<BackupReport> {
+        let reports = self.nodes.iter().filter_map(|node| {
+            let report = node.summary.backups.clone()?;
+            let problem = report.problem.map(|it| format!("node {}: {it}", node.node.number()));
+            Some(BackupReport { problem, ..report })
+        });
+        reports.reduce(|one, other| BackupReport {
+            every_ms: one.every_ms.min(other.every_ms),
+            last: one.last.max(other.last),
+            problem: one.problem.or(other.problem),
+            has_tried: one.has_tried && other.has_tried,
+        })
+    }
+}
+
+pub(super) fn check(status: &ClusterStatus, now: LogTime, findings: &mut Findings) {
+    let Some(report) = status.backups() else {
+        if status.nodes.iter().any(|node| !node.reachable) {
+            findings.add(BACKUP_FAILED, "hub", Finding::Unknown);
+            findings.add(BACKUP_OLD, "hub", Finding::Unknown);
+        }
+        return;
+    };
+    let failed = match report.problem {
+        None if !report.has_tried => Finding::Unknown,
+        problem => problem.map(|it| format!("Backups fail at {it}")).into(),
+    };
+    let is_old = |at: LogTime| at.plus_ms(2 * report.every_ms) < now;
+    let mut scheduled = status.nodes.iter().filter(|node| node.summary.backups.is_some());
+    let old = match report.last {
+        Some(at) => is_old(at).then(|| format!("The last backup is from {}", iso_time(at))).into(),
+        None if scheduled.any(|node| is_old(node.summary.started)) => {
+            Finding::Problem("No complete backup was found".to_owned())
+        }
+        None => Finding::Unknown,
+    };
+    findings.add(BACKUP_FAILED, "hub", failed);
+    findings.add(BACKUP_OLD, "hub", old);
+}
