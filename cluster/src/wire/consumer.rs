@@ -85,8 +85,12 @@ impl Loss {
     /// For how long a gap is a warning. The count stays.
     const WARNING_MS: u64 = 24 * 3_600_000;
 
+    pub(crate) fn is_recent(self, now: LogTime) -> bool {
+        self.at.is_some_and(|at| now.since_ms(at) < Self::WARNING_MS)
+    }
+
     pub fn warning(self, now: LogTime) -> Option<&'static str> {
-        if self.at.is_some_and(|at| now.since_ms(at) < Self::WARNING_MS) {
+        if self.is_recent(now) {
             return Some("messages were deleted before they were read");
         }
         self.is_at_risk.then_some(

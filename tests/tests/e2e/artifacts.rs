@@ -87,6 +87,20 @@ async fn an_image_survives_the_loss_of_a_node_and_reaches_its_replacement() -> R
     Ok(())
 }
 
+#[needs("time")]
+#[tokio::test]
+async fn an_image_without_a_good_copy_raises_an_alarm() -> Result<()> {
+    let nodes = Nodes::start_with(1, &[crate::health::ALARMS]).await?;
+    let (image, admin) = (Image::new("pump 1.0"), nodes.admin(0)?);
+    image.upload(&admin, "1.0").await?;
+    flip(&image.files(&image.folder(&nodes, 0))[0])?;
+    image.download(&admin).await.expect_err("the only copy is damaged");
+    crate::health::until_alarm(&nodes, "firmware-damaged:1", true).await;
+    image.upload(&admin, "1.0").await?;
+    crate::health::until_alarm(&nodes, "firmware-damaged:1", false).await;
+    Ok(())
+}
+
 #[needs("namespaces")]
 #[tokio::test]
 async fn images_stop_before_they_fill_the_disk() -> Result<()> {

@@ -75,6 +75,24 @@ async fn a_single_node_pages_for_a_stuck_route_and_for_its_full_disk() -> Result
 
 #[needs("time")]
 #[tokio::test]
+async fn a_route_has_an_alarm_before_retention_overtakes_it_and_one_after() -> Result<()> {
+    let nodes = Nodes::start_with(1, &[ALARMS, ("retention.bytes", "1MiB")]).await?;
+    let (mut truck, body) = (trucks(&nodes, 1).await?, "x".repeat(16 * 1024));
+    run(&nodes, 0, "routes put erp --to http://127.0.0.1:1").await?;
+    for alarm in ["route-behind:erp", "route-gap:erp"] {
+        until_alarm(&nodes, alarm, false).await;
+        for _ in 0..48 {
+            truck[0].send(&body).await?;
+        }
+        until_alarm(&nodes, alarm, true).await;
+    }
+    run(&nodes, 0, "routes delete erp").await?;
+    until_alarm(&nodes, "route-gap:erp", false).await;
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
 async fn a_full_follower_is_spared_and_its_alarm_outlasts_its_outage() -> Result<()> {
     let mut nodes = Nodes::start_in(3, ONE_GROUP, &[ALARMS]).await?;
     let (pager, key) = (pager(&nodes).await?, nodes.admin(0)?.create_device("meter").await?);

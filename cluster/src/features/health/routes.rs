@@ -8,12 +8,22 @@ use drover_core::definitions::{Kind, Receiver};
 use drover_core::ids::{LogTime, Offset, ShardId};
 
 use crate::hub::cluster::Cluster;
-use crate::wire::consumer::ConsumerSummary;
+use crate::wire::consumer::{ConsumerSummary, Loss};
 
 const ROUTE_STUCK: Check = Check {
     name: "route-stuck",
     severity: Severity::High,
     advice: "Repair the receiver or the route. `drover routes list` shows the error. Messages wait until retention deletes them.",
+};
+const ROUTE_BEHIND: Check = Check {
+    name: "route-behind",
+    severity: Severity::High,
+    advice: "Enable the route, let its receiver catch up, or raise the limits of retention.",
+};
+const ROUTE_GAP: Check = Check {
+    name: "route-gap",
+    severity: Severity::High,
+    advice: "The receiver's data is incomplete: see `drover messages gaps`. This alarm clears a day after the last gap.",
 };
 
 type Progress = [(ShardId, ConsumerSummary)];
@@ -29,17 +39,27 @@ pub(super) async fn check(cluster: &Cluster, delay: Duration, findings: &mut Fin
         is_readable = progress.is_some();
         let kind = if route.contact.is_some() { "Contact" } else { "Route" };
         let (title, now) = (format!("{kind} {}", definition.name), cluster.now());
-        let mut add = |check, find: &dyn Fn(&Progress) -> Finding| {
-            findings.add(
-                check,
-                &definition.name,
-                progress.as_deref().map_or(Finding::Unknown, find),
-            );
+        let progress = progress.as_deref();
+        let mut add = |check, finding: Option<Finding>| {
+            findings.add(check, &definition.name, finding.unwrap_or(Finding::Unknown));
         };
         if route.is_enabled {
-            add(ROUTE_STUCK, &|progress| stuck(&title, progress, delay / 2, now));
+            add(ROUTE_STUCK, progress.map(|it| stuck(&title, it, delay / 2, now)));
         }
+        let loss = progress.map(total_loss);
+        let behind = || format!("{title} is so far behind that retention may overtake it");
+        add(ROUTE_BEHIND, loss.map(|it| it.is_at_risk.then(behind).into()));
+        let gap = |it: Loss| format!("{title} has missed {} of its messages", it.missed);
+        add(ROUTE_GAP, loss.map(|it| it.is_recent(now).then(|| gap(it)).into()));
     }
+}
+
+fn total_loss(progress: &Progress) -> Loss {
+    let mut total = Loss::default();
+    for (_, shard) in progress {
+        total.merge(shard.state.loss);
+    }
+    total
 }
 
 /// The text leaves the receiver's error out, because more people may read alarms than routes.
