@@ -538,8 +538,7 @@ fn replacement() -> impl Strategy<Value = StreamChange> {
             }
         ),
         (any::<u64>(), prop::option::of(extent)).prop_map(|(version, extent)| {
-            let (device, source) =
-                ("pump".parse().expect("legal"), drover_core::message::Source::Alarms);
+            let (device, source) = ("pump".parse().expect("legal"), Source::Alarms);
             SetExtents { version, extents: vec![(device, source, extent)] }.into()
         }),
     ]
