@@ -180,17 +180,11 @@ async fn replay_and_compare(stored: &Arc<dyn Storage>, span: Span) {
         StateMachine::open(Arc::clone(&replayed) as _, span).expect("it is empty");
     machine.apply(futures::stream::iter(entries)).await.expect("every entry can be read");
     for table in Table::APPLIED {
-        let [mut old, mut new] = [&**stored, &*replayed].map(|it| scan(it, table, keys::all(span)));
-        // Sealing does not pass through the log. It replaces chunks and their history, and adds rollups.
-        if matches!(table, Table::Stream | Table::History | Table::Segment | Table::Rollup) {
-            old.retain(|key, value| new.contains_key(key) && !is_segment(table, value));
+        let [old, mut new] = [&**stored, &*replayed].map(|it| scan(it, table, keys::all(span)));
+        // Each replica deletes the runs of sealed chunks at its own pace.
+        if table == Table::History {
             new.retain(|key, _| old.contains_key(key));
         }
         assert_eq!(new, old, "{table:?} of {span}");
     }
-}
-
-fn is_segment(table: Table, value: &Bytes) -> bool {
-    table == Table::Stream
-        && crate::storage::stream::decode_chunk(value.clone()).expect("a chunk").segment.is_some()
 }

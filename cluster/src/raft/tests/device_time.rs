@@ -20,7 +20,7 @@ use crate::storage::former::Former;
 use crate::storage::readings::Subject;
 use crate::storage::segments::plan::Sealing;
 use crate::storage::segments::{file, sealed_until};
-use crate::storage::{late, measured, rollups, stream};
+use crate::storage::{late, measured, stream};
 use crate::wire::message::Content;
 
 /// 2026-10-22T00:00:00Z, the start of a period of merged weeks.
@@ -304,7 +304,7 @@ fn a_number_is_stored_once_in_any_style() {
             });
         }
         let messages = hub.replica.page(Offset::default(), usize::MAX, Sources::TELEMETRY).messages;
-        let bytes = file::write(&messages).expect("any message can be sealed").index_at;
+        let bytes = file::write(&messages).expect("any message can be sealed").directory.end;
         assert!(bytes < 2_000 * 4, "style {style}: {bytes} bytes for 2,000 random bytes");
     }
 }

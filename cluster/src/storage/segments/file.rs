@@ -26,7 +26,7 @@ pub(crate) const PROPERTIES_MAX: usize = 512 * 1024;
 pub struct File {
     pub bytes: Bytes,
     /// The directory of the index by device. Everything after it describes the columns.
-    pub(super) directory: Range<usize>,
+    pub(crate) directory: Range<usize>,
     /// The rows of each message.
     pub(super) rows: Vec<Range<usize>>,
     /// The time of each row.
