@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use drover_core::ids::NodeId;
-use tracing::{debug, info};
+use tracing::{debug, error, info};
 
 use super::requests::FileRequest;
 use super::{History, LANES};
@@ -36,19 +36,34 @@ impl History {
     }
 
     async fn find(&self, file: &HistoryFile, first: Option<NodeId>) -> Result<Bytes, Error> {
-        let name = file.name;
+        let (name, mut has_asked_all) = (file.name, true);
+        let missing = || Error::Missing(Box::new(file.clone()));
         for node in self.sources(file, first) {
             match self.download(node, file).await {
-                Ok(bytes) => return Ok(bytes),
-                Err(problem) => debug!(file = %name, problem, "a peer has no copy"),
+                Ok(Some(bytes)) => return Ok(bytes),
+                Ok(None) => {}
+                Err(problem) => {
+                    debug!(file = %name, problem, "a peer cannot be asked for a copy");
+                    has_asked_all &= self.groups.is_silent(node);
+                }
             }
+        }
+        // A peer may be busy, or not connected yet. A loss would raise an alarm, and rules would go on without the file.
+        if !has_asked_all {
+            return Err(missing());
         }
         // One attempt is enough, because this node's own files do not get better.
         let storage = &*self.storage;
         let salvage =
             || storage.files().get_set_aside(&name).or_else(|| spill::rebuild(storage, &name));
         let found = if storage.files().is_lost(&name) { None } else { at_length(salvage) };
-        let bytes = found.ok_or_else(|| Error::Missing(Box::new(file.clone())))?;
+        let Some(bytes) = found else {
+            // A follower may be behind, and look for a file that the others have replaced.
+            if storage.files().note_lost(name) && self.leads(name.shard) && self.lacks(&name) {
+                error!("{}", file.unavailable());
+            }
+            return Err(missing());
+        };
         info!(file = %name, "no peer has a file of history: this node has made it again");
         Ok(bytes)
     }
@@ -65,7 +80,8 @@ impl History {
         nodes
     }
 
-    async fn download(&self, node: NodeId, file: &HistoryFile) -> Result<Bytes, String> {
+    /// `None`: the node has no intact copy.
+    async fn download(&self, node: NodeId, file: &HistoryFile) -> Result<Option<Bytes>, String> {
         let mut bytes = BytesMut::new();
         while (bytes.len() as u64) < file.bytes {
             let part = self.call(node, FileRequest::Read(file.name, bytes.len() as u64)).await?;
@@ -76,9 +92,11 @@ impl History {
             bytes.extend_from_slice(&part);
         }
         if at_length(|| file.name.matches(&bytes)) {
-            return Ok(bytes.freeze());
+            return Ok(Some(bytes.freeze()));
         }
-        self.call(node, FileRequest::Check(file.name)).await?;
-        Err(format!("node {node} has sent a damaged copy"))
+        if !bytes.is_empty() {
+            self.call(node, FileRequest::Check(file.name)).await?;
+        }
+        Ok(None)
     }
 }

@@ -29,7 +29,7 @@ const MISSING_MAX: usize = 4_096;
 #[derive(Debug, Clone, Encode, Decode)]
 #[cbor(flat)]
 pub(super) enum FileRequest {
-    /// The part of a file from this byte on, unchecked. The answer is these bytes.
+    /// The part of a file from this byte on, unchecked. The answer is these bytes, or empty without the file.
     #[n(0)]
     Read(#[n(0)] FileName, #[n(1)] u64),
     /// The caller has got a wrong copy: check yours.
@@ -109,7 +109,7 @@ impl History {
                 let part = at_length(|| {
                     files.unchecked(&name, from..from.saturating_add(PART_BYTES as u64))
                 });
-                return part.ok_or_else(|| "it has no such file".to_owned());
+                return Ok(part.unwrap_or_default());
             }
             FileRequest::Check(name) => drop(at_length(|| files.get(&name))),
             FileRequest::Fetch(wanted, first) => {

@@ -15,7 +15,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::History;
 use super::requests::FileRequest;
@@ -31,6 +31,8 @@ const WORKERS: usize = 3;
 const ROUND: Duration = Duration::from_secs(5);
 /// However many reads ask for files, rounds have this much time between them.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// The pause after a peer could not be asked.
+const ASK_AGAIN: Duration = Duration::from_millis(250);
 /// The lost files that a summary lists.
 const LOST_MAX: usize = 100;
 
@@ -255,11 +257,10 @@ impl History {
         {
             match self.fetch_beside_reserve(&file).await {
                 Ok(()) => fetched.push(file.bytes),
-                // A follower may be behind, and look for a file that the others have replaced.
+                Err(Error::Missing(_)) if files.is_lost(&file.name) => {}
                 Err(Error::Missing(_)) => {
-                    if files.note_lost(file.name) && self.leads(file.name.shard) {
-                        error!("{}", file.unavailable());
-                    }
+                    sleep(ASK_AGAIN).await;
+                    files.upkeep.notify_one();
                 }
                 Err(error) => {
                     if !std::mem::take(&mut *queue.lock()).is_empty() || fetched.is_empty() {
@@ -287,7 +288,7 @@ impl History {
         self.survey(name.shard).is_some_and(|it| it.missing.iter().any(|file| file.name == *name))
     }
 
-    fn leads(&self, shard: ShardId) -> bool {
+    pub(super) fn leads(&self, shard: ShardId) -> bool {
         self.groups.shard(shard).is_some_and(|group| group.leadership().borrow().serving)
     }
 
