@@ -3,15 +3,16 @@
 use std::fs;
 use std::process::Stdio;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde_json::json;
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use crate::{programs, until_ok};
 
-/// It creates a bucket at the first write.
+/// It has the empty bucket `backups`.
 pub struct SeaweedFs {
     /// The variables that a client needs.
     pub environment: [(String, String); 3],
@@ -36,6 +37,12 @@ impl SeaweedFs {
         server.current_dir(folder.path()).stdout(Stdio::null()).stderr(Stdio::null());
         let server = server.kill_on_drop(true).spawn()?;
         until_ok("S3 to listen", async || TcpStream::connect(("127.0.0.1", first)).await).await;
+        // A bucket is a folder of the filer, which needs no signature.
+        let (mut filer, mut answer) =
+            (TcpStream::connect(("127.0.0.1", first + 3)).await?, String::new());
+        filer.write_all(b"POST /buckets/backups/ HTTP/1.0\r\nContent-Length: 0\r\n\r\n").await?;
+        filer.read_to_string(&mut answer).await?;
+        ensure!(answer.contains("201 Created"), "{answer}");
         let endpoint = format!("http://127.0.0.1:{first}");
         let environment =
             [("ENDPOINT", &*endpoint), ("ACCESS_KEY_ID", "hub"), ("SECRET_ACCESS_KEY", "secret")];
