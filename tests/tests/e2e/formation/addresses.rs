@@ -75,16 +75,17 @@ async fn all_nodes_move_without_loss_and_a_recovered_node_keeps_no_old_address()
 
 #[needs("time")]
 #[tokio::test]
-async fn nodes_that_were_set_up_by_hand_move_and_one_seed_is_enough() -> Result<()> {
+async fn two_nodes_that_were_set_up_by_hand_move_and_the_third_needs_no_restart() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;
     let key = nodes.admin(0)?.create_device("pump").await?;
     Device::connect(nodes.mqtt(0), "pump", &key).await?.send("before").await?;
-    nodes.stop_all()?;
-    let new: Vec<_> = ports::several(3)?.iter().map(ToString::to_string).collect();
+    nodes.kill(0)?;
+    nodes.kill(1)?;
+    let new: Vec<_> = ports::several(2)?.iter().map(ToString::to_string).collect();
     for (index, address) in new.iter().enumerate() {
         nodes.set(index, "listen.peer", address);
         nodes.set(index, "node.peer_address", address);
-        nodes.set(index, "cluster.seeds", &format!("[{:?}]", new[0]));
+        nodes.set(index, "cluster.seeds", &format!("{new:?}"));
         nodes.restart(index)?;
     }
     for index in 0..3 {
@@ -92,7 +93,7 @@ async fn nodes_that_were_set_up_by_hand_move_and_one_seed_is_enough() -> Result<
         let has_all = |said: &String| new.iter().all(|address| said.contains(address));
         until("the new addresses", status, |said| said.as_ref().is_ok_and(has_all)).await?;
     }
-    // The two others know each other only from the meta state.
+    // The quorum now needs the node whose settings have only old addresses.
     nodes.kill(0)?;
     let admin = nodes.admin(1)?;
     assert_eq!(until_ok("a quorum", async || admin.messages_of("pump").await).await.len(), 1);
