@@ -26,7 +26,7 @@ pub(crate) async fn gaps(nodes: &Nodes) -> BTreeMap<String, u64> {
 #[tokio::test]
 async fn readers_are_warned_of_retention_and_their_gaps_are_counted_durably() -> Result<()> {
     let layout = Layout { shards: 1, groups: 1 };
-    let mut nodes = Nodes::start_in(1, layout, &[("retention.bytes", "1MiB")]).await?;
+    let mut nodes = Nodes::start_in(1, layout, &[("retention.bytes", "2MiB")]).await?;
     let mut meter = connect(&nodes, 0, &create_device(&nodes, "meter", "generic").await?).await;
     let user =
         create_user(&nodes, "app", json!({"subscribe": ["#"]})).await?.id("one").persistent();
@@ -54,7 +54,7 @@ async fn readers_are_warned_of_retention_and_their_gaps_are_counted_durably() ->
     for _ in 40..200 {
         meter.publish("meter/n", &body).await?;
     }
-    // 64 messages fill the shard.
+    // A message is stored raw and decoded, so 64 fill the shard.
     until("retention", async || gaps(&nodes).await, |it| it.get("route erp") == Some(&136)).await;
     receiver.refuse_one_of(0);
     run(&nodes, 0, "routes enable erp").await?;

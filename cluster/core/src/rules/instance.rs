@@ -180,7 +180,7 @@ impl Instance {
     pub(super) fn begin_anew(&mut self, version: &Version, at: LogTime, is_replay: bool) {
         let former = self.latest;
         self.change(&version.rule, |condition, states| {
-            condition.begin_anew(states, former, at.into())
+            condition.begin_anew(states, former, at.into());
         });
         (self.latest, self.lag_s) = (LogTime::default(), 0);
         if let Some(rare) = &mut self.rare {
