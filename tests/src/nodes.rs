@@ -25,6 +25,8 @@ use crate::{PATIENCE, PAUSE, until_ok};
 const PORTS_A_NODE: u16 = 7;
 /// Twice the default timers, for clusters of several nodes. Other tests may stall a node, and an election would close connections.
 const ELECTIONS: [(&str, &str); 2] = [("raft.election_min", "1s"), ("raft.election_max", "1500ms")];
+/// Tests count alarms and events, so those of the hub must not depend on how long a test takes.
+const NO_HUB_ALARMS: (&str, &str) = ("monitoring.alarm_delay", "0s");
 
 /// The shards of a new cluster, and the Raft groups that hold them at first. 0 means the hub's default.
 #[derive(Debug, Clone, Copy)]
@@ -186,7 +188,8 @@ impl Nodes {
         let folder = TempDir::with_prefix("drover-test-")?;
         let base = prepare_folder(folder.path(), count, build)?;
         let layout = Layout::usual(count, settings);
-        let settings = ELECTIONS.iter().filter(|_| count > 1).chain(settings);
+        let settings =
+            ELECTIONS.iter().filter(|_| count > 1).chain([&NO_HUB_ALARMS]).chain(settings);
         let settings: Vec<_> = settings.map(|(key, value)| variable(key, value)).collect();
         let node = |number: usize| Node {
             home: folder.path().join(format!("node-{number}")),

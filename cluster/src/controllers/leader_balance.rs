@@ -66,7 +66,8 @@ async fn look(
         }
     }
     stalled.retain(|_, seen| now.duration_since(*seen) < STALL_REMEMBERED);
-    let loads = loads(&status, stalled.keys().copied().chain(full_disks(&status)).collect());
+    let loads =
+        loads(&status, stalled.keys().copied().chain(full_disks(cluster, &status)).collect());
     let Some(meta) = cluster.meta() else { return Ok(()) };
     let placement = moves::preferences(&meta, Some(&loads));
     let limit = cluster.shared.config.limits.split_bytes_per_second;
@@ -97,20 +98,13 @@ fn stalling(mut waits: Vec<(u64, NodeId)>, ms_min: u64) -> Vec<(u64, NodeId)> {
     waits
 }
 
-/// The nodes with a full disk that no group needs for its majority. Without a majority that has room, another leader
-/// would refuse writes too.
-fn full_disks(status: &ClusterStatus) -> BTreeSet<NodeId> {
-    let has_room = |id: NodeId| {
-        status.nodes.iter().any(|it| it.node == id && it.reachable && !it.summary.is_disk_full)
-    };
-    let is_short = |group: &&ShardStatus| {
-        let with_room = group.replicas.iter().filter(|(node, ..)| has_room(*node));
-        with_room.count() * 2 <= group.replicas.len()
-    };
-    let needed = status.groups().filter(is_short).flat_map(|group| &group.replicas);
-    let needed: BTreeSet<_> = needed.map(|(node, ..)| *node).collect();
-    let full = status.nodes.iter().filter(|it| it.summary.is_disk_full).map(|it| it.node);
-    full.filter(|node| !needed.contains(node)).collect()
+/// The nodes with a full disk, unless no node has room. For one that has not answered in time, its last heartbeat counts.
+fn full_disks(cluster: &Cluster, status: &ClusterStatus) -> BTreeSet<NodeId> {
+    let spaces = cluster.shared.peers.disks().spaces.lock();
+    let was_full = |node: NodeId| spaces.get(&node).is_some_and(|it| it.is_below_reserves(1));
+    let full = status.nodes.iter().filter(|it| it.summary.is_disk_full || was_full(it.node));
+    let full: BTreeSet<_> = full.map(|it| it.node).collect();
+    if full.len() < status.nodes.len() { full } else { BTreeSet::new() }
 }
 
 fn loads(status: &ClusterStatus, slow: BTreeSet<NodeId>) -> Loads {

@@ -80,9 +80,9 @@ async fn a_node_whose_disk_stalls_leads_nothing_and_nothing_is_lost() {
     publishing.check(&nodes).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn other_nodes_lead_and_write_in_place_of_one_whose_disk_is_full() {
-    let nodes = start(3, quick).await;
+    let nodes = start_in_memory_with(3, quick).await;
     let (cluster, full) = (&nodes[1].cluster, NodeId::new(1, 0));
     let leads = async || leaders(cluster).await.values().any(|leader| *leader == full);
     until("it leads a shard", &leads).await;

@@ -124,7 +124,7 @@ async fn a_flipped_bit_in_the_log_is_noticed_and_the_others_serve() -> Result<()
 #[tokio::test]
 async fn a_flipped_bit_in_a_table_stops_that_replica_reports_it_and_is_never_served() -> Result<()>
 {
-    flip_a_stored_bit(Nodes::start(3).await?).await
+    flip_a_stored_bit(Nodes::start_with(3, &[crate::health::ALARMS]).await?).await
 }
 
 #[needs("time")]
@@ -242,6 +242,7 @@ async fn flip_a_stored_bit(mut nodes: Nodes) -> Result<()> {
     }
     device.send("so does this one, on two of three replicas").await?;
 
+    crate::health::until_alarm(&nodes, "replica-stopped:1", true).await;
     crate::console::rebuild(&nodes, shard).await?;
     until(
         "no replica to be stopped",

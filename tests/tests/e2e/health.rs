@@ -64,6 +64,7 @@ async fn a_single_node_pages_for_a_stuck_route_and_for_its_full_disk() -> Result
 
     set_reserve(&mut nodes, 0, "1000TiB")?;
     until_paged(&pager, "[critical] @hub: Node 1 has a full disk").await;
+    until_alarm(&nodes, "history-capped:hub", true).await;
     run(&nodes, 0, "alarms ack @hub disk-full:1").await?;
     run(&nodes, 0, "alarms shelve @hub disk-low:1 --for 1h").await?;
     let all = pages(&pager);
