@@ -109,8 +109,10 @@ async fn a_second_backup_copies_no_file_again_and_pruning_removes_erased_history
     assert!(second * 100 <= first * 3, "{second} after {first}");
     assert_eq!(stored()?, files);
 
-    let (erased, _) = largest(&nodes, "fan", target).await?;
+    let (erased, name) = largest(&nodes, "fan", target).await?;
     nodes.drover(0, &["devices", "erase", "fan"]).await?;
+    let is_kept = async || files_in(&nodes.data(0)).iter().any(|it| it.ends_with(&name));
+    until("the node to replace the file", is_kept, |is_kept| !is_kept).await;
     added().await?;
     json(&nodes, &["prune", "--keep", "2"], target).await?;
     json(&nodes, &["verify", "--backup", "2"], target).await?;
@@ -132,6 +134,7 @@ async fn a_second_backup_copies_no_file_again_and_pruning_removes_erased_history
     Ok(())
 }
 
+#[needs("time")]
 #[tokio::test]
 async fn a_backup_names_a_flipped_file_saves_the_rest_and_an_earlier_one_repairs_it() -> Result<()>
 {

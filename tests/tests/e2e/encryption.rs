@@ -168,7 +168,8 @@ async fn encrypt_later(folder: &Path) -> Result<(Nodes, Secrets, String)> {
     let signer = state::meta(&open_plain(&nodes)?)?.and_then(|meta| meta.membership.signer);
     secrets.0.insert("CA", signer.context("a CA")?.key.0[SCALAR].to_vec());
     assert_eq!(secrets.found_in(&nodes.data(0)), secrets.names());
-    let gone = ["deleted device", "replaced header of a route"];
+    // A deleted device keeps its key while it can be undeleted.
+    let gone = ["replaced header of a route"];
     assert!(secrets.names().difference(&secrets.found_in(&plain)).eq(&gone));
     let packed = tempfile::tempdir()?;
     fs::write(packed.path().join("block"), zstd::encode_all(pump.repeat(99).as_bytes(), 3)?)?;

@@ -194,7 +194,7 @@ async fn back_up(
     }
     let made = locked(&target, async |lock, progress| {
         let now = LogTime::new(clock::unix_ms());
-        source::holding_files(&client, create::create(&client, lock, now, progress)).await
+        source::holding_files(&client, create(&client, lock, now, progress)).await
     });
     let made = made.await.map_err(|failure| {
         Failure::Failed(format!(
@@ -269,7 +269,7 @@ async fn remove(
         if let Some(id) = &id {
             manifest::delete(target, id).await?;
         }
-        prune::prune(lock, keep, progress).await
+        prune(lock, keep, progress).await
     });
     let prune::Pruned { mut backups, bytes } = pruned.await?;
     backups.extend(id);

@@ -59,7 +59,11 @@ pub async fn create(
     // Firmware comes first: an image that is deleted meanwhile stays readable only for `firmware.grace`.
     let named: Vec<_> = named.into_iter().flat_map(Named::into_values).collect();
     let mut files: BTreeMap<_, _> = named.iter().map(|it| (it.name.clone(), it.bytes)).collect();
-    let lacking = files::copy_new(source, target, named, progress).await?;
+    let mut lacking = files::copy_new(source, target, named.clone(), progress).await?;
+    if !lacking.is_empty() {
+        // A node with a copy may only have been busy or restarting.
+        lacking = files::copy_new(source, target, named, progress).await?;
+    }
     files.retain(|name, _| !lacking.contains_key(name));
     let manifest = Manifest {
         format: FORMAT,
