@@ -65,7 +65,7 @@ pub enum Error {
     NotRestored { group: GroupId, problem: String },
     /// A node or the bucket has failed, or no place that answers has a file of firmware or of history.
     #[error("{problem}")]
-    ArtifactUnavailable { problem: String },
+    FileUnavailable { problem: String },
     #[error("this node is stopping: connect to another one")]
     Stopping,
     /// The replica is stopped because its data cannot be trusted; other replicas serve.
@@ -92,7 +92,7 @@ impl Error {
             | Self::Stopping
             | Self::Restoring
             | Self::FounderAbsent { .. }
-            | Self::ArtifactUnavailable { .. }
+            | Self::FileUnavailable { .. }
             | Self::GroupStopped { .. } => true,
             Self::Method(failure) => {
                 matches!(failure, MethodFailure::Moving | MethodFailure::TooManyCalls { .. })
@@ -117,7 +117,7 @@ pub(crate) fn error_of(group: GroupId, failure: Failure) -> Error {
         Failure::Busy { what } => Error::Busy { what },
         Failure::Restarted { device } => Error::Restarted { device },
         Failure::DiskFull { node, free_bytes } => Error::DiskFull { node, free_bytes },
-        Failure::Missing(file) => Error::ArtifactUnavailable { problem: file.unavailable() },
+        Failure::Missing(file) => Error::FileUnavailable { problem: file.unavailable() },
         Failure::Stopping => Error::Stopping,
         Failure::GroupStopped { problem } => Error::GroupStopped { group, problem },
         Failure::NotInitialized => Error::NotInitialized,

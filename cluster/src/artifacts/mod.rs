@@ -151,7 +151,7 @@ impl Artifacts {
 }
 
 fn unavailable(problem: String) -> Error {
-    Error::ArtifactUnavailable { problem }
+    Error::FileUnavailable { problem }
 }
 
 fn invalid(field: &str, problem: String) -> Error {

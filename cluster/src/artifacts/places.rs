@@ -214,7 +214,7 @@ impl Artifacts {
         match self.carry_out(request, &mut response).await {
             Ok(()) => {}
             Err(Error::DiskFull { free_bytes, .. }) => response.free_bytes = Some(free_bytes),
-            Err(Error::ArtifactUnavailable { problem }) => response.problem = problem,
+            Err(Error::FileUnavailable { problem }) => response.problem = problem,
             Err(error) => response.problem = format!("node {} has failed: {error}", self.node),
         }
         response

@@ -177,7 +177,7 @@ impl Artifacts {
             }
         }
         match failure.filter(|_| lacking > 0) {
-            Some(Error::ArtifactUnavailable { problem }) if copies > 1 => {
+            Some(Error::FileUnavailable { problem }) if copies > 1 => {
                 Err(unavailable(format!("an upload needs {copies} nodes, but {problem}")))
             }
             Some(error) => Err(error),

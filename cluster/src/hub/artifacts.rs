@@ -48,7 +48,7 @@ impl Cluster {
         Box::pin(async move { self.uploads()?.confirm(artifact).await })
     }
 
-    /// Opens a finished artifact, even if this node has no copy. [`Error::ArtifactUnavailable`]: no place that answers has one.
+    /// Opens a finished artifact, even if this node has no copy. [`Error::FileUnavailable`]: no place that answers has one.
     pub fn open_artifact(&self, artifact: Digest) -> BoxFuture<'_, Result<ArtifactReader, Error>> {
         Box::pin(Arc::clone(&self.shared.artifacts).open(artifact))
     }

@@ -67,7 +67,7 @@ impl Cluster {
             }
             match self.ask_shard(name.shard, gap).await {
                 Err(Error::Refused(Refusal::HistoryChanged)) if attempt < ATTEMPTS_MAX => {
-                    attempt += 1
+                    attempt += 1;
                 }
                 outcome => return outcome.map(|()| file),
             }
@@ -81,5 +81,5 @@ impl Cluster {
 }
 
 fn unavailable(problem: String) -> Error {
-    Error::ArtifactUnavailable { problem }
+    Error::FileUnavailable { problem }
 }

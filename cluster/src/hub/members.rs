@@ -176,7 +176,7 @@ impl Cluster {
             let problem = format!(
                 "node {node} has firmware that the other nodes have not copied yet: wait with drover cluster drain --wait"
             );
-            return Err(Error::ArtifactUnavailable { problem });
+            return Err(Error::FileUnavailable { problem });
         }
         let departure = Departure::Removed;
         self.change_members(MembershipChange::Depart { node, departure }).await

@@ -189,7 +189,7 @@ pub async fn copy_file(
 ) -> Result<Responses<FileData>, Status> {
     let response = |data: Bytes| FileData { name: String::new(), data: data.into() };
     let lost = |error: Error| {
-        if matches!(error, Error::ArtifactUnavailable { .. }) {
+        if matches!(error, Error::FileUnavailable { .. }) {
             return Status::data_loss("no reachable node has an intact copy of the file");
         }
         status::of(error)

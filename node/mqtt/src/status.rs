@@ -45,7 +45,7 @@ pub fn remedy(error: &Error) -> Remedy {
         | Error::Restoring
         | Error::FounderAbsent { .. }
         | Error::NotRestored { .. }
-        | Error::ArtifactUnavailable { .. }
+        | Error::FileUnavailable { .. }
         | Error::GroupStopped { .. } => Remedy::Close(CloseReason::Unavailable),
         Error::Stopping => Remedy::Close(CloseReason::Stopping),
     }

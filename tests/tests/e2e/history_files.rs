@@ -131,9 +131,8 @@ async fn a_node_that_has_missed_an_erasure_fetches_no_unrelated_history() -> Res
     let (kept, erased) = (sealed(&nodes, "meter", 128).await?, sealed(&nodes, "camera", 1).await?);
     let has_all = async |nodes: &Nodes| {
         let names = |node| {
-            anyhow::Ok(Vec::from_iter(
-                files(nodes, node)?.iter().map(|it| it.file_name().map(ToOwned::to_owned)),
-            ))
+            let name = |path: &PathBuf| path.file_name().map(ToOwned::to_owned);
+            anyhow::Ok(files(nodes, node)?.iter().map(name).collect::<Vec<_>>())
         };
         ensure!(names(0)? == names(2)?, "{:?}", names(2));
         Ok(())

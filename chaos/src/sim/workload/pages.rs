@@ -28,7 +28,7 @@ impl Workload {
                 let expected = self.telemetry(shard, from, page.next, None);
                 self.check_page(shard, &page.messages, &expected);
             }
-            Err(Error::ArtifactUnavailable { problem }) => {
+            Err(Error::FileUnavailable { problem }) => {
                 self.history.lock().counts.operations.reads_without_file += 1;
                 let file = problem.split([' ', ':']).find_map(|word| word.parse::<FileName>().ok());
                 let is_next = |file: FileName| {

@@ -217,7 +217,7 @@ impl Caller {
         subjects: &Subjects,
         calls: Vec<Call>,
     ) -> Result<(), Error> {
-        let details = subjects.details(&self.cluster, &self.leader, id, alarm)?;
+        let details = subjects.details(&self.cluster, &self.leader, id, alarm);
         let notify = Notify { rule: alarm.rule.clone(), raised: alarm.raised, calls, details };
         self.cluster.ask(id, Box::new(notify)).await
     }

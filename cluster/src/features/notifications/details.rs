@@ -72,9 +72,9 @@ impl Subjects {
         leader: &ShardLeader,
         id: &DeviceId,
         alarm: &Alarm,
-    ) -> Result<Details, Error> {
+    ) -> Details {
         let Some(Records(_, twin)) = self.0.last().filter(|_| alarm.notices.is_none()) else {
-            return Ok(Details::default());
+            return Details::default();
         };
         let is_shared = |name: &String, value: &Value| {
             alarm.common().is_none() || self.0.iter().all(|it| it.1.tags.get(name) == Some(value))
@@ -95,7 +95,7 @@ impl Subjects {
             let of_type = of_type.as_deref().and_then(Definition::device_type);
             details.values = values(rule, alarm, &newest, of_type);
         }
-        Ok(details)
+        details
     }
 }
 

@@ -112,7 +112,9 @@ impl Hub {
                 self.send(device, body);
             }
             Step::Seal { messages_max } => {
-                self.replica.seal_by(Sealing { messages_max, ..Sealing::default() });
+                // With the shorter span, even a few messages are sealed when it is over.
+                let span_ms = if messages_max % 2 == 0 { HOUR_MS } else { HOUR_MS / 2 };
+                self.replica.seal_by(Sealing { span_ms, messages_max, ..Sealing::default() });
             }
             Step::Interrupt => {
                 if let Some(job) =
@@ -224,7 +226,7 @@ fn a_quiet_week_becomes_one_segment_and_its_rollups_outlive_it() {
             hub.run(Step::Seal { messages_max: 1_000 });
         }
     }
-    assert!((7..31).contains(&hub.segments().len()), "days, and the hours of the last one");
+    assert_eq!(hub.segments().len(), 6, "a quiet shard seals whole days");
     hub.run(Step::Send { device: 0, samples: vec![(500_000, 1)], style: 0, later_s: 7_200 });
     hub.run(Step::Seal { messages_max: 1_000 });
     assert_eq!(hub.segments().len(), 1);
@@ -254,7 +256,7 @@ fn a_late_device_does_not_make_a_query_of_an_earlier_time_read_the_others() {
     let counts: Vec<_> = offsets.iter().map(|range| range.end.get() - range.start.get()).collect();
     assert_eq!(counts, [3, 1], "two creations and the first message; the late one");
 
-    hub.run(prompt(7_200));
+    hub.run(prompt(90_000));
     hub.run(Step::Seal { messages_max: 10_000 });
     let segment = stream::segment_at(&hub.replica.storage, ShardId::FIRST, offsets[1].start);
     assert_eq!(segment.expect("readable").expect("sealed").rows_measured(&times), 601..602);
@@ -273,7 +275,7 @@ fn ten_thousand_samples_over_ninety_days_with_ever_new_names_are_all_kept() {
         ));
     }
     hub.send(0, format!("[{}]", objects.join(",")));
-    hub.run(Step::Send { device: 1, samples: vec![(0, 1)], style: 0, later_s: 7_200 });
+    hub.run(Step::Send { device: 1, samples: vec![(0, 1)], style: 0, later_s: 90_000 });
     hub.run(Step::Seal { messages_max: 1_000 });
     assert_eq!(hub.segments().len(), 1);
     assert_eq!(

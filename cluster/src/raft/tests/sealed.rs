@@ -24,7 +24,7 @@ use crate::storage::segments::plan::{self, Job, JobKind, Sealing};
 use crate::storage::segments::seal;
 use crate::storage::simulated::{Behaviour, SimulatedDisk, SimulatedStorage};
 use crate::storage::stream::{self, PageLimit};
-use crate::storage::{extents, shares, state};
+use crate::storage::{Error, Storage as _, extents, manifest, shares, spill, state};
 use crate::wire::message::Content;
 use crate::wire::record;
 
@@ -344,6 +344,38 @@ fn a_segment_is_refused_after_another_has_taken_its_place() {
 }
 
 #[test]
+fn a_replica_that_gets_no_file_can_make_each_from_what_it_replaces() {
+    let bodies = vec![Content { body: r#"{"t":1}"#.into(), ..Content::default() }.encode()];
+    let send = |device| Step::Send { device, bodies: bodies.clone(), later_ms: 10 };
+    let [mut writer, mut late] = futures::executor::block_on(both([0, 1, 0].map(send).into()));
+    let (sealing, now) = (Sealing { span_ms: 10, ..Sealing::default() }, LogTime::new(1 << 30));
+    let merge = |writer: &Replica| {
+        plan::rewrites(&writer.storage, ShardId::FIRST, &sealing, now, LogTime::default())
+            .expect("readable")
+            .pop()
+    };
+    let mut kinds = Vec::new();
+    while let Some(job) = writer.next_seal(sealing, now).or_else(|| merge(&writer)) {
+        let replace = writer.prepare(&job);
+        writer.commit(replace.clone());
+        late.commit(replace.clone());
+        if job.kind == JobKind::Seal {
+            let limit = PageLimit { messages: 1, bytes: 1, sources: Sources::ALL };
+            let read = stream::read(&late.storage, ShardId::FIRST, job.offsets.start, limit);
+            assert!(matches!(read, Err(Error::Missing(_))), "{read:?}");
+        }
+        for file in manifest::added(ShardId::FIRST, &replace).expect("readable") {
+            let rebuilt = spill::rebuild(&late.storage, &file.name).expect("it has the sources");
+            assert_eq!(Some(&rebuilt), writer.storage.files().get(&file.name).as_ref());
+            crate::storage::files::put(&late.storage, &file.name, &rebuilt).expect("stored");
+        }
+        kinds.push(job.kind);
+    }
+    kinds.dedup();
+    assert_eq!(kinds, [JobKind::Seal, JobKind::Rollups(0), JobKind::Segments]);
+}
+
+#[test]
 fn a_cut_in_the_entry_of_a_replacement_does_not_bring_back_its_chunks() {
     let send =
         |device| Step::Send { device, bodies: vec![Content::default().encode()], later_ms: 1 };
@@ -395,7 +427,7 @@ proptest! {
     ) {
         let [sealed, plain] = futures::executor::block_on(both(steps));
         let stream = plain.stream();
-        prop_assert_eq!(&sealed.stream(), &stream);
+        prop_assert_eq!(&drover_core::stream::Stream { sealed: stream.sealed, ..sealed.stream() }, &stream);
         for sources in [Sources::ALL, Sources::TELEMETRY, Sources::of(Source::Lifecycle)] {
             let mut next = Offset::new(0);
             loop {

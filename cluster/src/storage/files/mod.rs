@@ -116,13 +116,12 @@ impl Files {
             Ok(bytes) if is_intact(&bytes) || is_planted(Mutation::FileUnchecked) => {
                 return Some(bytes);
             }
-            Ok(_) => self.set_aside(name),
             Err(error) if error.kind() == ErrorKind::NotFound => self.note_change(name.shard),
             // The error may pass, so the file keeps its name until a copy replaces it.
             Err(error) if Errno::from_io_error(&error) != Some(Errno::IO) => {
                 warn!(file = %name, %error, "a file of history cannot be read");
             }
-            Err(_) => self.set_aside(name),
+            Ok(_) | Err(_) => self.set_aside(name),
         }
         None
     }

@@ -83,7 +83,7 @@ impl From<Error> for Problem {
             Error::Restoring => of(Class::Unavailable, "RESTORING").again(1_000),
             Error::FounderAbsent { .. } => of(Class::Unavailable, "FOUNDER_ABSENT").again(1_000),
             Error::NotRestored { .. } => of(Class::Precondition, "NOT_RESTORED"),
-            Error::ArtifactUnavailable { .. } => {
+            Error::FileUnavailable { .. } => {
                 of(Class::Unavailable, "ARTIFACT_UNAVAILABLE").again(1_000)
             }
             Error::Stopping => of(Class::Unavailable, "NODE_STOPPING").again(0),

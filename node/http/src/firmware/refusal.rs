@@ -39,7 +39,7 @@ impl From<Problem> for Refusal {
 impl From<Error> for Refusal {
     fn from(error: Error) -> Self {
         // The text may name the bucket, which devices need not know.
-        if let Error::ArtifactUnavailable { problem } = &error {
+        if let Error::FileUnavailable { problem } = &error {
             tracing::debug!(problem, "an image cannot be served");
             let text = "the image cannot be read at the moment: try again later";
             return Self::new(StatusCode::SERVICE_UNAVAILABLE, text);
