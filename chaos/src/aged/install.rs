@@ -55,7 +55,8 @@ impl Aged {
         let mut logs = Vec::new();
         for group in status::groups(status) {
             let index = group.committed_index;
-            let level = group.replicas.iter().filter(|it| it.matched_index >= Some(index));
+            let level =
+                group.replicas.iter().filter(|it| status::matched(group, it.node) >= Some(index));
             ensure!(index > 0 && level.count() == status.nodes.len(), "{group:?}");
             let width = status.shards.iter().filter(|row| row.group == group.shard).count();
             let first = ShardId::new(group.shard(), self.shards);

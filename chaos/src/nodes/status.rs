@@ -13,3 +13,9 @@ pub(crate) fn terms(status: &ClusterStatus) -> u64 {
     let meta = status.shards.iter().filter(|row| row.shard.is_none());
     meta.chain(groups(status)).map(|group| group.term).sum()
 }
+
+/// How much of the log a node has, as far as it is known. The leader has all that is committed.
+pub(crate) fn matched(row: &ShardStatus, number: u32) -> Option<u64> {
+    let replica = row.replicas.iter().find(|replica| replica.node == number)?;
+    if row.leader == Some(number) { Some(row.committed_index) } else { replica.matched_index }
+}

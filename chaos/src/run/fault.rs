@@ -95,13 +95,7 @@ pub(super) async fn install(site: &Site, nodes: &mut Nodes, draw: &Draw) -> anyh
             Ok(Seen::of(1, "killed"))
         }
         Nemesis::Power => cut_power(site, nodes, &[node], &mut random).await,
-        Nemesis::PowerAll => {
-            let all: Vec<usize> = (0..nodes.count()).collect();
-            let named = files::named(nodes).await?;
-            let seen = cut_power(site, nodes, &all, &mut random).await?;
-            let lost = files::on_minority(&named, &files::folders(nodes));
-            Ok(seen.complaining(lost.map(|it| it.to_string())))
-        }
+        Nemesis::PowerAll => cut_all_power(site, nodes, &mut random).await,
         Nemesis::Pause => {
             nodes.process(node)?.signal("STOP").await?;
             Ok(Seen::default())
@@ -223,6 +217,18 @@ pub(super) async fn heal(
         | Nemesis::Split => {}
     }
     Ok(seen)
+}
+
+async fn cut_all_power(
+    site: &Site,
+    nodes: &mut Nodes,
+    random: &mut StdRng,
+) -> anyhow::Result<Seen> {
+    let all: Vec<usize> = (0..nodes.count()).collect();
+    let named = files::named(nodes).await?;
+    let seen = cut_power(site, nodes, &all, random).await?;
+    let lost = files::on_minority(&named, &files::folders(nodes));
+    Ok(seen.complaining(lost.map(|it| it.to_string())))
 }
 
 /// Kills all `victims` before any of them loses unsynced data, as in a real power cut.

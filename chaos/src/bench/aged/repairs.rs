@@ -7,7 +7,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use drover_proto::admin::ShardStatus;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
@@ -18,6 +17,7 @@ use crate::history::AGED;
 use crate::http;
 use crate::load::paced::Paced;
 use crate::load::{Payload, Sensor};
+use crate::nodes::status::matched;
 use crate::nodes::{NodeSetup, Nodes};
 use crate::peers::until_ok;
 use crate::process::disk_bytes;
@@ -166,10 +166,6 @@ async fn caught_up(nodes: &Nodes, node: usize) -> anyhow::Result<f64> {
         Ok(began.elapsed().as_secs_f64())
     })
     .await
-}
-
-fn matched(row: &ShardStatus, number: u32) -> Option<u64> {
-    row.replicas.iter().find(|replica| replica.node == number)?.matched_index
 }
 
 /// The size of a node's history. Fails while it lacks a file.
