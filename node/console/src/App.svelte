@@ -292,7 +292,7 @@
   nav a {
     display: flex;
     align-items: center;
-    height: 30px;
+    height: 29px;
     padding: 0 8px;
     border-radius: 6px;
     color: var(--ink2);

@@ -217,22 +217,22 @@ def undeletes():
     def undelete(*devices):
         return [it.error.message for it in north.call("Deletions/UndeleteDevices", devices=[{"device_id": it} for it in devices], replace=True).results]
 
-    gone = {"u-own": NORTH, "u-own~lamp": {}, "u-taken": NORTH, "u-south": {}, "u-gate": {}, "u-gate~south": {}}
+    gone = {"old-own": NORTH, "old-own~lamp": {}, "old-taken": NORTH, "old-south": {}, "old-gate": {}, "old-gate~south": {}}
     for device, tags in gone.items():
         create(owner, device, tags)
-    owner.call("Modules/CreateModule", device_id="u-gate", module_id="south")
-    owner.call("Modules/DeleteModule", device_id="u-gate", module_id="south")
+    owner.call("Modules/CreateModule", device_id="old-gate", module_id="south")
+    owner.call("Modules/DeleteModule", device_id="old-gate", module_id="south")
     for device in reversed(gone):
         owner.call("Devices/DeleteDevice", id=device)
     # Each site takes an id of the other.
-    create(north, "u-gate", NORTH)
-    create(owner, "u-taken", {})
-    same(sorted(it.device_id for it in north.call("Deletions/ListDeletedDevices", prefix="u-").devices), ["u-own", "u-own~lamp", "u-taken"])
-    hidden = ["u-south", "u-gate", "u-gate~south"]
+    create(north, "old-gate", NORTH)
+    create(owner, "old-taken", {})
+    same(sorted(it.device_id for it in north.call("Deletions/ListDeletedDevices", prefix="old-").devices), ["old-own", "old-own~lamp", "old-taken"])
+    hidden = ["old-south", "old-gate", "old-gate~south"]
     same(undelete(*hidden), [undelete("nowhere")[0].replace("nowhere", it) for it in hidden])
-    assert "is registered already" in undelete("u-taken")[0]
-    same(undelete("u-own~lamp", "u-own"), ["", ""])
-    for device in ("u-own~lamp", "u-own", "u-gate", "u-taken"):
+    assert "is registered already" in undelete("old-taken")[0]
+    same(undelete("old-own~lamp", "old-own"), ["", ""])
+    for device in ("old-own~lamp", "old-own", "old-gate", "old-taken"):
         owner.call("Devices/DeleteDevice", id=device)
 
 

@@ -85,6 +85,11 @@ async fn fill(nodes: &Nodes) -> Result<(String, String)> {
     let request =
         CommitCursorRequest { shard, consumer_group: "billing".to_owned(), next_offset: 9 };
     admin.messages.clone().commit_cursor(request).await?;
+    admin.create_device("gone").await?;
+    nodes.drover(0, &["routes", "put", "gone", "--to", "http://localhost:1", "--disabled"]).await?;
+    for kind in ["devices", "routes"] {
+        nodes.drover(0, &[kind, "delete", "gone"]).await?;
+    }
     Ok((pump_key, meter_key))
 }
 
@@ -184,6 +189,10 @@ async fn is_as_before(nodes: &Nodes, before: &Before) -> Result<()> {
     Device::connect(nodes.mqtt(0), "meter", &before.meter_key).await?.send("goes on").await?;
     let last = admin.messages_of("meter").await?.pop().context("it was sent")?;
     ensure!(last.body == b"goes on", "what comes now comes after what was restored");
+    for kind in ["devices", "routes"] {
+        nodes.drover(0, &[kind, "undelete", "gone"]).await?;
+    }
+    ensure!(admin.twin("gone").await?.version > 1, "a deleted twin has missed the jump");
     Ok(())
 }
 
