@@ -64,11 +64,10 @@ fn copied_streams(original: &Streams, streams: &Streams) -> (Streams, Vec<Violat
     for (shard, stream) in &mut copied {
         let end = original.get(shard).map_or(0, Vec::len) as u64;
         // The restored cluster has a life of its own: commands in its mailboxes expire, for example.
-        let is_new =
-            |copy: &mut Result<StoredCopy, _>| copy.as_ref().is_ok_and(|it| it.offset >= end);
-        for new in
-            stream.extract_if(.., is_new).flatten().filter(|it| !it.device.starts_with(GUEST))
-        {
+        let jump = stream.iter().position(|copy| copy.as_ref().is_ok_and(|it| it.offset >= end));
+        let is_event = |it: &StoredCopy| it.device.starts_with(GUEST);
+        let after = stream.split_off(jump.unwrap_or(stream.len()));
+        for new in after.iter().filter(|copy| !copy.as_ref().is_ok_and(is_event)) {
             let seen = format!("{new:?} is a message after the end of the original");
             violations.push(Violation::new(INVARIANT, format!("shard {shard}"), seen));
         }

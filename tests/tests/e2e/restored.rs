@@ -15,8 +15,9 @@ use drover_proto::admin::{CommandState, GetProgressRequest, ReadStreamRequest, T
 use drover_tests::clients::Device;
 use drover_tests::https::Https;
 use drover_tests::nodes::Nodes;
-use drover_tests::{needs, until, until_ok};
+use drover_tests::{PATIENCE, needs, until, until_ok};
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use crate::backup::restore;
 use crate::console::{given, person};
@@ -60,6 +61,14 @@ async fn definitions_and_alarms(nodes: &Nodes) -> Result<Vec<Value>> {
     Ok(all)
 }
 
+async fn put_routes(nodes: &Nodes, node: usize, receiver: &Receiver) -> Result<()> {
+    for name in ROUTES {
+        let put = format!("routes put {name} --source {name} --to {}", receiver.url(name));
+        run(nodes, node, &put).await?;
+    }
+    Ok(())
+}
+
 async fn backlog(nodes: &Nodes, node: usize, kind: &str, name: &str) -> Result<u64> {
     let request = GetProgressRequest { kind: kind.to_owned(), name: name.to_owned() };
     let progress = nodes.admin(node)?.definitions.get_progress(request).await?;
@@ -77,14 +86,8 @@ impl Plant {
         let (admin, receiver) =
             (nodes.admin(0)?, Receiver::start(Ipv4Addr::LOCALHOST.into(), 0).await?);
         receiver.judge_by(|_| 503);
-        for name in ROUTES {
-            run(
-                nodes,
-                0,
-                &format!("routes put {name} --source {name} --to {}", receiver.url(name)),
-            )
-            .await?;
-        }
+        put_routes(nodes, 0, &receiver).await?;
+        run(nodes, 0, "routes put events --to builtin://events").await?;
         let key = admin.create_device("pump").await?;
         admin.patch_desired("pump", &json!({ "life": "copied" })).await?;
         run(nodes, 0, r#"rules put warm --when t>8 --command {"cool":1} --at-most 1/h --enable"#)
@@ -129,7 +132,7 @@ impl Plant {
         for sent in admin.messages_of("pump").await?.iter().filter(|it| it.body == life.as_bytes())
         {
             assert!(sent.offset > offset, "{sent:?} is before the checkpoint");
-            let event = hub::receive(&mut consumer).await?;
+            let event = timeout(PATIENCE, hub::receive(&mut consumer)).await??;
             self.checkpoint.1 = Message::read(&event).offset()?;
             assert_eq!(self.checkpoint.1, sent.offset);
         }
@@ -145,6 +148,8 @@ impl Plant {
             assert!((1..10_000).contains(&backlog), "{name} is {backlog} behind");
         }
         self.receiver.judge_by(|_| 200);
+        // A new version of a route retries at once.
+        put_routes(nodes, node, &self.receiver).await?;
         for name in ROUTES {
             until_caught_up(nodes, node, "route", name).await;
         }
@@ -175,7 +180,7 @@ impl Plant {
         until_caught_up(nodes, 0, "rule", "warm").await;
         assert_eq!(definitions_and_alarms(nodes).await?, self.copied);
         run(nodes, 0, r#"jobs patch tag --devices * --tags {"done":true}"#).await?;
-        let mut pump = self.work(nodes, 0, life).await?;
+        let mut pump = Box::pin(self.work(nodes, 0, life)).await?;
         let then = nodes.drover(0, &["devices", "state", "pump", "--at", &self.copied_at]).await?;
         assert!(then.contains("copied"), "{then}");
         let request = ReadStreamRequest {
