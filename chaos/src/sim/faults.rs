@@ -13,7 +13,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use turmoil::Sim;
 
-use self::files::FileFault;
+use self::files::{FileFault, STARVATION_MS};
 use super::history::History;
 use super::network::host;
 use super::node::Machine;
@@ -92,7 +92,7 @@ impl Faults {
             down: BTreeSet::new(),
             is_over: false,
         };
-        faults.plan_at(now_ms, Act::Period);
+        faults.plan_at(now_ms + if plan.starves_moves() { STARVATION_MS } else { 0 }, Act::Period);
         for after_ms in &plan.splits_ms {
             faults.plan_at(now_ms + after_ms, Act::Split);
         }
@@ -169,6 +169,7 @@ impl Faults {
             machine.disk.set_refuses_files(false);
         }
         self.history.lock().wants_scrub = true;
+        self.want_erasure();
         for node in self.down.clone() {
             self.start(node, sim);
         }

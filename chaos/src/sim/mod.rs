@@ -71,7 +71,7 @@ const BROKER_MS_MAX: u64 = 60_000;
 /// Time for repairing, fetching and removing files of history. It does not count either.
 const FILES_MS_MAX: u64 = 30_000;
 /// After this time under load, every shard has files.
-const SEALED_MS: u64 = 3_000;
+const SEALED_MS: u64 = 2_500;
 /// Buffer size of a socket, in segments.
 const SOCKET_SEGMENTS: usize = 4_096;
 

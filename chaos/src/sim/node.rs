@@ -255,6 +255,7 @@ impl Machine {
         }
         if self.plan.loses_history() {
             self.create_device(cluster, &erased_device()).await;
+            self.workload(cluster.clone()).send_secret().await;
         }
         self.history.note("every device is created");
         self.history.lock().finished.insert(0, true);

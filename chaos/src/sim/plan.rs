@@ -179,9 +179,11 @@ impl Plan {
         self.seed.is_multiple_of(2)
     }
 
-    /// Whether the first moves meet disks that refuse files. The moves then wait, which would leave no time to replace a node.
+    /// Whether the first moves meet disks that refuse files. The moves then wait, and so do the other faults.
+    /// That would leave too little time for replacing a node, and for the broker.
     pub fn starves_moves(&self) -> bool {
-        !self.orders.is_empty() && !self.orders.iter().any(|it| matches!(it, Order::Remove(_)))
+        let removes = self.orders.iter().any(|order| matches!(order, Order::Remove(_)));
+        !self.orders.is_empty() && !removes && !self.has_broker()
     }
 
     /// Whether a lock can expire before its connection ends. A wrong clock does not cause that.

@@ -17,7 +17,7 @@ const FLIP_EVERY_MS: Range<u64> = 500..3_000;
 const ALL_COPIES: f64 = 0.2;
 /// Long enough for a few segments, and for a node to join.
 const REFUSAL_MS: u64 = 5_000;
-const STARVATION_MS: u64 = 12_000;
+pub(super) const STARVATION_MS: u64 = 7_500;
 /// By then there are files, and the faults last for some more seconds.
 const MIDDLE_MS: Range<u64> = 6_000..15_000;
 const RETRY_MS: u64 = 500;
@@ -83,12 +83,23 @@ impl Faults {
                 }
             }
             FileFault::Erase => {
-                self.history.lock().erasure = Erasure::Wanted;
-                let group = observer.group_of(ShardId::of(&erased_device(), shards));
+                let shard = ShardId::of(&erased_device(), shards);
+                if observer.named_files().iter().all(|name| name.shard != shard) {
+                    return self.plan_at(now_ms + RETRY_MS, Act::File(fault));
+                }
+                self.want_erasure();
+                let group = observer.group_of(shard);
                 if self.down.is_empty() {
                     self.send_away(group, observer.leader(group), now_ms, observer);
                 }
             }
+        }
+    }
+
+    pub(super) fn want_erasure(&self) {
+        let mut history = self.history.lock();
+        if self.plan.loses_history() && history.erasure == Erasure::Unwanted {
+            history.erasure = Erasure::Wanted;
         }
     }
 

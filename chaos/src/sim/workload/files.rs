@@ -22,7 +22,7 @@ use crate::sim::history::{Backup, Erasure, History, Phase, SECRET, erased_device
 const EVERY: Duration = Duration::from_secs(1);
 const WATCH_EVERY: Duration = Duration::from_millis(100);
 /// The probability that a node begins a backup in a second without one.
-const BACKUPS: f64 = 0.15;
+const BACKUPS: f64 = 0.25;
 /// The time between a backup's copy and its reads of files, in which some are replaced.
 const HELD: Duration = Duration::from_secs(3);
 /// Work that takes longer is given up, so that the node's clients can finish.
@@ -94,19 +94,22 @@ impl Workload {
         }
     }
 
+    pub(in crate::sim) async fn send_secret(&self) {
+        let device = erased_device();
+        if let Ok(found) = self.cluster.device(&device).await {
+            let sender = Sender::Request(found.etag);
+            let messages = vec![text(format!(r#"{{"{SECRET}":1}}"#))];
+            drop(self.cluster.ask(&device, Telemetry { sender, messages }).await);
+        }
+    }
+
     /// Sends readings for a device until its erasure is wanted, and then repeats that until it is acknowledged.
     pub(super) async fn erase(&self) {
         let device = erased_device();
         while self.plan.loses_history() {
             let erasure = self.history.lock().erasure;
             match erasure {
-                Erasure::Unwanted => {
-                    if let Ok(found) = self.cluster.device(&device).await {
-                        let sender = Sender::Request(found.etag);
-                        let messages = vec![text(format!(r#"{{"{SECRET}":1}}"#))];
-                        drop(self.cluster.ask(&device, Telemetry { sender, messages }).await);
-                    }
-                }
+                Erasure::Unwanted => self.send_secret().await,
                 Erasure::Wanted => {
                     // After the deletion, no delayed message can bring the reading back.
                     let deleted = self.cluster.ask(&device, Delete::new(Condition::Any)).await;
