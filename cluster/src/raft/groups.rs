@@ -33,7 +33,7 @@ use super::{Error, Leadership, incarnation, stored_span};
 use crate::apply::definitions::Definitions;
 use crate::metrics;
 use crate::peers::Peers;
-use crate::storage::{self, Storage};
+use crate::storage::{self, Storage, spill};
 
 /// The meta group has at most this many voters: five survive two failures, and more only make each write slower.
 const META_VOTERS_MAX: usize = 5;
@@ -365,6 +365,10 @@ impl Groups {
             tracing::info!(group = %id, %replica, "removing the former replica of this node");
             self.end(id).await?;
             let held = self.before_others(self.stored(span)?.unwrap_or(span));
+            // A replica that has missed a split also has shards of other groups, in which this node may still vote (H2).
+            for shard in held.shards().filter(|shard| !span.contains(*shard)) {
+                spill::before_snapshot(storage, shard);
+            }
             incarnation::begin(storage, held, replica.incarnation()).await?;
             self.inner.problems.lock().remove(&id);
         }

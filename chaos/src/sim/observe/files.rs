@@ -10,6 +10,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use drover_cluster::core::ids::{GroupId, Offset, ReplicaId, ShardId};
 use drover_cluster::hub::history::{FileKind, FileName};
+use drover_cluster::raft::log_record::{Mark, mark_key};
 use drover_cluster::raft::stored_span;
 use drover_cluster::raft::types::membership_from_record;
 use drover_cluster::storage::simulated::{FileEvent, SimulatedDisk, SimulatedStorage};
@@ -29,6 +30,8 @@ use crate::sim::plan::Plan;
 /// A replica of one shard, at one check.
 #[derive(Debug, Clone)]
 struct Replica {
+    group: GroupId,
+    incarnation: Option<Bytes>,
     applied: u64,
     voters: Voters,
     version: u64,
@@ -109,7 +112,10 @@ impl Files {
         let now = self.read(&machine.disk.inspect(), &before).unwrap_or_default();
         // A replica that is rebuilt starts from nothing.
         let both = |shard: ShardId| {
-            before.get(&shard).zip(now.get(&shard)).filter(|(old, new)| old.version <= new.version)
+            before.get(&shard).zip(now.get(&shard)).filter(|(old, new)| {
+                old.version <= new.version
+                    && (old.group != new.group || old.incarnation == new.incarnation)
+            })
         };
         for (path, event) in machine.disk.take_file_events() {
             // Other paths are those of files that were set aside.
@@ -145,6 +151,7 @@ impl Files {
             let position = record::Applied::decode(position).ok()?;
             let applied = position.last.map_or(0, |last| last.index);
             let voters = Voters::of(&membership_from_record(position.membership?).ok()?);
+            let incarnation = storage.get(Table::Log, &mark_key(group, Mark::Incarnation)).ok()?;
             for shard in stored_span(storage, group).ok()??.shards() {
                 let stream = state::stream(storage, shard).ok()?;
                 let version = stream.history_version();
@@ -156,9 +163,20 @@ impl Files {
                 };
                 let (rows, has_erasure) =
                     (stream.sealed.until..stream.next, stream.erased.is_some());
-                let voters = voters.clone();
-                replicas
-                    .insert(shard, Replica { applied, voters, version, files, rows, has_erasure });
+                let (voters, incarnation) = (voters.clone(), incarnation.clone());
+                replicas.insert(
+                    shard,
+                    Replica {
+                        group,
+                        incarnation,
+                        applied,
+                        voters,
+                        version,
+                        files,
+                        rows,
+                        has_erasure,
+                    },
+                );
             }
         }
         Some(replicas)
