@@ -45,7 +45,7 @@ module.exports = {
     // The id of a device cannot add a command to the line that a person pastes.
     drover(given, 'devices', 'create', "a'$(b)");
     await page.at('/');
-    await page.button('Show a command that sends a reading').click();
+    await page.button('Show how to send a reading').click();
     await page.getByText("-i 'a'\\''$(b)' -q").waitFor();
     const headers = { 'content-type': 'application/grpc-web+proto', 'grpc-status': '14', 'grpc-message': 'shard 1 has no leader' };
     await page.route('**/drover.admin.v1.*/*', (route) => route.fulfill({ headers }));

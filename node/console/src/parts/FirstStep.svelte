@@ -74,8 +74,7 @@
         Connect {id} with its connection string: <code>drover devices connection-string {shell(id)}</code>
       </p>
       {#if session.deviceKeys && !made && !isAsked}<p>
-          <button type="button" class="btn" onclick={() => (isAsked = true)}>Show a command that sends a reading</button
-          >
+          <button type="button" class="btn" onclick={() => (isAsked = true)}>Show how to send a reading</button>
         </p>{/if}
     {/if}
     <p class="row wait" role="status"><span class="on"></span> Waiting for the first message</p>
