@@ -20,7 +20,7 @@ crate::declare_metrics! {
     /// The age of the oldest message of a batch when a receiver took it.
     const CONSUMERS_DELAY: Histogram = "drover_consumers_delay_seconds";
     /// Messages and events that a route has not read yet, in the shards that this node leads.
-    const BACKLOG: Measured = "drover_consumers_backlog_messages";
+    const BACKLOG: Gauge = "drover_consumers_backlog_messages";
     /// Messages that were deleted before readers of a kind got to them, in the shards that this node leads.
     const MISSED: Measured = "drover_consumers_missed_messages";
     /// 1 if the backlog of a reader of this kind has reached half of a limit of retention.

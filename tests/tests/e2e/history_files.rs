@@ -118,6 +118,7 @@ async fn a_lost_file_fails_only_its_own_range_until_its_gap_is_accepted() -> Res
     until("the route to continue", async || receiver.taken().len(), |count| *count == new.len())
         .await;
     assert_eq!(bodies(&nodes, 0, "new").await?, new);
+    assert!(crate::gaps::gaps(&nodes).await["route erp"] > 0, "the gap is counted");
     assert!(nodes.drover(0, &["audit"]).await?.contains("history.accept_gap"));
     assert_eq!(history(&nodes, 0).await?["lost"], Value::Array(Vec::new()));
     Ok(())
