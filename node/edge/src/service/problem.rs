@@ -84,7 +84,7 @@ impl From<Error> for Problem {
             Error::FounderAbsent { .. } => of(Class::Unavailable, "FOUNDER_ABSENT").again(1_000),
             Error::NotRestored { .. } => of(Class::Precondition, "NOT_RESTORED"),
             Error::FileUnavailable { .. } => {
-                of(Class::Unavailable, "ARTIFACT_UNAVAILABLE").again(1_000)
+                of(Class::Unavailable, "FILE_UNAVAILABLE").again(1_000)
             }
             Error::Stopping => of(Class::Unavailable, "NODE_STOPPING").again(0),
             Error::GroupStopped { .. } => of(Class::Unavailable, "GROUP_STOPPED").again(1_000),
