@@ -43,7 +43,7 @@ impl Consumers {
             return Ok(consumers);
         }
         // The run's telemetry matches another route, so it does not take the fallback route.
-        let route = json!({"source": "telemetry", "url": BUILT_IN_URL});
+        let route = json!({"source": "telemetry", "url": BUILT_IN_URL, "start": "beginning"});
         nodes.admin().define("route", "events", &route.to_string()).await?;
         for shard in 0..plan.shards {
             let (fleet, token) = (nodes.fleet_amqp("")?, nodes.admin().token()?);
