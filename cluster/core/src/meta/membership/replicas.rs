@@ -97,6 +97,8 @@ pub(super) fn end_move(meta: &mut Meta, shard: ShardId, id: u64) -> Result<(), M
 }
 
 /// Refused while another replica of the shard moves, or if there are too few: the data of this one may still be needed.
+///
+/// It replaces a move that has not begun. That move may wait for the rebuild of a split-off group, which waits for this replica.
 pub(super) fn rebuild(
     meta: &mut Meta,
     shard: ShardId,
@@ -106,7 +108,8 @@ pub(super) fn rebuild(
     let node = replica.node();
     let placed = meta.placed(shard);
     let begins = meta.group_of(shard) == shard
-        && meta.is_at_rest(shard)
+        && meta.membership.begun(shard).is_none()
+        && meta.splitting(shard).is_none()
         && meta.replica(shard, node) == replica
         && placed.contains(&node)
         && placed.len() >= REPLICAS_TO_REBUILD_MIN;

@@ -274,6 +274,19 @@ fn one_damaged_replica_of_three_is_rebuilt_under_a_new_id_and_a_second_waits() {
 }
 
 #[test]
+fn a_rebuild_replaces_a_move_that_has_not_begun() {
+    let mut state = Some(cluster(4));
+    let shard = first_shard(state.as_ref());
+    let meta = state.as_mut().expect("a cluster");
+    meta.placement.insert(shard, vec![node(1), node(2), node(3)]);
+    meta.membership.is_paused = true;
+    begin(&mut state, 1, 4);
+    let replica = ReplicaId::first(node(1));
+    change(&mut state, MembershipChange::Rebuild { shard, replica }).expect("nothing moves");
+    assert_eq!(of(state.as_ref()).membership.moves[&shard].to, node(1));
+}
+
+#[test]
 fn a_rotation_finishes_only_when_every_member_has_adopted_the_current_ca() {
     let [old, new] = ["old", "new"].map(Bytes::from);
     let signer = |it: &Bytes| Signer { certificate: it.clone(), key: PrivateKey(Bytes::new()) };
