@@ -10,7 +10,7 @@ use drover_cluster::raft::state_machine::StateMachine;
 use drover_cluster::raft::types::{Entry, EntryPayload, Proposal, log_id};
 use drover_cluster::storage::segments::plan::{self, Job, JobKind, Sealing};
 use drover_cluster::storage::segments::seal;
-use drover_cluster::storage::{self, MasterKey, RocksStorage, Settings, Storage, extents};
+use drover_cluster::storage::{self, MasterKey, RocksStorage, Settings, Storage, manifest};
 use drover_cluster::wire::record;
 use drover_core::change::{Batch, Change, DeviceChange, DeviceSpec};
 use drover_core::device::{Authentication, Key, Status};
@@ -107,7 +107,7 @@ impl Replica {
     }
 
     pub(super) fn widen_extents(&mut self, replace: &Replace, now: LogTime) -> anyhow::Result<()> {
-        let mut all = extents::widened(&*self.storage, self.shard, replace)?.into_iter();
+        let mut all = manifest::widened_extents(&*self.storage, self.shard, replace)?.into_iter();
         all.try_for_each(|widened| self.push(now, Change::Stream(widened.into())))
     }
 

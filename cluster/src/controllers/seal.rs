@@ -19,7 +19,7 @@ use crate::shard::leader::ShardLeader;
 use crate::shard::shared::Shared;
 use crate::storage::occupancy::Meter;
 use crate::storage::segments::plan::{self, Job, JobKind};
-use crate::storage::{Error, at_length, extents, manifest, state};
+use crate::storage::{Error, at_length, manifest, state};
 
 /// A node is busy if it stores more items a second than this.
 const BUSY_RATE: u32 = 2_000;
@@ -96,7 +96,7 @@ async fn look(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
     }
     let today = now.get() / DAY_MS;
     if known.expired.replace(today) != Some(today) {
-        for expired in at_length(|| extents::expired(storage, shard))? {
+        for expired in at_length(|| manifest::expired_extents(storage, shard))? {
             // Tomorrow is soon enough.
             drop(leader.commit(expired).await);
         }
@@ -131,7 +131,7 @@ async fn carry_out(leader: &ShardLeader, group: &ShardGroup, job: &Job) -> Resul
     }
     if job.kind == JobKind::Seal {
         for widened in
-            leader.read(|it, shard| extents::widened(it, shard, &replace)).map_err(text)?
+            leader.read(|it, shard| manifest::widened_extents(it, shard, &replace)).map_err(text)?
         {
             leader.commit(widened).await.map_err(text)?;
         }

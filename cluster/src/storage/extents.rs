@@ -4,18 +4,13 @@
 
 use std::ops::Range;
 
-use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::{Source, Sources};
-use drover_core::shard_operations::{Extent, Replace, SetExtents};
+use drover_core::shard_operations::{Extent, SetExtents};
 
-use super::scan::for_each;
-use super::segments::Segment;
 use super::state::decoded;
-use super::{Error, Order, ScanLimit, Storage, Table, Write, keys, rollups, state, stream};
-use crate::wire::record::{self, source_from_record};
-
-/// The extents in one log entry.
-const AT_ONCE: usize = 1_024;
+use super::{Error, Order, ScanLimit, Storage, Table, Write, keys};
+use crate::wire::record;
 
 /// The extents of a device in these sources.
 pub(super) fn of(
@@ -42,7 +37,7 @@ pub(super) fn get(
     found.map(|value| Ok(decode(value)?.1)).transpose()
 }
 
-fn decode(value: bytes::Bytes) -> Result<(Source, Extent), Error> {
+pub(super) fn decode(value: bytes::Bytes) -> Result<(Source, Extent), Error> {
     decoded("an extent", record::decode(value))
 }
 
@@ -84,51 +79,4 @@ pub(crate) fn erase(
     Ok(erased
         .map(|(source, _)| Write::set(Table::Extent, keys::extent(shard, device, source), None))
         .collect())
-}
-
-/// The operations that must be committed before one that seals items.
-pub fn widened(
-    storage: &dyn Storage,
-    shard: ShardId,
-    replace: &Replace,
-) -> Result<Vec<SetExtents>, Error> {
-    let chunk =
-        replace.segment.as_ref().map(|it| stream::decode_chunk(it.record.clone())).transpose()?;
-    let Some(segment) = chunk.and_then(|it| Segment::of(storage, shard, &it)) else {
-        return Ok(Vec::new());
-    };
-    let mut all = Vec::new();
-    for run in segment.runs()? {
-        let device = decoded("a run", record::device_id(&run.device))?;
-        let source = source_from_record(run.source());
-        let known = get(storage, shard, &device, source)?;
-        let first = known.map_or(Offset::new(run.first_offset), |known| known.offsets.start);
-        let offsets = first..Offset::new(run.first_offset + run.offsets);
-        all.push((device, source, Some(Extent { offsets, last_at: LogTime::new(run.last_at_ms) })));
-    }
-    Ok(operations(replace.version, &all))
-}
-
-/// The operations that delete the extents whose files retention has removed.
-pub fn expired(storage: &dyn Storage, shard: ShardId) -> Result<Vec<SetExtents>, Error> {
-    let stream = state::stream(storage, shard)?;
-    let oldest = stream::segment_at(storage, shard, stream.first)?;
-    let of_items = oldest.map_or(stream.first, |segment| segment.first);
-    let oldest = rollups::manifest(storage, shard)?.into_iter().next();
-    let of_rollups = oldest.map_or(of_items, |oldest| of_items.min(Offset::new(oldest.first)));
-    let mut all = Vec::new();
-    if of_items > Offset::default() {
-        for_each(storage, Table::Extent, keys::shard(shard), |(key, value)| {
-            let (source, extent) = decode(value)?;
-            if extent.offsets.end <= if source.has_samples() { of_rollups } else { of_items } {
-                all.push((super::scan::id_in(&key)?, source, None));
-            }
-            Ok(())
-        })?;
-    }
-    Ok(operations(stream.history_version(), &all))
-}
-
-fn operations(version: u64, all: &[(DeviceId, Source, Option<Extent>)]) -> Vec<SetExtents> {
-    all.chunks(AT_ONCE).map(|some| SetExtents { version, extents: some.to_vec() }).collect()
 }

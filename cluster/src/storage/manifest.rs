@@ -2,14 +2,22 @@
 
 use std::ops::Range;
 
-use drover_core::ids::{Offset, ShardId};
-use drover_core::shard_operations::{Replace, Replacement};
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::message::Source;
+use drover_core::shard_operations::{Extent, Replace, Replacement, SetExtents};
 use drover_proto::record;
 
-use super::scan::for_each;
-use super::segments::{self, sealed_until};
-use super::{Chunk, Error, Order, ScanLimit, Storage, Table, Write, keys, late, rollups, stream};
+use super::scan::{for_each, id_in};
+use super::segments::{self, Segment, sealed_until};
+use super::state::{self, decoded};
+use super::{
+    Chunk, Error, Order, ScanLimit, Storage, Table, Write, extents, keys, late, rollups, stream,
+};
 use crate::wire::history::{FileKind, FileName, HistoryFile, numbered_shard};
+use crate::wire::record::{device_id, source_from_record};
+
+/// The extents in one log entry.
+const EXTENTS_AT_ONCE: usize = 1_024;
 
 /// All files of a shard.
 pub fn files(storage: &dyn Storage, shard: ShardId) -> Result<Vec<HistoryFile>, Error> {
@@ -119,4 +127,51 @@ pub(crate) fn without(
         }
         Ok(Some((file, replace)))
     })
+}
+
+/// The operations that must be committed before one that seals items.
+pub fn widened_extents(
+    storage: &dyn Storage,
+    shard: ShardId,
+    replace: &Replace,
+) -> Result<Vec<SetExtents>, Error> {
+    let chunk =
+        replace.segment.as_ref().map(|it| stream::decode_chunk(it.record.clone())).transpose()?;
+    let Some(segment) = chunk.and_then(|it| Segment::of(storage, shard, &it)) else {
+        return Ok(Vec::new());
+    };
+    let mut all = Vec::new();
+    for run in segment.runs()? {
+        let device = decoded("a run", device_id(&run.device))?;
+        let source = source_from_record(run.source());
+        let known = extents::get(storage, shard, &device, source)?;
+        let first = known.map_or(Offset::new(run.first_offset), |known| known.offsets.start);
+        let offsets = first..Offset::new(run.first_offset + run.offsets);
+        all.push((device, source, Some(Extent { offsets, last_at: LogTime::new(run.last_at_ms) })));
+    }
+    Ok(operations(replace.version, &all))
+}
+
+/// The operations that delete the extents whose files retention has removed.
+pub fn expired_extents(storage: &dyn Storage, shard: ShardId) -> Result<Vec<SetExtents>, Error> {
+    let stream = state::stream(storage, shard)?;
+    let oldest = stream::segment_at(storage, shard, stream.first)?;
+    let of_items = oldest.map_or(stream.first, |segment| segment.first);
+    let oldest = rollups::manifest(storage, shard)?.into_iter().next();
+    let of_rollups = oldest.map_or(of_items, |oldest| of_items.min(Offset::new(oldest.first)));
+    let mut all = Vec::new();
+    if of_items > Offset::default() {
+        for_each(storage, Table::Extent, keys::shard(shard), |(key, value)| {
+            let (source, extent) = extents::decode(value)?;
+            if extent.offsets.end <= if source.has_samples() { of_rollups } else { of_items } {
+                all.push((id_in(&key)?, source, None));
+            }
+            Ok(())
+        })?;
+    }
+    Ok(operations(stream.history_version(), &all))
+}
+
+fn operations(version: u64, all: &[(DeviceId, Source, Option<Extent>)]) -> Vec<SetExtents> {
+    all.chunks(EXTENTS_AT_ONCE).map(|some| SetExtents { version, extents: some.to_vec() }).collect()
 }

@@ -13,6 +13,7 @@
 pub(crate) mod audit;
 pub(crate) mod broker;
 pub mod buckets;
+mod chunks;
 pub(crate) mod clock;
 mod commit;
 #[cfg(test)]

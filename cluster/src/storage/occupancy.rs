@@ -1,6 +1,6 @@
 //! Measures how much disk a shard's stream takes on this replica, and how fast it grows.
 //!
-//! A segment counts with its [`Weight`]. All other items count as they were sent.
+//! A segment counts with its [weight](Segment::weight). All other items count as they were sent.
 
 use drover_core::ids::{CutCount, LogTime, Offset, ShardId};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
@@ -8,7 +8,7 @@ use drover_core::stream::{SealState, Stream};
 use drover_proto::record;
 
 use super::scan::for_each;
-use super::segments::Segment;
+use super::segments::{Segment, stored_part};
 use super::stream::{self, between_cuts};
 use super::{Error, Order, ScanLimit, Storage, Table, keys};
 use crate::wire::record::chunk_end;
@@ -18,17 +18,6 @@ const RATE_OVER_MS: u64 = 7 * DAY_MS;
 /// A shorter time says nothing about a day.
 const RATE_OVER_MS_MIN: u64 = 10_000;
 const NEWEST: ScanLimit = ScanLimit { records: 256, bytes: 1024 * 1024 };
-
-/// The size of what is left of a segment.
-#[derive(Debug, Clone, Copy)]
-pub struct Weight {
-    /// Its share of the file.
-    pub stored_bytes: u64,
-    /// The total size of its items.
-    pub item_bytes: u64,
-    /// The part of that which was imported.
-    pub import_bytes: u64,
-}
 
 /// A stream at one moment.
 #[derive(Debug)]
@@ -107,15 +96,6 @@ impl Segments {
         })?;
         Ok(all)
     }
-}
-
-/// The disk that this many bytes of a segment's items take, on average.
-pub(super) fn stored_part(weight: Weight, item_bytes: u64) -> u64 {
-    if item_bytes == weight.item_bytes {
-        return weight.stored_bytes;
-    }
-    let product = u128::from(weight.stored_bytes) * u128::from(item_bytes.min(weight.item_bytes));
-    (product / u128::from(weight.item_bytes.max(1))) as u64
 }
 
 /// The bytes that were appended since a time.

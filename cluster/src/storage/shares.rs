@@ -10,10 +10,10 @@ use drover_core::stream::Stream;
 use drover_proto::record;
 use prost::Message as _;
 
+use super::chunks::last_at;
 use super::keys::Shelf;
-use super::occupancy::stored_part;
-use super::segments::Segment;
 use super::segments::index::Walk;
+use super::segments::{Segment, stored_part};
 use super::state::decoded;
 use super::stream::between_cuts;
 use super::{Error, Order, ScanLimit, Storage, Table, keys, stream};
@@ -149,11 +149,6 @@ fn counted(
 ) -> Result<(DeviceId, Source, u64), Error> {
     let device = decoded("a run", wire::record::device_id(device))?;
     Ok((device, wire::record::source_from_record(source), bytes))
-}
-
-/// A segment is as old as its last message.
-pub(super) fn last_at(chunk: &record::Chunk) -> LogTime {
-    LogTime::new(chunk.segment.as_ref().map_or(chunk.at_ms, |segment| segment.last_at_ms))
 }
 
 fn last_offset(chunk: &record::Chunk) -> Offset {

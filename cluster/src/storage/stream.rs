@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use bytes::Bytes;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage, StreamPage};
@@ -16,6 +15,10 @@ use drover_core::stream::{SealState, Stream};
 use drover_proto::record;
 use prost::Message as _;
 
+pub(super) use super::chunks::chunk;
+pub(crate) use super::chunks::chunk_before;
+pub use super::chunks::decode_chunk;
+use super::chunks::hole;
 use super::keys::Shelf;
 use super::segments::history::Sealed;
 use super::segments::{self, Segment};
@@ -246,12 +249,6 @@ impl Page {
     }
 }
 
-pub(super) fn hole(shard: ShardId, offset: Offset) -> Error {
-    Error::Corrupt {
-        what: format!("the stream of shard {shard} has no message at offset {offset}"),
-    }
-}
-
 /// Some chunks in order. The first one contains `offset`.
 pub(super) fn chunks_from(
     storage: &dyn Storage,
@@ -263,27 +260,6 @@ pub(super) fn chunks_from(
     let more = ScanLimit { records: CHUNKS_AT_ONCE, bytes: BYTES_AT_ONCE };
     let following = storage.scan(Table::Stream, after, Order::Ascending, more)?;
     containing.map(Ok).into_iter().chain(following.into_iter().map(chunk)).collect()
-}
-
-/// The last chunk that begins before `offset`.
-pub(crate) fn chunk_before(
-    storage: &dyn Storage,
-    shard: ShardId,
-    offset: Offset,
-) -> Result<Option<record::Chunk>, Error> {
-    let up_to = keys::shard(shard).start..keys::chunk(shard, offset);
-    let one = ScanLimit { records: 1, bytes: BYTES_AT_ONCE };
-    let containing = storage.scan(Table::Stream, up_to, Order::Descending, one)?;
-    containing.into_iter().next().map(chunk).transpose()
-}
-
-pub(super) fn chunk((_, value): Record) -> Result<record::Chunk, Error> {
-    decode_chunk(value)
-}
-
-pub fn decode_chunk(value: Bytes) -> Result<record::Chunk, Error> {
-    record::Chunk::decode(value)
-        .map_err(|error| Error::Corrupt { what: format!("a chunk cannot be decoded: {error}") })
 }
 
 /// The first offset whose message was appended at `at` or later, or the end of the stream. This is a binary search over chunks:

@@ -24,7 +24,7 @@ use crate::storage::segments::plan::{self, Job, JobKind, Sealing};
 use crate::storage::segments::seal;
 use crate::storage::simulated::{Behaviour, SimulatedDisk, SimulatedStorage};
 use crate::storage::stream::{self, PageLimit};
-use crate::storage::{Error, Storage as _, extents, manifest, shares, spill, state};
+use crate::storage::{Error, Storage as _, manifest, shares, spill, state};
 use crate::wire::message::Content;
 use crate::wire::record;
 
@@ -181,8 +181,8 @@ impl Replica {
     pub(super) fn prepare(&mut self, job: &Job) -> Replace {
         let replace = seal::write(&self.storage, job).expect("written").expect("current");
         if job.kind == JobKind::Seal {
-            for widened in
-                extents::widened(&self.storage, ShardId::FIRST, &replace).expect("readable")
+            for widened in manifest::widened_extents(&self.storage, ShardId::FIRST, &replace)
+                .expect("readable")
             {
                 self.commit(widened);
             }

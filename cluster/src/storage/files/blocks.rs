@@ -2,17 +2,19 @@
 //!
 //! A file of rollups consists of them, and a segment has its index by device in this form.
 
+use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
 use drover_proto::record;
 use prost::Message as _;
+use zstd::bulk::Decompressor;
+use zstd::zstd_safe::get_frame_content_size;
 
 use super::cache::Cache;
 use super::{Checked, Files};
 use crate::storage::Error;
-use crate::storage::segments::pages::decompress;
 
 /// A block ends when it has this size before compression.
 const BLOCK_BYTES: usize = 8 * 1024;
@@ -42,6 +44,16 @@ pub(in crate::storage) fn encode(pairs: &[record::Pair], start: usize) -> (Vec<u
     }
     let directory = append(directory);
     (bytes, directory)
+}
+
+thread_local! {
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+}
+
+/// Uses one context for each thread, because a new one costs as much as a small frame.
+pub(in crate::storage) fn decompress(frame: &[u8], bytes_max: u64) -> std::io::Result<Bytes> {
+    let bytes = get_frame_content_size(frame).ok().flatten().unwrap_or(u64::MAX).min(bytes_max);
+    Ok(DECOMPRESSOR.with_borrow_mut(|context| context.decompress(frame, bytes as usize))?.into())
 }
 
 impl Checked {

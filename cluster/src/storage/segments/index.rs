@@ -11,8 +11,8 @@ use drover_proto::record::{self, SegmentRun};
 use prost::Message as _;
 
 use super::Segment;
-use crate::storage::shares::last_at;
-use crate::storage::{Error, Order, ScanLimit, Storage, Table, extents, keys, stream};
+use crate::storage::chunks::{self, last_at};
+use crate::storage::{Error, Order, ScanLimit, Storage, Table, extents, keys};
 use crate::wire::record::{chunk_end, source_from_record, source_to_record};
 
 /// Limit of the manifest's records that a walk reads at once. It begins with one, which is often enough.
@@ -212,7 +212,7 @@ impl<'a> Walk<'a> {
                 let (range, limit) =
                     (keys::chunks(self.shard, &self.left), ScanLimit::records(self.at_once));
                 for found in self.storage.scan(Table::Stream, range, self.order, limit)? {
-                    self.pass(stream::chunk(found)?);
+                    self.pass(chunks::chunk(found)?);
                 }
             }
             self.at_once = SEGMENTS_AT_ONCE.min(4 * self.at_once);
@@ -229,7 +229,7 @@ impl<'a> Walk<'a> {
     }
 
     fn chunk_at(&self, offset: Offset) -> Result<record::Chunk, Error> {
-        let chunk = stream::chunk_before(self.storage, self.shard, offset.next())?;
-        chunk.filter(|it| offset < chunk_end(it)).ok_or_else(|| stream::hole(self.shard, offset))
+        let chunk = chunks::chunk_before(self.storage, self.shard, offset.next())?;
+        chunk.filter(|it| offset < chunk_end(it)).ok_or_else(|| chunks::hole(self.shard, offset))
     }
 }

@@ -9,7 +9,7 @@ pub mod file;
 pub(super) mod history;
 pub(super) mod index;
 pub mod numbers;
-pub(super) mod pages;
+mod pages;
 pub mod parts;
 mod pieces;
 pub mod plan;
@@ -36,7 +36,6 @@ use self::reader::Reader;
 pub use self::readings::ReadingColumns;
 use super::files::Checked;
 use super::files::cache::Cache;
-use super::occupancy::{Weight, stored_part};
 use super::{Error, Storage, state};
 use crate::wire::history::FileKind;
 use crate::wire::record::source_from_record;
@@ -63,6 +62,26 @@ pub(super) fn file_of(shard: ShardId, chunk: &record::Chunk) -> Option<Checked> 
     let segment = chunk.segment.as_ref()?;
     let (offsets, times) = (chunk.first_offset..segment.end, [chunk.at_ms, segment.last_at_ms]);
     Some(Checked::new(shard, FileKind::Segment, offsets, times, segment.file.as_ref()))
+}
+
+/// The size of what is left of a segment.
+#[derive(Debug, Clone, Copy)]
+pub struct Weight {
+    /// Its share of the file.
+    pub stored_bytes: u64,
+    /// The total size of its items.
+    pub item_bytes: u64,
+    /// The part of that which was imported.
+    pub import_bytes: u64,
+}
+
+/// The disk that this many bytes of a segment's items take, on average.
+pub(super) fn stored_part(weight: Weight, item_bytes: u64) -> u64 {
+    if item_bytes == weight.item_bytes {
+        return weight.stored_bytes;
+    }
+    let product = u128::from(weight.stored_bytes) * u128::from(item_bytes.min(weight.item_bytes));
+    (product / u128::from(weight.item_bytes.max(1))) as u64
 }
 
 /// A sealed part of a stream.

@@ -3,7 +3,6 @@
 //! Parquet's reader creates a compressor and a decompressor for each column. Both ask the CPU for its features, which is slow in
 //! a virtual machine. A chart reads only a page or two of each file, so that would take about as long as decompressing them.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 
 use parquet::basic::Compression;
@@ -12,23 +11,10 @@ use parquet::errors::Result;
 use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::file::page_index::offset_index::PageLocation;
 use parquet::file::serialized_reader::SerializedPageReader;
-use zstd::bulk::Decompressor;
-use zstd::zstd_safe::get_frame_content_size;
 
 use super::file::general;
 use super::pieces::Pieces;
-
-thread_local! {
-    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
-}
-
-pub(in crate::storage) fn decompress(
-    frame: &[u8],
-    bytes_max: u64,
-) -> std::io::Result<bytes::Bytes> {
-    let bytes = get_frame_content_size(frame).ok().flatten().unwrap_or(u64::MAX).min(bytes_max);
-    Ok(DECOMPRESSOR.with_borrow_mut(|context| context.decompress(frame, bytes as usize))?.into())
-}
+use crate::storage::files::blocks::decompress;
 
 pub(super) struct Pages {
     compressed: SerializedPageReader<Pieces>,

@@ -13,7 +13,7 @@ use minicbor::{Decode, Encode};
 
 use super::seal::Size;
 use super::{Segment, corrupt};
-use crate::storage::shares::last_at;
+use crate::storage::chunks::last_at;
 use crate::storage::stream::{self, View, between_cuts};
 use crate::storage::{Error, Storage, manifest, rollups};
 use crate::wire::history::FileName;

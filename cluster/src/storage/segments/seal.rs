@@ -17,8 +17,8 @@ use super::file::{self, File};
 use super::plan::{Job, JobKind, Sealing};
 use super::schema::Form;
 use super::{Segment, index, sealed_until};
+use crate::storage::chunks::last_at;
 use crate::storage::rollups::{self, Roller};
-use crate::storage::shares::last_at;
 use crate::storage::state::{self, decoded};
 use crate::storage::{
     Batch, Error, Order, ScanLimit, Storage, Table, Write, files, keys, manifest, stream,
