@@ -136,12 +136,13 @@ fn the_help_lists_every_command_under_one_heading() {
 const FORMER_WORDS: [(&str, &str); 4] =
     [("show", "get"), ("add", "put or create"), ("pause", "disable"), ("resume", "enable")];
 /// The first prints local settings. The others interrupt work that is under way, and switch no definition off.
-const OTHER_MEANINGS: [&str; 6] = [
+const OTHER_MEANINGS: [&str; 7] = [
     "config show",
     "campaigns pause",
     "campaigns resume",
     "cluster moves pause",
     "cluster moves resume",
+    "cluster resume",
     "rules resume",
 ];
 /// These fail if the name is taken.
