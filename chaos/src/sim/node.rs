@@ -24,7 +24,7 @@ use drover_cluster::storage::segments::plan::Sealing;
 use drover_cluster::storage::simulated::SimulatedDisk;
 use drover_cluster::{Cluster, Error};
 use drover_mqtt as mqtt;
-use futures::future::join3;
+use futures::future::join4;
 use rand::Rng;
 use tokio::time::sleep;
 
@@ -178,7 +178,13 @@ impl Machine {
             workload.run(life).await;
         };
         // Repair runs beside `begin`, because a replica may be stopped right at the start, and then the node never gets ready.
-        join3(serving, workload.repair(), workload.watch_backups()).await;
+        join4(
+            serving,
+            workload.repair(),
+            Box::pin(workload.mend_files()),
+            workload.watch_backups(),
+        )
+        .await;
     }
 
     fn workload(&self, cluster: Cluster) -> Workload {

@@ -129,7 +129,7 @@ impl Workload {
     }
 
     /// The first member scrubs when that is wanted, and restores the damaged files that the status shows as lost.
-    pub(super) async fn mend_files(&self) {
+    pub(in crate::sim) async fn mend_files(&self) {
         while self.history.phase() < Phase::Final {
             sleep(EVERY).await;
             let mut members = self.operator.members().into_iter();

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use drover_cluster::Cluster;
 use drover_cluster::core::ids::DeviceId;
-use futures::future::{join_all, join3, join4};
+use futures::future::{join, join_all, join4};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
@@ -58,8 +58,7 @@ impl Workload {
         let devices = (0..).zip(&self.devices[..at_nodes]);
         let connections = devices.map(|(client, device)| self.connect_often(device, draw(client)));
         let back_ends = (0..BACK_ENDS).map(|client| self.serve_often(draw(1000 + client)));
-        let files =
-            Box::pin(join3(self.back_up_often(draw(3000)), self.erase(), self.mend_files()));
+        let files = Box::pin(join(self.back_up_often(draw(3000)), self.erase()));
         let clients = join4(join_all(connections), join_all(back_ends), self.read_slowly(), files);
         join4(clients, self.administer(), self.split_often(), self.roll_out(draw(2000))).await;
         while self.history.phase() < Phase::Final {
