@@ -53,6 +53,20 @@ impl Outages {
         due
     }
 
+    /// The reverse of [`Self::deadline`]: when a timer must have begun to have expired by `now`.
+    pub fn reach_back(&self, now: LogTime, length_ms: u64) -> LogTime {
+        let has_expired = |since: u64| self.deadline(LogTime::new(since), length_ms) <= now;
+        let (mut early, mut late) = (0_u64, now.minus_ms(length_ms).get());
+        if has_expired(late) {
+            return LogTime::new(late);
+        }
+        while late - early > 1 {
+            let middle = early.midpoint(late);
+            (early, late) = if has_expired(middle) { (middle, late) } else { (early, middle) };
+        }
+        LogTime::new(early)
+    }
+
     /// Until when a count over a window of this length may be too low. `None`: at this time, it is reliable.
     pub fn doubt_until(&self, now: LogTime, length_ms: u64) -> Option<LogTime> {
         let begun = self.after(now.minus_ms(length_ms)).iter().filter(|outage| outage.start < now);
@@ -129,6 +143,16 @@ mod tests {
         assert_eq!(deadline(60, &often), 320);
         let crash_loop: Vec<_> = (2..50).map(|minute| (minute * 60, minute * 60 + 59)).collect();
         assert!(deadline(60, &crash_loop) > 3_000);
+    }
+
+    #[test]
+    fn looking_back_passes_over_an_outage_and_its_grace_period() {
+        let mut outages = Outages::default();
+        outages.add(time(10_000)..time(10_070));
+        assert_eq!(outages.reach_back(time(9_000), 60_000), time(8_940));
+        assert_eq!(outages.reach_back(time(10_080), 60_000), time(9_940));
+        assert_eq!(outages.reach_back(time(10_140), 60_000), time(10_080));
+        assert_eq!(outages.reach_back(time(12_000), 5_000_000), time(6_930));
     }
 
     #[test]

@@ -124,9 +124,10 @@ impl<'s> Reading<'s> {
     ) -> Result<Self, Error> {
         let mut engine = Engine::new(rules.definitions.iter().cloned(), true, zones::local_time)
             .starting_at(now);
-        engine.set_outages(state::stream(storage, shard)?.outages());
+        let outages = state::stream(storage, shard)?.outages.unwrap_or_default();
+        engine.set_outages(&outages);
         let (live_from, noticed) = (progress.next.unwrap_or_default(), progress.until);
-        let looks_back_to = noticed.minus_ms(engine.reach_ms(&[]));
+        let looks_back_to = outages.reach_back(noticed, engine.reach_ms(&[]));
         let saved = rules::saved(storage, shard)?;
         let has_saved = engine.remembering().iter().any(|rule| saved.rules.contains(rule));
         let has_new = engine.remembering().iter().any(|rule| !saved.rules.contains(rule));
@@ -135,7 +136,8 @@ impl<'s> Reading<'s> {
         let next = match engine.reach_ms(&saved.rules) {
             0 => known_until,
             reach_ms => {
-                let reached = match stream::offset_at(storage, shard, noticed.minus_ms(reach_ms)) {
+                let since = outages.reach_back(noticed, reach_ms);
+                let reached = match stream::offset_at(storage, shard, since) {
                     Err(Error::Missing(file)) if storage.files().is_lost(&file.name) => {
                         file.name.end
                     }
