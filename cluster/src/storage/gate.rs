@@ -9,8 +9,9 @@ use drover_core::ids::{LogTime, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::outages::Outages;
 use drover_core::query::fleet::Row;
+use drover_core::restore::Restore;
 
-use super::state::decoded;
+use super::state::{self, decoded};
 use super::stream::{self, PageLimit};
 use super::{Error, Storage, rules};
 use crate::wire::conditions::{Body, with_item};
@@ -73,6 +74,10 @@ impl History for StoredHistory<'_> {
 
     fn outages(&self) -> &Outages {
         self.outages
+    }
+
+    fn restore(&self) -> Result<Option<Restore>, Error> {
+        Ok(state::stream(self.storage, self.shard)?.restore())
     }
 
     fn alarms(&self) -> Result<Alarms, Error> {

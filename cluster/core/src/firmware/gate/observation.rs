@@ -21,6 +21,7 @@ use crate::query::{Datum, Segment};
 use crate::readings;
 use crate::readings::clock::LATE_MS;
 use crate::readings::samples::Sample;
+use crate::restore::Restore;
 use crate::rules::Item;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -66,6 +67,9 @@ pub trait History {
 
     /// Those of its shard.
     fn outages(&self) -> &Outages;
+
+    /// The last one of its shard.
+    fn restore(&self) -> Result<Option<Restore>, Self::Error>;
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Encode, Decode)]
@@ -154,7 +158,10 @@ impl<H: History> Observer<'_, H> {
             Some((_, Event::Disconnected { epoch })) => epoch.get(),
             Some(_) | None => epoch,
         };
-        Ok(epoch.saturating_sub(before))
+        // The first connect after a restore jumps to the floor. Those before it cannot be counted.
+        let floor = self.history.restore()?.map_or(0, |it| it.device_floor().0);
+        let skipped = if floor <= epoch { floor.saturating_sub(1) } else { 0 };
+        Ok(epoch.saturating_sub(before.max(skipped)))
     }
 
     fn offline(&self, is_awaited: &mut bool) -> Result<Option<f64>, H::Error> {

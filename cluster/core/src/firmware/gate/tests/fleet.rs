@@ -430,6 +430,10 @@ impl History for Device {
     fn outages(&self) -> &Outages {
         Outages::none()
     }
+
+    fn restore(&self) -> Result<Option<crate::restore::Restore>, Infallible> {
+        Ok(None)
+    }
 }
 
 impl Environment for Hub {
