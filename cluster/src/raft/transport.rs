@@ -41,6 +41,9 @@ use crate::{metrics, storage};
 
 /// Time-out of an append. It detects a follower whose disk hangs; a lost connection is noticed at once.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// openraft takes the answer to an append for the later empty ones too, and dates the follower's last contact by them. A delayed
+/// answer could then pass the read barrier of a deposed leader. An error of this size is harmless, because no election is so fast.
+const MISDATING_MAX: Duration = Duration::from_millis(100);
 /// Limit of appends of one group in flight to one peer.
 const PIPELINE: usize = 64;
 /// How long a replica may take to answer whether it is empty.
@@ -302,7 +305,9 @@ struct Pipeline<'s, S> {
 struct Append {
     prev: Option<LogId>,
     last: Option<LogId>,
-    expires: Instant,
+    sent: Instant,
+    /// An empty append has followed after more than [`MISDATING_MAX`]. Only the success of that one is reported.
+    is_superseded: bool,
     call: Call,
 }
 
@@ -326,7 +331,9 @@ where
                 request = requests.next(), if may_send => self.take(request),
                 answer = answered(self.under_way.front_mut()) => {
                     let append = self.under_way.pop_front().expect("its answer has just come");
-                    return Some(self.conclude(&append, answer));
+                    if let Some(concluded) = self.conclude(&append, answer) {
+                        return Some(concluded);
+                    }
                 }
                 () = due(self.pace.due()), if may_send => self.send_held(),
             }
@@ -335,14 +342,21 @@ where
 
     /// After the last request: returns the outstanding answers, then the error that ended the stream.
     async fn drain(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
-        let Some(mut append) = self.under_way.pop_front() else {
-            return self.broken.take().map(Err);
-        };
-        let answer = answered(Some(&mut append)).await;
-        Some(self.conclude(&append, answer))
+        while let Some(mut append) = self.under_way.pop_front() {
+            let answer = answered(Some(&mut append)).await;
+            if let Some(concluded) = self.conclude(&append, answer) {
+                return Some(concluded);
+            }
+        }
+        self.broken.take().map(Err)
     }
 
     fn take(&mut self, request: Option<AppendEntriesRequest<TypeConfig>>) {
+        if let Some(empty) = request.as_ref().filter(|request| request.entries.is_empty()) {
+            for append in self.under_way.iter_mut().filter(|it| it.last == empty.prev_log_id) {
+                append.is_superseded = append.sent.elapsed() > MISDATING_MAX;
+            }
+        }
         match request {
             None => {
                 self.requests = None;
@@ -377,8 +391,8 @@ where
         let call = peers.link(node).and_then(|link| link.call(*group, to, APPEND_TIMEOUT, body));
         match call {
             Ok(call) => {
-                let expires = Instant::now() + APPEND_TIMEOUT;
-                self.under_way.push_back(Append { prev, last, expires, call });
+                let sent = Instant::now();
+                self.under_way.push_back(Append { prev, last, sent, is_superseded: false, call });
             }
             Err(error) => {
                 self.broken = Some(rpc_error(error));
@@ -387,11 +401,12 @@ where
         }
     }
 
+    /// `None`: the success of a superseded append.
     fn conclude(
         &mut self,
         append: &Append,
         answer: Option<Result<Body, CallError>>,
-    ) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
+    ) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
         self.pace.has_readers =
             matches!(&answer, Some(Ok(Body::AppendEntriesResponse(it))) if it.has_readers);
         let concluded = match answer {
@@ -411,14 +426,16 @@ where
         } else if let Some(last) = append.last.filter(|_| append.last != append.prev) {
             self.pace.acknowledged(&(append.prev.map_or(0, |prev| prev.index + 1)..=last.index));
         }
-        concluded
+        (!goes_on || !append.is_superseded).then_some(concluded)
     }
 }
 
 /// The answer of an append; `None` after a time-out. Never resolves if there is no append.
 async fn answered(append: Option<&mut Append>) -> Option<Result<Body, CallError>> {
     match append {
-        Some(append) => tokio::time::timeout_at(append.expires, &mut append.call).await.ok(),
+        Some(append) => {
+            tokio::time::timeout_at(append.sent + APPEND_TIMEOUT, &mut append.call).await.ok()
+        }
         None => std::future::pending().await,
     }
 }
