@@ -62,8 +62,15 @@ impl Cluster {
         let mut attempt = 1;
         loop {
             let (file, gap) = self.read(name.shard, PlanGap(name)).await?.ok_or_else(unknown)?;
+            let files = self.shared.storage.files();
+            files.retain_lost(|lost| *lost != name);
             if self.shared.history.read(&file).await.is_ok() {
                 return Err(invalid(format!("{name} is not lost: a node has an intact copy")));
+            }
+            if !files.is_lost(&name) {
+                return Err(unavailable(format!(
+                    "a node is too busy to say whether it has {name}: try again"
+                )));
             }
             match self.ask_shard(name.shard, gap).await {
                 Err(Error::Refused(Refusal::HistoryChanged)) if attempt < ATTEMPTS_MAX => {

@@ -29,6 +29,9 @@ pub fn plan(
     left: Range<Offset>,
 ) -> Result<Erase, Error> {
     let stream = state::stream(storage, shard)?;
+    if left.start <= stream.first {
+        devices.iter().try_for_each(|device| rollups::check_present(storage, shard, device))?;
+    }
     let left = left.start.max(stream.first)..left.end;
     let mut chunks = Vec::new();
     // Sealing may replace many chunks by segments in between. Then the step is only larger.

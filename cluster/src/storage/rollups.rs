@@ -192,6 +192,18 @@ pub fn some(
     })
 }
 
+/// Fails if this node lacks a file that may have the device. An erasure could not write that file anew.
+pub(super) fn check_present(
+    storage: &dyn Storage,
+    shard: ShardId,
+    device: &DeviceId,
+) -> Result<(), Error> {
+    let all = Reader { storage, shard, device }.files()?;
+    let mut all = all.iter().map(|record| file_of(shard, record).listed);
+    let missing = all.find(|file| !storage.files().has(&file.name));
+    missing.map_or(Ok(()), |file| Err(Error::Missing(Box::new(file))))
+}
+
 /// The writes that hide the rollups of these devices, until their files are written anew.
 pub(crate) fn erase<'a>(
     storage: &dyn Storage,
