@@ -106,6 +106,11 @@ impl Jumps {
         self.jump(last.saturating_add(1), floor) - 1
     }
 
+    /// Whether this offset was issued before the last jump.
+    pub fn is_before_last(&self, offset: Offset) -> bool {
+        self.0.last().is_some_and(|jump| offset.get() < jump.start)
+    }
+
     /// How many numbers below this one were issued.
     pub(crate) fn rank(&self, number: u64) -> u64 {
         let below = |jump: &Range<u64>| jump.end.min(number).saturating_sub(jump.start);

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use drover_core::ids::{LogTime, Offset, ShardId};
-use drover_core::message::StreamPage;
+use drover_core::message::{Source, StoredMessage, StreamPage};
 
 use super::stream::{self, PageLimit};
 use super::{Error, Storage, state};
@@ -16,6 +16,9 @@ const BYTES_MAX: usize = 256 * 1024;
 const KEYS_MAX: usize = 16;
 
 /// The first selected items within a range of offsets. The work is bounded, so a page may be empty although more follow.
+///
+/// Publications from before a restore may be commands that were carried out since (P12). While the hub is held, a page ends before
+/// the first one, so it may not advance at all.
 pub(crate) fn read(
     storage: &dyn Storage,
     shard: ShardId,
@@ -61,5 +64,17 @@ pub(crate) fn read(
     let read = within.start..page.next.min(within.end);
     page.messages.retain(|stored| read.contains(&stored.offset) && selection.has(stored));
     page.next = read.end;
+    let Some(restore) = stream.restore() else { return Ok(page) };
+    let is_restored = |stored: &StoredMessage| {
+        stored.source == Source::Publications && stream.jumps().is_before_last(stored.offset)
+    };
+    if restore.discards_until.is_some() {
+        page.messages.retain(|stored| !is_restored(stored));
+    } else if restore.is_held()
+        && let Some(index) = page.messages.iter().position(is_restored)
+    {
+        page.next = page.messages[index].offset;
+        page.messages.truncate(index);
+    }
     Ok(page)
 }

@@ -79,6 +79,7 @@ fn show(held: &ListHeldResponse, out: &mut Output<'_>) -> Result<(), Failure> {
         counted((held.work.len() - campaigns) as u64, "job"),
         counted(campaigns as u64, "campaign"),
     ))?;
+    out.line("MQTT publications that waited for stored sessions or shared subscriptions are not listed. They count as held commands.")?;
     out.line("Devices may have carried out some of these already. Cancel those that must not run, then run one of:")?;
     out.line("drover cluster resume --commands send")?;
     out.line("drover cluster resume --commands discard")

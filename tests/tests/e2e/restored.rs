@@ -13,6 +13,7 @@ use drover_core::ids::LogTime;
 use drover_proto::admin::read_stream_request::From as Start;
 use drover_proto::admin::{CommandState, GetProgressRequest, ReadStreamRequest, Twin};
 use drover_tests::clients::Device;
+use drover_tests::clients::broker::{Publish, create_user};
 use drover_tests::https::Https;
 use drover_tests::nodes::Nodes;
 use drover_tests::{PATIENCE, needs, until, until_ok};
@@ -20,6 +21,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::backup::restore;
+use crate::broker_sessions::connect;
 use crate::console::{given, person};
 use crate::recover::{cluster_id, recover};
 use crate::rules::{run, send_until};
@@ -283,6 +285,50 @@ async fn a_node_that_was_behind_is_recovered_with_the_same_care() -> Result<()> 
     nodes.restart(0)?;
     nodes.until_ready().await;
     plant.check_held(&nodes, "recovered").await.map(drop)
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn publications_of_the_backup_wait_for_a_person_and_its_wills_are_dropped() -> Result<()> {
+    const TOPIC: &str = "plant/lamp";
+    let mut original = Nodes::start(1).await?;
+    let user = create_user(&original, "app", json!({"publish": ["#"], "subscribe": ["#"]})).await?;
+    let logins = ["offline", "member", "slow"].map(|id| user.clone().id(id).persistent());
+    for (login, filter) in logins.iter().zip([TOPIC, "$share/g/plant/lamp"]) {
+        let mut client = connect(&original, 0, login).await;
+        client.subscribe(filter, 1).await?;
+        client.disconnect().await?;
+    }
+    let mut slow = connect(&original, 0, &logins[2]).await;
+    slow.subscribe(TOPIC, 1).await?;
+    let switch = user.clone().id("switch").will(Publish::new(TOPIC, "OFF"));
+    let mut sender = connect(&original, 0, &switch).await;
+    sender.publish(TOPIC, "TOGGLE").await?;
+    slow.receive_unacknowledged().await?;
+    slow.disconnect().await?;
+    back_up(&original).await?;
+    original.kill(0)?;
+
+    for (choice, expected) in [("send", "TOGGLE"), ("discard", "")] {
+        let (nodes, mut clients) = (restored(&original).await?, Vec::new());
+        for login in &logins {
+            clients.push(connect(&nodes, 0, login).await);
+        }
+        let mut sender = connect(&nodes, 0, &switch).await;
+        sender.subscribe(TOPIC, 1).await?;
+        sender.publish(TOPIC, "new").await?;
+        assert_eq!(sender.receive().await?.text(), "new");
+        assert!(nodes.drover(0, &["cluster", "resume"]).await?.contains("MQTT publications"));
+        for client in &mut clients {
+            assert_eq!(client.ping().await?, 0, "the hub is held");
+        }
+        nodes.drover(0, &["cluster", "resume", "--commands", choice]).await?;
+        for client in &mut clients {
+            let earlier = client.receive_until("new").await?;
+            assert_eq!(earlier.iter().map(Publish::text).collect::<String>(), expected);
+        }
+    }
+    Ok(())
 }
 
 #[needs("chromium", "npm")]

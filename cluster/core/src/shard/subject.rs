@@ -139,8 +139,16 @@ impl<'a> Subject<'a> {
     pub(crate) fn publish_will(&mut self) {
         if self.device_mut().presence.has_will {
             let will = self.records.will.take();
-            self.append(will.as_slice());
+            if !self.has_restored_connection() {
+                self.append(will.as_slice());
+            }
         }
+    }
+
+    /// Whether the newest connection began before a restore. The hub does not know how it ended, so its will is dropped (P12).
+    pub(crate) fn has_restored_connection(&self) -> bool {
+        let floor = self.stream.restore().map_or(0, |it| it.device_floor().0);
+        self.device().is_ok_and(|device| device.presence.epoch.get() < floor)
     }
 
     /// Stores a hidden identity, or removes it.

@@ -38,6 +38,12 @@ impl Cluster {
         self.scan(from, limit, |after, limit| ListHeldCommands { after, limit }).await
     }
 
+    /// Completes when this node knows of no hold. The shards follow a moment later.
+    pub async fn until_released(&self) {
+        let mut meta = self.watch_meta();
+        while self.is_held() && meta.changed().await.is_ok() {}
+    }
+
     /// Ends the hold. Success: the decision is durable. A large fleet may still be releasing its mailboxes.
     pub async fn resume(&self, commands: HeldCommands) -> Result<(), Error> {
         self.check_restored()?;

@@ -52,6 +52,7 @@
       <b>Waiting: {amount}.</b> Devices may have carried out some of this work already. Cancel what must not run. Jobs and
       campaigns continue with either choice.
     </p>
+    <p>MQTT publications that waited for subscribers are not listed. They count as held commands.</p>
     {#if held.value.work.length}
       <ul>
         {#each held.value.work as { kind, name } (`${kind}/${name}`)}

@@ -328,6 +328,9 @@ impl Subject<'_> {
     fn publish_posts_of_will(&mut self) {
         let Some(session) = self.session().filter(|it| it.will_delay_s.is_some()) else { return };
         self.device_mut().presence.drop_will();
+        if self.has_restored_connection() {
+            return;
+        }
         let (will, account) = (self.take_will_posts(), self.device_mut().account());
         self.post(&will, &account, session.shards);
         if is_planted(Mutation::WillTwice) {

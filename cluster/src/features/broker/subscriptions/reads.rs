@@ -65,6 +65,8 @@ impl Read for MemberPoll {
             return view.run(self);
         };
         let (mut end, mut dispatched) = (replica.group.stream_end(), share.dispatched.subscribe());
+        // A restored hub holds the next message. The member's next poll looks again.
+        let mut is_held = false;
         loop {
             let seen = *end.borrow_and_update();
             let mut state = share.state.lock().await;
@@ -72,16 +74,19 @@ impl Read for MemberPoll {
                 return view.run(self);
             };
             let mut has_dispatched = dispatcher.dispatch();
-            let wanted = dispatcher.wants().filter(|next| *next < seen);
+            let wanted = dispatcher.wants().filter(|next| *next < seen && !is_held);
             if let Some(next) = wanted {
                 let page = selection::read(view.store, view.shard, &(next..seen), &self.selection);
                 let page = page.map_err(|error| unreadable(&replica.group, error))?;
+                is_held = page.next <= next;
                 if page.first > next {
                     let (shard, missed) = (view.shard, page.removed);
                     warn!(%shard, member = %self.member, missed, "retention has overtaken a shared subscription");
                 }
                 let reader = || ReaderKind::SharedSubscription.named(&self.group);
-                if let Some(gap) = Gap::in_page(&page, next, self.selection.sources, reader) {
+                if !is_held
+                    && let Some(gap) = Gap::in_page(&page, next, self.selection.sources, reader)
+                {
                     commit(view, gap).await?;
                 }
                 dispatcher.add(page.messages, page.next);

@@ -13,10 +13,11 @@ use drover_cluster::wire::publication::Publication;
 use drover_cluster::wire::selection::Selection;
 use drover_cluster::wire::subscription::{Address, Place};
 use drover_core::gaps::{Gap, ReaderKind};
-use drover_core::ids::{DeviceId, ShardId};
-use drover_core::message::Sources;
+use drover_core::ids::{DeviceId, Offset, ShardId};
+use drover_core::message::{Sources, StreamPage};
 use futures::FutureExt as _;
 use metrics::counter;
+use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Subscriber;
@@ -24,7 +25,7 @@ use crate::broker::fanout::allowance::Allowance;
 use crate::broker::fanout::feed::Node;
 use crate::broker::fanout::filter::plain_filter;
 use crate::broker::fanout::item::Item;
-use crate::broker::fanout::retry::patiently;
+use crate::broker::fanout::retry::{PAUSE, patiently};
 use crate::broker::fanout::track::{Need, Retained};
 use crate::metrics::MQTT_OVERTAKEN;
 
@@ -104,6 +105,27 @@ impl Subscriber {
     }
 }
 
+/// Waits while a restored hub holds the first of these messages.
+async fn read_page(
+    node: &Node,
+    shard: ShardId,
+    within: &Range<Offset>,
+    selection: &Selection,
+) -> Result<StreamPage, Error> {
+    loop {
+        let page = patiently(|| async {
+            let _permit = node.catch_ups.acquire().await;
+            node.cluster.read_selection(shard, within.clone(), selection.clone()).await
+        })
+        .await?;
+        if page.next > within.start || within.start >= within.end {
+            return Ok(page);
+        }
+        node.cluster.until_released().await;
+        sleep(PAUSE).await;
+    }
+}
+
 async fn read_gap(
     node: Arc<Node>,
     reader: DeviceId,
@@ -112,11 +134,7 @@ async fn read_gap(
     selection: Selection,
 ) -> Result<Fetched, Error> {
     let within = gap.start.offset()..gap.end.offset();
-    let page = patiently(|| async {
-        let _permit = node.catch_ups.acquire().await;
-        node.cluster.read_selection(shard, within.clone(), selection.clone()).await
-    })
-    .await?;
+    let page = read_page(&node, shard, &within, &selection).await?;
     if page.first > within.start && page.removed > 0 {
         client_log::overtaken(&reader, shard, page.removed);
         counter!(MQTT_OVERTAKEN).increment(1);
@@ -188,10 +206,9 @@ async fn read_again(
         let (page, _) = read_retained(node, allowance, shard, topic, None).await?;
         return Ok(page.items.into_iter().find(|item| item.place == place));
     }
-    let all = || Selection { keys: Vec::new(), sources: Sources::ALL, filter: None };
+    let all = Selection { keys: Vec::new(), sources: Sources::ALL, filter: None };
     let offset = place.offset();
-    let page =
-        patiently(|| node.cluster.read_selection(shard, offset..offset.next(), all())).await?;
+    let page = read_page(node, shard, &(offset..offset.next()), &all).await?;
     let item = if place == Place::of(offset) { Item::published } else { Item::of_hub };
     Ok(page.messages.first().and_then(item))
 }
