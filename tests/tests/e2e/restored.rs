@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use crate::backup::restore;
 use crate::broker_sessions::connect;
 use crate::console::{given, person};
+use crate::health::{ALARMS, until_alarm};
 use crate::recover::{cluster_id, recover};
 use crate::rules::{run, send_until};
 
@@ -328,6 +329,23 @@ async fn publications_of_the_backup_wait_for_a_person_and_its_wills_are_dropped(
             assert_eq!(earlier.iter().map(Publish::text).collect::<String>(), expected);
         }
     }
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_held_hub_has_an_alarm_until_it_is_resumed() -> Result<()> {
+    let mut original = Nodes::start(1).await?;
+    back_up(&original).await?;
+    original.kill(0)?;
+    let mut nodes = restored(&original).await?;
+    nodes.stop(0)?;
+    nodes.set(0, ALARMS.0, ALARMS.1);
+    nodes.restart(0)?;
+    nodes.until_ready().await;
+    until_alarm(&nodes, "commands-held:hub", true).await;
+    resume(&nodes, 0).await?;
+    until_alarm(&nodes, "commands-held:hub", false).await;
     Ok(())
 }
 

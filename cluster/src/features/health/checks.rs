@@ -52,6 +52,11 @@ const FIRMWARE_DAMAGED: Check = Check {
     severity: Severity::Medium,
     advice: "Check the node's disk. If no node has a good copy, upload the image again.",
 };
+const COMMANDS_HELD: Check = Check {
+    name: "commands-held",
+    severity: Severity::High,
+    advice: "Run `drover cluster resume` to see what waits, and to resume. Held commands still expire.",
+};
 
 /// `earlier`: the status of the last round.
 pub(super) fn check(status: &ClusterStatus, earlier: &ClusterStatus, findings: &mut Findings) {
@@ -67,6 +72,8 @@ pub(super) fn check(status: &ClusterStatus, earlier: &ClusterStatus, findings: &
     }
     findings.add(HISTORY_CAPPED, "hub", capped(status));
     findings.add(HISTORY_LOST, "hub", lost(status));
+    let held = "Commands, jobs and campaigns are held after a restore or a recovery";
+    findings.add(COMMANDS_HELD, "hub", status.meta.hold().map(|_| held.to_owned()));
 }
 
 /// The checks of a node's own report. Each text continues "Node 3 …".
