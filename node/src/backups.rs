@@ -1,7 +1,7 @@
 //! Makes and prunes backups on the schedule of `[backup]` (decision 79).
 //!
 //! The target is the only state. In each period, every node with a schedule takes the target's lock, and makes a backup unless
-//! it finds one of that period.
+//! it finds a whole one of that period.
 
 use std::time::Duration;
 
@@ -90,9 +90,20 @@ impl Schedule {
         let lock = Lock::new(&target, &format!("node-{}-{cluster_id}", self.node));
         let progress = Progress::default();
         let work = async {
-            let latest = match self.look(&target, cluster_id).await? {
-                Some(it) if !self.is_due(Some(it.began())) => it,
-                _ => self.back_up(&lock, &progress).await?,
+            let found = self.look(&target, cluster_id).await?;
+            let latest = match found.filter(|it| !self.is_due(Some(it.began()))) {
+                Some(it) if it.require_whole().is_ok() => it,
+                lacking => {
+                    let made = self.back_up(&lock, &progress).await?;
+                    match lacking {
+                        // Failed retries must not displace the backups of earlier periods.
+                        Some(first) if made.require_whole().is_err() => {
+                            manifest::delete(&target, &made.backup).await?;
+                            first
+                        }
+                        Some(_) | None => made,
+                    }
+                }
             };
             let pruned = prune(&lock, self.settings.keep, &progress).await?;
             if pruned.bytes > 0 {

@@ -186,6 +186,24 @@ async fn until_success(nodes: &Nodes, index: usize) {
     until("a backup", last, |last| *last > Some(0.0)).await;
 }
 
+#[needs("time")]
+#[tokio::test]
+async fn a_scheduled_backup_that_lacks_a_file_is_retried_within_its_period() -> Result<()> {
+    let mut nodes = with_history().await?;
+    let [earlier, fresh] = &["earlier", "fresh"].map(|name| nodes.folder().join(name));
+    json(&nodes, &["create"], earlier).await?;
+    let (_, name) = largest(&nodes, "pump", earlier).await?;
+    flip(files_in(&nodes.data(0)).iter().find(|it| it.ends_with(&name)).context("the file")?)?;
+    schedule(&mut nodes, 0, fresh.to_str().context("a path")?, "365d")?;
+    let failures = async || nodes.log(0).matches("lacks 1 file").count();
+    until("a failed retry", failures, |count| *count >= 2).await;
+    let repair = async || json(&nodes, &["repair"], earlier).await.unwrap_or_default();
+    until("the repair", repair, |it| it["repaired"][0] == name).await;
+    until_success(&nodes, 0).await;
+    // The failed retries have left no backups, so the whole one is the second.
+    json(&nodes, &["verify", "--backup", "2"], fresh).await.map(drop)
+}
+
 #[needs("seaweedfs")]
 #[tokio::test]
 async fn a_hub_backs_itself_up_to_a_bucket_and_prunes_it() -> Result<()> {

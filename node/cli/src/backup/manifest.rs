@@ -203,7 +203,7 @@ pub(super) async fn find(target: &Target, wanted: Option<&str>) -> Result<String
 }
 
 /// Pruning then removes the rest of the backup.
-pub(super) async fn delete(target: &Target, id: &str) -> Result<(), Failure> {
+pub async fn delete(target: &Target, id: &str) -> Result<(), Failure> {
     target.delete(path(id, MANIFEST)).await
 }
 
