@@ -10,11 +10,13 @@ use drover_tests::clients::Device;
 use drover_tests::nodes::{Layout, Nodes};
 use drover_tests::{needs, until, until_ok};
 use serde_json::Value;
+use tokio::time::{Instant, sleep};
 
 use crate::archive::SEALED_SOON;
 use crate::firmware_devices::metric;
 use crate::health::{ALARMS, until_alarm};
 use crate::history::has;
+use crate::outages::{OUTAGE, assert_silent_since};
 use crate::rules::run;
 
 const ONE_SHARD: Layout = Layout { shards: 1, groups: 1 };
@@ -158,4 +160,32 @@ async fn a_node_that_has_missed_an_erasure_fetches_no_unrelated_history() -> Res
     assert!((1..kept.concat().len() as u64 / 10).contains(&received), "{received}");
     assert!(bodies(&nodes, 2, "meter").await? == kept);
     Ok(())
+}
+
+/// The hub cannot know that the device `quiet` has no message in the damaged file.
+async fn look_back_over_a_lost_file(is_accepted: bool) -> Result<()> {
+    let nodes = Nodes::start_in(1, ONE_SHARD, &[SEALED_SOON[0], SEALED_SOON[1], UNMERGED]).await?;
+    nodes.admin(0)?.create_device("quiet").await?;
+    sleep(OUTAGE).await;
+    let since = Instant::now();
+    let sent = sealed(&nodes, "other", 1).await?;
+    let (path, _) = damage(&nodes, 0, &sent[0])?;
+    run(&nodes, 0, "messages history other").await.expect_err("it is damaged");
+    if is_accepted {
+        let name = path.file_name().context("a file")?.display();
+        run(&nodes, 0, &format!("history accept-gap 0/{name}")).await?;
+    }
+    assert_silent_since(&nodes, "quiet", since).await
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_lost_file_is_no_silence() -> Result<()> {
+    look_back_over_a_lost_file(false).await
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn an_accepted_gap_is_no_silence() -> Result<()> {
+    look_back_over_a_lost_file(true).await
 }

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
 use drover_tests::{needs, until};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::backup::restore;
 use crate::disk::fill_up;
@@ -15,7 +15,19 @@ use crate::rules::alarms;
 
 const WHEN: &str = "missing(n, '15s')";
 /// Longer than the rule allows.
-const OUTAGE: Duration = Duration::from_secs(16);
+pub(crate) const OUTAGE: Duration = Duration::from_secs(16);
+
+/// A new rule, which looks back an hour, must count the silence of a device from `since` at the earliest.
+pub(crate) async fn assert_silent_since(nodes: &Nodes, id: &str, since: Instant) -> Result<()> {
+    let when = "missing(n, '15s') OR missing(n, '1h')";
+    let put = ["rules", "put", "silent", "--when", when, "--command", r#""reboot""#, "--enable"];
+    nodes.drover(0, &put).await?;
+    let admin = nodes.admin(0)?;
+    let commands = async || anyhow::Ok(admin.mailbox(id).await?.len());
+    until("the reboot", commands, |seen| matches!(seen, Ok(1))).await?;
+    assert!(since.elapsed() > Duration::from_secs(14), "{:?}", since.elapsed());
+    Ok(())
+}
 
 /// Both devices send before the outage, and only one of them afterwards.
 async fn only_the_dead_device_is_found(

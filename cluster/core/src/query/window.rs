@@ -40,6 +40,8 @@ pub struct Moment<'a> {
     /// How far the time of the device is behind that of the log.
     pub lag_s: i32,
     pub outages: &'a Outages,
+    /// The end of the last period whose items could not be read.
+    pub unread_until: Option<LogTime>,
 }
 
 impl From<LogTime> for Moment<'_> {
@@ -51,6 +53,7 @@ impl From<LogTime> for Moment<'_> {
             latest: at,
             lag_s: 0,
             outages: Outages::none(),
+            unread_until: None,
         }
     }
 }
@@ -302,10 +305,14 @@ impl<N> Window<N> {
         baseline.explain(&name)
     }
 
-    /// If it is a count that an outage may have lowered: until when, in the time of the log.
+    /// If it is a count that an outage or a gap may have lowered: until when, in the time of the log.
     pub(super) fn doubt_until(&self, moment: Moment<'_>) -> Option<LogTime> {
-        let is_count = self.function == Function::Count;
-        is_count.then(|| moment.outages.doubt_until(moment.received, self.length_ms))?
+        if self.function != Function::Count {
+            return None;
+        }
+        let of_gap = moment.unread_until.map(|end| end.plus_ms(self.length_ms));
+        let of_outage = moment.outages.doubt_until(moment.received, self.length_ms);
+        of_gap.filter(|end| moment.received < *end).max(of_outage)
     }
 
     /// When the time of the log changes the value next.

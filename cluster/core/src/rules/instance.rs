@@ -191,6 +191,23 @@ impl Instance {
         self.schedule(version, at, is_replay);
     }
 
+    /// What the device has sent until `at` is unknown, so no absence has lasted. An active alarm on silence is evidence, and stays.
+    pub(super) fn restart_timers(&mut self, version: &Version, at: LogTime, is_replay: bool) {
+        if !self.remembers() || self.is_raised() && version.rule.when.notices_silence() {
+            return;
+        }
+        for state in &mut self.states {
+            if let State::Seen(last) = state {
+                *last = at.max(*last);
+            } else if matches!(state, State::Held(Some(_))) {
+                *state = State::Unknown;
+            } else if matches!(state, State::Constant { .. }) {
+                *state = State::Constant { value: None, since: at, is_changed: false };
+            }
+        }
+        self.schedule(version, at, is_replay);
+    }
+
     fn change(&mut self, rule: &Rule, mut change: impl FnMut(&Condition, &mut [State])) {
         if !self.remembers() {
             return;
@@ -210,7 +227,8 @@ impl Instance {
     fn moment<'v>(&self, version: &'v Version, now: LogTime) -> Moment<'v> {
         let time = self.time_at(now);
         let (latest, lag_s, outages) = (self.latest, self.lag_s, &*version.outages);
-        Moment { time, measured: time, received: now, latest, lag_s, outages }
+        let unread_until = version.unread_until;
+        Moment { time, measured: time, received: now, latest, lag_s, outages, unread_until }
     }
 
     /// Takes a sample, or that time has passed. `at` is the time of both the log and the device, as in a back-test.

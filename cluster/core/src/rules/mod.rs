@@ -213,6 +213,25 @@ impl Engine {
         }
     }
 
+    /// Items up to this time cannot be read, which is no silence (P13). The rules in `informed` have them in their saved state.
+    pub fn pass_gap(&mut self, until: LogTime, informed: &[Etag]) {
+        for active in &mut self.rules {
+            if !informed.contains(&active.definition.etag) {
+                active.version.unread_until = Some(until);
+            }
+        }
+        for watched in self.devices.values_mut() {
+            for instance in &mut watched.instances {
+                let active = &self.rules[instance.place()];
+                if !informed.contains(&active.definition.etag) {
+                    instance.restart_timers(&active.version, until, self.is_replay);
+                    watched.has_unsaved |= instance.is_worth_saving();
+                }
+            }
+        }
+        self.collect_timers();
+    }
+
     /// The rules that concern a device as it is now.
     pub fn concerning(&self, row: Row<'_>) -> impl Iterator<Item = &Definition> {
         let rules =
@@ -504,6 +523,7 @@ impl Engine {
     fn begin_anew(&mut self, at: LogTime) {
         for active in &mut self.rules {
             active.version.acts_from = active.version.acts_from.min(at);
+            active.version.unread_until = active.version.unread_until.min(Some(at));
         }
         for watched in self.devices.values_mut() {
             for instance in &mut watched.instances {

@@ -24,6 +24,8 @@ pub(super) struct Version {
     pub(super) acts_from: LogTime,
     /// Those of the shard.
     pub(super) outages: Arc<Outages>,
+    /// The end of the last period whose items it could not read.
+    pub(super) unread_until: Option<LogTime>,
     /// The names of the body in its conditions.
     readings: Vec<Signal>,
     share: Share,
@@ -50,6 +52,7 @@ impl Version {
             zones,
             acts_from: LogTime::default(),
             outages: Arc::default(),
+            unread_until: None,
             readings,
             share,
             devices,

@@ -66,6 +66,8 @@ pub(super) struct Reading<'s> {
     passed: Passed,
     decisions: Vec<Decision>,
     unmet: Option<Unmet>,
+    /// The end of the last messages that were removed from files, as by an accepted gap, if it is still ahead.
+    hole_end: Option<Offset>,
     /// That of the last step. Record it before the position is committed.
     pub(super) gap: Option<Gap>,
 }
@@ -124,8 +126,9 @@ impl<'s> Reading<'s> {
     ) -> Result<Self, Error> {
         let mut engine = Engine::new(rules.definitions.iter().cloned(), true, zones::local_time)
             .starting_at(now);
-        let outages = state::stream(storage, shard)?.outages.unwrap_or_default();
-        engine.set_outages(&outages);
+        let stored = state::stream(storage, shard)?;
+        let outages = stored.outages();
+        engine.set_outages(outages);
         let (live_from, noticed) = (progress.next.unwrap_or_default(), progress.until);
         let looks_back_to = outages.reach_back(noticed, engine.reach_ms(&[]));
         let saved = rules::saved(storage, shard)?;
@@ -139,13 +142,16 @@ impl<'s> Reading<'s> {
                 let since = outages.reach_back(noticed, reach_ms);
                 let reached = match stream::offset_at(storage, shard, since) {
                     Err(Error::Missing(file)) if storage.files().is_lost(&file.name) => {
-                        file.name.end
+                        file.name.first
                     }
                     found => found?,
                 };
                 known_until.min(reached)
             }
         };
+        let next = next.min(live_from);
+        let hole_end = stored.holes.as_ref().and_then(|holes| holes.get(&Source::Telemetry));
+        let hole_end = hole_end.map(|end| stored.sealed.until.min(*end));
         Ok(Self {
             storage,
             tail,
@@ -153,7 +159,7 @@ impl<'s> Reading<'s> {
             engine,
             twins: Arc::clone(&rules.twins),
             runs: progress.runs,
-            next: next.min(live_from),
+            next,
             live_from,
             is_live: false,
             noticed,
@@ -165,6 +171,7 @@ impl<'s> Reading<'s> {
             passed: Passed::from(live_from),
             decisions: Vec::new(),
             gap: None,
+            hole_end: hole_end.filter(|end| *end >= next && *end > stored.first),
             unmet: Some(Unmet { among: Among::Remembered, after: None, at: looks_back_to }),
         })
     }
@@ -310,6 +317,7 @@ impl<'s> Reading<'s> {
                 if file.name.end <= self.live_from && self.storage.files().is_lost(&file.name) =>
             {
                 self.next = file.name.end;
+                self.pass_gap(file.name.end, file.times.1);
                 return Ok(());
             }
             page => page?,
@@ -334,6 +342,11 @@ impl<'s> Reading<'s> {
         Ok(())
     }
 
+    fn pass_gap(&mut self, end: Offset, until: LogTime) {
+        let informed: &[_] = if end <= self.saved.from { &self.saved.rules } else { &[] };
+        self.engine.pass_gap(until, informed);
+    }
+
     fn wants(&self, run: &record::Run) -> bool {
         self.engine.wants(&run.device, source_from_record(run.source()))
     }
@@ -349,7 +362,8 @@ impl<'s> Reading<'s> {
     }
 
     fn go_live(&mut self) -> Result<(), Error> {
-        self.notice(self.noticed.max(self.engine.now()))?;
+        self.noticed = self.noticed.max(self.engine.now());
+        self.advance(self.noticed, self.live_from)?;
         self.decisions.extend(self.engine.go_live(&self.saved.rules, self.live_from));
         self.is_live = true;
         Ok(())
@@ -362,6 +376,10 @@ impl<'s> Reading<'s> {
 
     /// Fires the timers, and reviews the backlogs that have ended.
     fn advance(&mut self, at: LogTime, cause: Offset) -> Result<(), Error> {
+        // The time of a hole's last item is not stored, so the next known time stands for it.
+        if let Some(end) = self.hole_end.take_if(|end| *end <= cause) {
+            self.pass_gap(end, at);
+        }
         let decided = self.engine.advance(at, cause);
         for together in
             decided.chunk_by(|one, next| (&one.device, one.at) == (&next.device, next.at))

@@ -1,6 +1,6 @@
 //! Tests of rules across an outage of the hub (P12).
 
-use super::shard::{Shard, array, seconds};
+use super::shard::{Shard, array, seconds, time};
 
 /// The device sends `t` every ten seconds. The hub hears nothing from the second 105 to 400.
 fn after_an_outage(rule: &str, t: impl Fn(i64) -> i64, fails_over: bool) -> Shard {
@@ -75,4 +75,23 @@ fn samples_count_at_once_after_an_outage() {
     let mut shard = after_an_outage(r#"{"when":"t > 8 for '60s'"}"#, |_| 1, false);
     shard.send(411, &array([(200, 9), (230, 9), (260, 9), (290, 1), (410, 1)]));
     assert_eq!(shard.story(), "+260L -290");
+}
+
+#[test]
+fn a_gap_is_no_silence_and_clears_no_alarm() {
+    for (when, story) in [
+        ("missing(t, '60s')", "+220 !220"),
+        ("count(t, '80s') < 1", "+240 !240"),
+        ("NOT changed(t, '60s')", ""),
+        ("t = 1 for '60s'", ""),
+    ] {
+        let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
+        shard.send(10, r#"{"t":1}"#);
+        shard.engine.pass_gap(time(160), &[]);
+        shard.pass(300);
+        shard.engine.pass_gap(time(310), &[]);
+        shard.send(320, r#"{"other":1}"#);
+        shard.pass(600);
+        assert_eq!(shard.story(), story, "{when}");
+    }
 }
