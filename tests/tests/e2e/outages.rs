@@ -128,3 +128,16 @@ async fn a_restore_reboots_no_healthy_device() -> Result<()> {
     })
     .await
 }
+
+#[needs("time")]
+#[tokio::test]
+async fn the_time_while_a_device_was_deleted_is_no_silence() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let key = nodes.admin(0)?.create_device("pump").await?;
+    Device::connect(nodes.mqtt(0), "pump", &key).await?.send(r#"{"n":1}"#).await?;
+    nodes.drover(0, &["devices", "delete", "pump"]).await?;
+    sleep(OUTAGE).await;
+    let since = Instant::now();
+    nodes.drover(0, &["devices", "undelete", "pump"]).await?;
+    assert_silent_since(&nodes, "pump", since).await
+}

@@ -402,6 +402,20 @@ impl Engine {
         self.set_timer(device, due_before, due);
     }
 
+    /// A replay has come to the creation of a device, or to its undelete. The time since its earlier messages is no silence.
+    pub fn replay_creation(&mut self, device: &DeviceId, at: LogTime) {
+        let Some(watched) = self.devices.get_mut(device) else { return };
+        let due_before = watched.first_due();
+        for instance in &mut watched.instances {
+            if instance.progress != Progress::Restored {
+                let version = &self.rules[instance.place()].version;
+                instance.restart_timers(version, at, true);
+            }
+        }
+        let due = watched.first_due();
+        self.set_timer(device, due_before, due);
+    }
+
     /// The parts that the rules of the device read of items from this source.
     pub fn needs(&self, device: &DeviceId, source: Source) -> Needs {
         let instances = self.devices.get(device).into_iter().flat_map(|it| &it.instances);

@@ -210,7 +210,9 @@ impl<'s> Reading<'s> {
         let mut last = None;
         for device in devices {
             if !self.engine.knows(&device) {
-                self.choose(&device, at, self.live_from)?;
+                let identity = state::device(self.storage, self.shard, &device)?;
+                let since = identity.map_or(at, |it| it.status_updated.min(self.noticed).max(at));
+                self.choose(&device, since, self.live_from)?;
             }
             last = Some(device);
         }
@@ -231,7 +233,7 @@ impl<'s> Reading<'s> {
             }
             let twin = self.twins.twin(self.storage, self.shard, &device.id)?;
             let row = twin.as_deref().map(|twin| Row { device, twin });
-            // A device that was disabled could not send.
+            // A device that was disabled or deleted could not send.
             let since = at.max(device.status_updated);
             let decided = self.engine.choose(&device.id, row, &nothing, since, self.live_from);
             self.decisions.extend(decided);
@@ -418,6 +420,10 @@ impl<'s> Reading<'s> {
         }
         if !self.engine.knows(device) || self.engine.chooses_by(*source) {
             self.choose(device, *at, *offset)?;
+        }
+        let is_creation = || matches!(decode(stored.message.0.clone()), Ok(Event::Created(_)));
+        if *source == Source::Lifecycle && !self.is_live && is_creation() {
+            self.engine.replay_creation(device, *at);
         }
         self.engine.replay_choice(device, *source, *at, &self.saved.rules);
         let needs = self.engine.needs(device, *source);

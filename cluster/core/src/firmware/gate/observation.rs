@@ -149,6 +149,8 @@ impl<H: History> Observer<'_, H> {
     /// Each connect raises the epoch, so one event is enough to count them.
     fn connects_since(&self, since: LogTime) -> Result<u64, H::Error> {
         let presence = &self.row.device.presence;
+        // An undelete raises the epoch, too.
+        let since = since.max(self.row.device.status_updated);
         if presence.changed < Some(since) {
             return Ok(0);
         }

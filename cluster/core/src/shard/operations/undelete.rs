@@ -99,6 +99,8 @@ impl Operation for Undelete {
         let device = Device {
             etag,
             status: status.unwrap_or(device.status),
+            // It could not send until now, like a device that was disabled.
+            status_updated: subject.at,
             presence: Presence { epoch, session: None, ..device.presence },
             // The sequence continues, so that the lock of an earlier command cannot settle a new one.
             mailbox: mailbox::Head { last: device.mailbox.last, ..mailbox::Head::default() },

@@ -16,11 +16,11 @@ use crate::documents::{members, text};
 use crate::event::Event;
 use crate::firmware::candidate::Candidate;
 use crate::firmware::decision::{self, Control};
-use crate::firmware::gate::{History, Look, observe};
+use crate::firmware::gate::{History, Look, Window, observe};
 use crate::firmware::pass::{Environment, Pass, Tally};
 use crate::firmware::state::{State, Status};
 use crate::firmware::window::LocalTime;
-use crate::ids::{DeviceId, Etag, GenerationId, LogTime, ShardCount, stable_hash};
+use crate::ids::{DeviceId, Etag, GenerationId, LogTime, SessionEpoch, ShardCount, stable_hash};
 use crate::json::parse_object;
 use crate::message::{Item, Source};
 use crate::operations::{Connect, Create, DeviceChange, Disconnect, PatchReported};
@@ -448,4 +448,20 @@ impl Environment for Hub {
     fn random(&self) -> u64 {
         self.dice.next()
     }
+}
+
+#[test]
+fn the_jump_of_the_epoch_at_an_undelete_is_no_reconnect() {
+    let mut fleet = Fleet::new(&[(1, Habit::Connected)]).started(0, r#"{"phases": ["100%"]}"#);
+    fleet.connect(0);
+    let (from, definition) = (fleet.time(), fleet.definition());
+    let (campaign, history) = (definition.campaign().expect("a campaign"), &fleet.devices[0]);
+    let mut device = history.row().device.clone();
+    device.presence.epoch = SessionEpoch::new(1_000);
+    device.status_updated = from.plus_ms(MINUTE);
+    let (row, now) = (Row { device: &device, twin: history.row().twin }, from.plus_ms(HOUR));
+    let window =
+        Window { start: from, from, now, was_connected: true, reads_messages: false, draw: 0 };
+    let Ok(observed) = observe(campaign, row, window, history);
+    assert!(observed.scores[0].is_some_and(|connects| connects < 1.0), "{observed:?}");
 }
