@@ -5,7 +5,7 @@ use std::ops::Range;
 use drover_core::alarm::Alarms;
 use drover_core::event::Event;
 use drover_core::firmware::gate::{History, Look};
-use drover_core::ids::{LogTime, ShardId};
+use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::outages::Outages;
 use drover_core::query::fleet::Row;
@@ -37,7 +37,20 @@ impl StoredHistory<'_> {
     ) -> Result<(Vec<StoredMessage>, bool), Error> {
         let limit = PageLimit { messages, bytes: BYTES_MAX, sources: Sources::of(source) };
         let device = self.row.device;
-        let mut items = stream::history(self.storage, self.shard, &device.id, times, None, limit)?;
+        let mut after: Option<Offset> = None;
+        let mut items = loop {
+            match stream::history(self.storage, self.shard, &device.id, times.clone(), after, limit)
+            {
+                // A lost file must not keep a campaign from stopping. Both groups are observed after it.
+                Err(Error::Missing(file))
+                    if self.storage.files().is_lost(&file.name)
+                        && after.is_none_or(|last| last.next() < file.name.end) =>
+                {
+                    after = Some(Offset::new(file.name.end.get().saturating_sub(1)));
+                }
+                found => break found?,
+            }
+        };
         let has_more = limit.is_reached_by(&items);
         // A deleted device may have had the same id.
         items.retain(|item| item.generation == device.generation);

@@ -5,10 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_core::change::{Batch, Change, DeviceChange, Message, Sender, StreamChange, Thinning};
+use drover_core::firmware::gate::History as _;
 use drover_core::ids::{DeviceId, Etag, GroupId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage, StreamPage};
 use drover_core::operations::Telemetry;
+use drover_core::outages::Outages;
 use drover_core::query::Path;
+use drover_core::query::fleet::Row;
 use drover_core::readings::{Bucket, Buckets, Grid};
 use drover_core::shard_operations::{Replace, Retain, Thin};
 use futures::FutureExt as _;
@@ -19,6 +22,7 @@ use super::changes::create;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::{Entry, EntryPayload, Proposal, log_id};
 use crate::storage::buckets::Chart;
+use crate::storage::gate::StoredHistory;
 use crate::storage::readings::Subject;
 use crate::storage::segments::plan::{self, Job, JobKind, Sealing};
 use crate::storage::segments::seal;
@@ -373,6 +377,31 @@ fn a_replica_that_gets_no_file_can_make_each_from_what_it_replaces() {
     }
     kinds.dedup();
     assert_eq!(kinds, [JobKind::Seal, JobKind::Rollups(0), JobKind::Segments]);
+}
+
+#[test]
+fn the_gate_waits_for_a_missing_file_and_reads_past_a_lost_one() {
+    let bodies = vec![Content { body: r#"{"t":1}"#.into(), ..Content::default() }.encode()];
+    let send = |later_ms| Step::Send { device: 0, bodies: bodies.clone(), later_ms };
+    let [mut writer, mut late] = futures::executor::block_on(both(vec![send(1), send(1 << 30)]));
+    let job = writer.next_seal(Sealing::default(), LogTime::new(1 << 40)).expect("old enough");
+    let (shard, replace) = (ShardId::FIRST, writer.prepare(&job));
+    for widened in manifest::widened_extents(&writer.storage, shard, &replace).expect("readable") {
+        late.commit(widened);
+    }
+    late.commit(replace);
+    let id: DeviceId = DEVICES[0].parse().expect("a legal id");
+    let device = state::device(&late.storage, shard, &id).expect("readable").expect("a device");
+    let twin = state::twin(&late.storage, shard, &id).expect("readable").expect("a twin");
+    let row = Row { device: &device, twin: &twin };
+    let history = StoredHistory { storage: &late.storage, shard, row, outages: Outages::none() };
+    let ever = LogTime::new(0)..LogTime::new(1 << 40);
+    let read = history.messages(ever.clone(), 8, &mut |_, _| {});
+    let Err(Error::Missing(file)) = read else { panic!("the file was not needed") };
+    late.storage.files().note_lost(file.name);
+    let mut seen = Vec::new();
+    history.messages(ever, 8, &mut |at, _| seen.push(at)).expect("readable");
+    assert_eq!(seen, [LogTime::new(late.at)]);
 }
 
 #[test]
