@@ -86,6 +86,10 @@ async fn look(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
     if known.settled != state {
         let mut jobs = at_length(|| plan::rewrites(storage, shard, &sealing, now, kept_from))?;
         known.settled = state.filter(|_| jobs.is_empty());
+        // Merging after each segment of a backlog would write the same rows many times.
+        jobs.retain(|job| {
+            last_at.is_none() || job.kind != JobKind::Segments || job.inputs.len() < 2
+        });
         // Neither a missing file nor a job that always fails holds up the others.
         let turn = known.failures % jobs.len().max(1);
         jobs.rotate_left(turn);

@@ -454,6 +454,7 @@ mod tests {
             "Cluster North (c): 1 node, 2 shards in 1 group (1 without a leader), 0 devices, feature level 1\n\
              All nodes support feature level 2: it comes in a moment\n\
              Secrets: not encrypted\n\
+             Backups: not scheduled\n\
              NODE  REACHABLE  STATE  ADDRESS   ZONE  VERSION  LEVEL  REPLICAS  LEADERS  SESSIONS  ACTORS  DISK FREE  SYNC  DELAY  PROBLEMS\n\
              1     yes        -      hub:7443  -     0.1.0    2      0         0        0         5       3 MiB      7 ms  0 ms   disk is full\n\
              SHARDS  LEADER  TERM  COMMITTED  REPLICAS (LAG)  ZONES  DEVICES  LOAD\n\

@@ -33,6 +33,12 @@ pub struct ChunkSummary {
     pub stored: u64,
 }
 
+impl ChunkSummary {
+    fn bytes(&self) -> u64 {
+        if self.runs.is_empty() { self.sources.values().sum() } else { bytes_of(&self.runs) }
+    }
+}
+
 /// A plan to drop messages.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Cut {
@@ -64,7 +70,7 @@ impl Retention {
             if !self.is_old(chunk.at, now) && !self.is_reached_by(stored) {
                 break;
             }
-            bytes = bytes.saturating_add(chunk.sources.values().sum());
+            bytes = bytes.saturating_add(chunk.bytes());
             dropped = Some(chunk.end);
             taken.extend(chunk.runs);
         }
