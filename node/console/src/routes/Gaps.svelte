@@ -4,11 +4,9 @@
   import { loaded } from '../lib/loaded.svelte';
   import { count, short } from '../lib/text';
   import { ms, time } from '../lib/time.svelte';
-  import { refresh } from './routes.svelte';
 
   const SHOWN = 50;
   const found = loaded((signal) => hub.messages.listGaps({}, { signal }));
-  refresh(found);
   const readers = $derived(found.value?.readers ?? []);
 </script>
 
