@@ -137,8 +137,16 @@ impl Nodes {
     }
 
     /// Starts a cluster whose last node stores its data in `data`.
-    pub async fn start_with_last_data(count: usize, data: &Path) -> Result<Self> {
-        let mut nodes = Self::prepare(count, &[])?;
+    pub async fn start_with_last_data(
+        count: usize,
+        data: &Path,
+        layout: Option<Layout>,
+        settings: &[(&str, &str)],
+    ) -> Result<Self> {
+        let mut nodes = Self::prepare(count, settings)?;
+        if let Some(layout) = layout {
+            nodes.layout = layout;
+        }
         nodes.set(count - 1, "node.data", &data.to_string_lossy());
         nodes.started(count).await
     }

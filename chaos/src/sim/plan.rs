@@ -174,7 +174,7 @@ impl Plan {
         self.seed % 4 == 3
     }
 
-    /// Whether a device is erased, and all copies of some files are damaged. An erasure suspends H2, so only every second seed has one.
+    /// Whether a device is erased, and all copies of some files are damaged. An erasure suspends the check of spills, so only every second seed has one.
     pub fn loses_history(&self) -> bool {
         self.seed.is_multiple_of(2)
     }

@@ -22,7 +22,7 @@ impl History {
         if storage.files().has(&file.name) {
             return Ok(());
         }
-        files::check_room(storage, file.bytes)?;
+        files::check_room(storage.usage()?, file.name.kind, file.bytes)?;
         let bytes = self.find(file, first).await?;
         at_length(|| files::put(storage, &file.name, &bytes))
     }

@@ -47,12 +47,14 @@ pub(crate) struct History {
     /// A leader holds this from counting the copies of files until it has changed the manifest or the voters.
     pub(crate) counting: tokio::sync::Mutex<()>,
     holds: Arc<()>,
+    /// When each node last announced a hold.
+    leases: Mutex<BTreeMap<NodeId, Instant>>,
     /// The number of damaged files, and when it last grew.
     damage: Mutex<(u64, Option<Instant>)>,
     scrub_now: Notify,
 }
 
-/// While this exists, no node that reaches this one removes a file, unless its disk is full (H5).
+/// While this exists, no node removes a file, unless its disk is full or a partition outlasts the lease (H5).
 #[derive(Debug)]
 pub struct Hold {
     _count: Arc<()>,
@@ -79,13 +81,21 @@ impl History {
             writing: tokio::sync::Mutex::default(),
             counting: tokio::sync::Mutex::default(),
             holds: Arc::default(),
+            leases: Mutex::default(),
             damage: Mutex::default(),
             scrub_now: Notify::new(),
         })
     }
 
     pub(crate) fn hold(&self) -> Hold {
-        Hold { _count: Arc::clone(&self.holds) }
+        let hold = Hold { _count: Arc::clone(&self.holds) };
+        // The upkeep announces it.
+        self.storage.files().upkeep.notify_one();
+        hold
+    }
+
+    fn is_held(&self) -> bool {
+        Arc::strong_count(&self.holds) > 1
     }
 
     /// Runs work at a low priority. It must not write to the tables: an interrupted writer would hold up all others.

@@ -1,6 +1,5 @@
 //! The requests between nodes about files of history.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +9,7 @@ use drover_proto::cluster::artifact_request::Action;
 use drover_proto::cluster::{ArtifactRequest, ArtifactResponse};
 use futures::future::BoxFuture;
 use minicbor::{Decode, Encode};
+use tokio::time::Instant;
 
 use super::History;
 use crate::artifacts::PART_BYTES;
@@ -49,6 +49,9 @@ pub(super) enum FileRequest {
     IsHeld,
     #[n(6)]
     Scrub,
+    /// A backup or a restore runs at this node, which is the caller.
+    #[n(185)]
+    Held(#[n(0)] NodeId),
 }
 
 impl History {
@@ -131,8 +134,9 @@ impl History {
                 let names: Vec<_> = survey.missing.iter().map(|file| file.name).collect();
                 return Ok(record::encode(&names));
             }
-            FileRequest::IsHeld => {
-                return Ok(record::encode(&(Arc::strong_count(&self.holds) > 1)));
+            FileRequest::IsHeld => return Ok(record::encode(&self.is_held())),
+            FileRequest::Held(node) => {
+                self.leases.lock().insert(node, Instant::now());
             }
             FileRequest::Scrub => self.scrub_now.notify_one(),
         }

@@ -33,6 +33,8 @@ const ROUND: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// The pause after a peer could not be asked.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
+/// How long the hold of a silent peer lasts. A dead one must not keep erased files here for good.
+const HOLD_LEASE: Duration = Duration::from_mins(15);
 /// The lost files that a summary lists.
 const LOST_MAX: usize = 100;
 
@@ -47,6 +49,15 @@ pub(super) struct Survey {
     pub(super) missing: Vec<HistoryFile>,
     /// No manifest from this version on names these (H5).
     replaced: Vec<Found>,
+}
+
+impl Survey {
+    /// A file stays until its replacement is here (H2), even if it has erased items: it may be the last copy of the others.
+    fn removable(&self) -> Vec<Found> {
+        let is_free =
+            |old: &&Found| !self.missing.iter().any(|new| new.name.may_replace(&old.name));
+        self.replaced.iter().filter(is_free).copied().collect()
+    }
 }
 
 /// What a shard's upkeep has done since the node started.
@@ -76,6 +87,7 @@ impl History {
 
     /// Returns whether it has fetched a file.
     async fn round(self: &Arc<Self>, meta: &Meta, done: &mut BTreeMap<ShardId, Done>) -> bool {
+        self.announce_hold().await;
         let (mut missing, mut garbage) = (Vec::new(), BTreeMap::new());
         for shard in meta.shard_count.shards() {
             match self.look(meta, shard, done.entry(shard).or_default(), &mut missing) {
@@ -122,18 +134,7 @@ impl History {
             at_length(|| seal::clean(storage, shard))?;
             done.cleaned = survey.sealed.until;
         }
-        self.removable(shard, &survey)
-    }
-
-    fn removable(&self, shard: ShardId, survey: &Survey) -> Result<Vec<Found>, Error> {
-        let mut garbage = survey.replaced.clone();
-        if !garbage.is_empty() && !erasure::is_pending(&*self.storage, shard)? {
-            // A file stays until its replacement is here (H2).
-            garbage.retain(|old| {
-                !survey.missing.iter().any(|new| new.name.overlaps(&old.name.offsets()))
-            });
-        }
-        Ok(garbage)
+        Ok(survey.removable())
     }
 
     /// Whether this node has no replica of a shard, and gets none. A replica that is rebuilt or split off keeps its files.
@@ -160,7 +161,7 @@ impl History {
             // Meanwhile a replica may have come back, or a replacement may have been found damaged.
             let meta = self.groups.meta().borrow().clone();
             if let Some(survey) = self.survey(shard) {
-                let removable = self.removable(shard, &survey)?;
+                let removable = survey.removable();
                 files.retain(|file| removable.binary_search(file).is_ok());
             } else if !meta.map_or(Ok(false), |meta| self.has_left(&meta, shard))? {
                 continue;
@@ -170,10 +171,21 @@ impl History {
         Ok(())
     }
 
-    /// A call also fails at a busy peer, and right after this node's start. So only a silent peer counts as running no backup.
+    /// Renews the lease of this node's hold at its peers, which cannot ask for it during a partition.
+    async fn announce_hold(&self) {
+        if self.is_held() {
+            let tell = |node| self.call(node, FileRequest::Held(self.node));
+            let calls: Vec<_> = self.members().into_iter().map(tell).collect();
+            join_all(calls).await;
+        }
+    }
+
+    /// A call also fails at a busy peer, and right after this node's start. So only a silent peer without a lease counts as running
+    /// no backup.
     async fn may_hold(&self, node: NodeId) -> bool {
         let answer = self.ask(node, FileRequest::IsHeld).await;
-        answer.unwrap_or_else(|_| !self.groups.is_silent(node))
+        let has_lease = self.leases.lock().get(&node).is_some_and(|at| at.elapsed() < HOLD_LEASE);
+        answer.unwrap_or_else(|_| has_lease || !self.groups.is_silent(node))
             && !is_planted(Mutation::HoldIgnored)
     }
 

@@ -1,6 +1,6 @@
 //! The status of the cluster for operators, put together from what each node reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drover_core::ids::{GroupId, NodeId, Offset, ShardId};
@@ -116,6 +116,21 @@ fn shard_status(
     }
 }
 
+/// The nodes that lack more files than their own shards have lost. No wait brings a lost file back.
+fn fetching(nodes: &[NodeStatus], shards: &[ShardStatus]) -> Vec<NodeId> {
+    let lost = nodes.iter().flat_map(|it| &it.summary.history.lost);
+    let lost: BTreeSet<_> = lost.map(|file| file.name).collect();
+    let is_fetching = |node: &&NodeStatus| {
+        let own = shards.iter().filter(|row| {
+            row.replicas.iter().any(|(host, _, problem)| *host == node.node && problem.is_empty())
+        });
+        let own: BTreeSet<_> = own.filter_map(|row| row.shard).collect();
+        let lost = lost.iter().filter(|file| own.contains(&file.shard)).count();
+        node.summary.history.missing_files > lost as u64
+    };
+    nodes.iter().filter(is_fetching).map(|it| it.node).collect()
+}
+
 /// The cluster as this node sees it.
 #[derive(Debug, Clone)]
 pub struct ClusterStatus {
@@ -141,11 +156,7 @@ impl ClusterStatus {
     pub(super) fn with_awaited(mut self, earlier: Option<&Self>) -> Self {
         let earlier = earlier.map_or(&self.shards, |it| &it.shards);
         let departures = &self.meta.membership.departures;
-        // No wait brings a lost file back.
-        let lost: usize = self.nodes.iter().map(|it| it.summary.history.lost.len()).sum();
-        let fetching =
-            self.nodes.iter().filter(|it| it.summary.history.missing_files > lost as u64);
-        let fetching: Vec<_> = fetching.map(|it| it.node).collect();
+        let fetching = fetching(&self.nodes, &self.shards);
         for node in self.nodes.iter_mut().filter(|it| departures.contains_key(&it.node)) {
             let mut shards = self.shards.iter().zip(earlier);
             node.awaited =
@@ -234,6 +245,7 @@ mod tests {
     use drover_core::ids::ShardCount;
 
     use super::*;
+    use crate::wire::history::{FileKind, FileName, HistoryFile, HistorySummary};
     use crate::wire::request::ShardSummary;
 
     fn shard(number: u32) -> ShardId {
@@ -275,6 +287,28 @@ mod tests {
         assert_eq!(with(&[1, 2, 3, 4, 5], None, ""), None, "three of five are enough");
         assert_eq!(with(&[6, 2, 5], Some(100), ""), Some(6), "it lacks files of history");
         assert_eq!(with(&[1, 2], None, ""), None, "it has no replica");
+    }
+
+    #[test]
+    fn a_lost_file_excuses_only_the_replicas_of_its_shard_and_only_once() {
+        let id = |number| NodeId::new(number, 0);
+        let name =
+            FileName::of(shard(0), Offset::new(0)..Offset::new(1), 0, FileKind::Segment, &[]);
+        let file = HistoryFile { name, bytes: 0, times: Default::default() };
+        let node = |number, missing_files, lost| {
+            let history = HistorySummary { missing_files, lost, ..HistorySummary::default() };
+            let summary = NodeSummary { history, ..NodeSummary::default() };
+            NodeStatus { node: id(number), reachable: true, awaited: None, summary }
+        };
+        let row = |number, hosts: [u32; 2]| ShardStatus {
+            shard: Some(shard(number)),
+            replicas: hosts.map(|host| (id(host), None, String::new())).into(),
+            ..ShardStatus::default()
+        };
+        // Both the former and the new leader report it.
+        let nodes =
+            [node(1, 1, vec![file.clone()]), node(2, 2, vec![file]), node(3, 1, Vec::new())];
+        assert_eq!(fetching(&nodes, &[row(0, [1, 2]), row(1, [2, 3])]), [id(2), id(3)]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use tracing::info;
 
 use crate::storage::shares::{chunks, oldest_chunk};
 use crate::storage::{Error, Storage, at_length};
+use crate::wire::history::FileName;
 
 const CHUNKS_AT_ONCE: usize = 1024;
 
@@ -27,6 +28,8 @@ pub(crate) struct DeviceShares {
     told: BTreeSet<DeviceId>,
     /// Heavy devices have no items before these offsets.
     oldest: BTreeMap<DeviceId, Offset>,
+    /// Segments that are not counted, because their files were missing.
+    pub(super) skipped: Vec<FileName>,
 }
 
 impl DeviceShares {
@@ -42,7 +45,15 @@ impl DeviceShares {
             None => Self { end: stream.first, cuts: stream.cuts, ..Self::default() },
         };
         while device_shares.end < stream.next {
-            let chunks = chunks(storage, shard, stream, device_shares.end, CHUNKS_AT_ONCE)?;
+            let chunks = match chunks(storage, shard, stream, device_shares.end, CHUNKS_AT_ONCE) {
+                Err(Error::Missing(file)) => {
+                    device_shares.end = file.name.end;
+                    device_shares.skipped.push(file.name);
+                    yield_now().await;
+                    continue;
+                }
+                chunks => chunks?,
+            };
             let Some(last) = chunks.last() else { break };
             device_shares.end = last.end;
             device_shares.shares.add(chunks.into_iter().flat_map(|chunk| chunk.runs));
@@ -51,7 +62,7 @@ impl DeviceShares {
         Ok(device_shares)
     }
 
-    /// Where the chunk begins that has the oldest items of these devices.
+    /// Where the chunk begins that has the oldest counted items of these devices.
     pub(crate) fn oldest_chunk(
         &mut self,
         storage: &dyn Storage,
@@ -60,8 +71,17 @@ impl DeviceShares {
     ) -> Result<Option<Offset>, Error> {
         let known = std::mem::take(&mut self.oldest);
         for device in devices {
-            let from = known.get(device).copied().unwrap_or_default();
-            let found = at_length(|| oldest_chunk(storage, shard, device, from))?;
+            let mut from = known.get(device).copied().unwrap_or_default();
+            let found = loop {
+                let found = match at_length(|| oldest_chunk(storage, shard, device, from)) {
+                    Err(Error::Missing(file)) => Some(file.name.first),
+                    found => found?,
+                };
+                match self.skipped.iter().find(|it| Some(it.first) == found && from < it.end) {
+                    Some(file) => from = file.end,
+                    None => break found,
+                }
+            };
             self.oldest.extend(found.map(|found| (device.clone(), found)));
         }
         Ok(self.oldest.values().copied().min())

@@ -156,17 +156,26 @@ async fn plan(
     let now = shared.clock.retention_time(age_ms_max.unwrap_or(0));
     let step = Step { storage, shard, stream, stored_bytes, chunks, now };
     if policy.is_reached_by(stored_bytes) {
-        match step.by_shares(policy, device_shares).await {
-            // The shares are unknown while a file is missing. A tenth more room gives it time to arrive.
-            Err(storage::Error::Missing(_)) => {
-                policy.bytes_max = policy.bytes_max.map(|max| max.saturating_add(max / 10));
-            }
+        let known = device_shares.take();
+        let known = known.filter(|it| it.skipped.iter().all(|file| shared.history.lacks(file)));
+        let counted = DeviceShares::up_to_date(known, storage, shard, &step.stream).await?;
+        if !counted.skipped.is_empty() {
+            policy = with_more_room(policy);
+        }
+        match step.by_shares(policy, device_shares.insert(counted)) {
+            // A counted file has gone. The next step counts again.
+            Err(storage::Error::Missing(_)) => policy = with_more_room(policy),
             planned => return planned,
         }
     }
     *device_shares = None;
     let oldest = shares::totals(storage, shard, &step.stream, step.stream.first, chunks)?;
     Ok(policy.plan(&step.stream, stored_bytes, oldest, now))
+}
+
+/// The shares in a missing file are unknown. A tenth more room gives it time to arrive.
+fn with_more_room(policy: Retention) -> Retention {
+    Retention { bytes_max: policy.bytes_max.map(|max| max.saturating_add(max / 10)), ..policy }
 }
 
 /// What one step is planned from.
@@ -182,16 +191,19 @@ struct Step<'a> {
 
 impl Step<'_> {
     /// Plans for a shard that has reached its size.
-    async fn by_shares(
+    fn by_shares(
         &self,
         policy: Retention,
-        known: &mut Option<DeviceShares>,
+        device_shares: &mut DeviceShares,
     ) -> Result<Option<Cut>, storage::Error> {
         let Self { storage, shard, ref stream, stored_bytes, chunks, now } = *self;
-        let device_shares = DeviceShares::up_to_date(known.take(), storage, shard, stream).await?;
-        let device_shares = known.insert(device_shares);
         let heavy = device_shares.heavy(shard);
-        let oldest = shares::chunks(storage, shard, stream, stream.first, chunks)?;
+        let oldest = match shares::chunks(storage, shard, stream, stream.first, chunks) {
+            Err(storage::Error::Missing(file)) if device_shares.skipped.contains(&file.name) => {
+                shares::totals(storage, shard, stream, stream.first, 1)?
+            }
+            oldest => oldest?,
+        };
         if heavy.is_empty() {
             return Ok(policy.plan(stream, stored_bytes, oldest, now));
         }

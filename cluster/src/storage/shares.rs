@@ -24,7 +24,7 @@ const BYTES_AT_ONCE: usize = 1024 * 1024;
 /// Segments whose index one read loads.
 const INDEXES_AT_ONCE: usize = 16;
 
-/// Summaries of at most `count` chunks from an offset on.
+/// Summaries of at most `count` chunks from an offset on. They end before a missing file, which is an error only as the first.
 pub fn chunks(
     storage: &dyn Storage,
     shard: ShardId,
@@ -32,7 +32,14 @@ pub fn chunks(
     from: Offset,
     count: usize,
 ) -> Result<Vec<ChunkSummary>, Error> {
-    partly(storage, shard, stream, from, count, &(from..stream.next))
+    let all = partly(storage, shard, stream, from, count, &(from..stream.next));
+    let end = match &all {
+        Err(Error::Missing(file)) if from < file.name.first => file.name.first,
+        _ => return all,
+    };
+    let mut before = partly(storage, shard, stream, from, count, &(from..end))?;
+    before.retain(|chunk| chunk.end <= end);
+    if before.is_empty() { all } else { Ok(before) }
 }
 
 /// The same without the devices of segments, so it needs no file.

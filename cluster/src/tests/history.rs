@@ -11,8 +11,10 @@ use tokio::time::Instant;
 use super::*;
 use crate::clock::Clock;
 use crate::hub::streams::ReadLimits;
+use crate::storage::files::Found;
 use crate::storage::segments::sealed_until;
-use crate::storage::{Order, ScanLimit, Table, erasure, keys, state};
+use crate::storage::{Order, ScanLimit, Table, erasure, keys, manifest, state};
+use crate::wire::history::{FileKind, FileName};
 use crate::wire::message::{Content, samples};
 
 const START: LogTime = LogTime::new(1_800_000_000_000);
@@ -33,12 +35,17 @@ pub(super) fn paused_clock() -> Arc<dyn Clock> {
 }
 
 pub(super) async fn sealing_soon(count: u32, bytes_max: Option<u64>) -> Vec<Node> {
+    sealing_with(count, |config| config.retention.bytes_max = bytes_max).await
+}
+
+async fn sealing_with(count: u32, configure: impl Fn(&mut Config)) -> Vec<Node> {
     let clock = paused_clock();
     start_in_memory_with(count, |config| {
         config.clock = Arc::clone(&clock);
-        config.retention = Retention { age_ms_max: None, bytes_max };
+        config.retention = Retention { age_ms_max: None, bytes_max: None };
         config.limits.retention_interval = Duration::from_millis(500);
         (config.sealing.after_ms, config.sealing.span_ms) = (1_000, 1_000);
+        configure(config);
     })
     .await
 }
@@ -162,4 +169,103 @@ async fn the_limit_by_size_counts_compressed_bytes() {
         assert!(from < 100_000, "no import had to wait");
     }
     until("sealing has made room", async || import(from).await.is_ok()).await;
+}
+
+/// Many rounds of upkeep, in paused time.
+const ROUNDS: Duration = Duration::from_secs(10);
+
+fn unmerged(config: &mut Config) {
+    config.sealing.merge_ms_max = config.sealing.span_ms;
+}
+
+fn has(node: &Node, file: &FileName) -> bool {
+    node.cluster.shared.storage.files().has(file)
+}
+
+fn segment_at(node: &Node, shard: ShardId, offset: Offset) -> FileName {
+    let files = manifest::files(&*node.cluster.shared.storage, shard).expect("readable");
+    let mut names = files.into_iter().map(|file| file.name);
+    names.find(|it| it.kind == FileKind::Segment && it.offsets().contains(&offset)).expect("sealed")
+}
+
+/// Creates a device and another one of its shard. Returns a segment with items of both, when all nodes have it.
+async fn shared_segment(nodes: &[Node], device: &DeviceId) -> FileName {
+    let cluster = &nodes[0].cluster;
+    let shard = shard(cluster, device);
+    let mut others = (0..100).map(|number| id(&format!("meter{number}")));
+    let other = others.find(|it| super::shard(cluster, it) == shard).expect("one in four is");
+    create(cluster, &other).await;
+    create(cluster, device).await;
+    for device in [device, &other] {
+        send(cluster, device, &[r#"{"t":1}"#.to_owned()]).await;
+    }
+    let offset = items(cluster, device, Sources::TELEMETRY).await[0].offset;
+    until_sealed(nodes, shard).await;
+    let file = segment_at(&nodes[0], shard, offset);
+    until("all nodes have the file", async || nodes.iter().all(|node| has(node, &file))).await;
+    file
+}
+
+fn leader_and_follower(nodes: &[Node], shard: ShardId) -> (&Node, &Node) {
+    let (leaders, followers): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| {
+        let groups = &node.cluster.shared.groups;
+        groups.led(groups.group_of(shard)).is_some()
+    });
+    (leaders[0], followers[0])
+}
+
+async fn assert_replaced_and_kept(node: &Node, old: FileName) {
+    until("the rewrite", async || segment_at(node, old.shard, old.first) != old).await;
+    sleep(ROUNDS).await;
+    assert!(has(node, &old), "it has removed {old}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_removes_a_file_only_when_its_replacement_has_arrived() {
+    let (nodes, pump) = (sealing_with(3, unmerged).await, id("pump"));
+    let old = shared_segment(&nodes, &pump).await;
+    let (leader, follower) = leader_and_follower(&nodes, old.shard);
+    follower.disk.set_refuses_files(true);
+    leader.cluster.erase(&pump).await.expect("erased");
+    assert_replaced_and_kept(follower, old).await;
+    follower.disk.set_refuses_files(false);
+    until("the removal", async || !has(follower, &old)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_hold_of_a_backup_outlasts_a_partition() {
+    let (nodes, pump) = (sealing_with(3, unmerged).await, id("pump"));
+    let old = shared_segment(&nodes, &pump).await;
+    let (leader, follower) = leader_and_follower(&nodes, old.shard);
+    let hold = follower.cluster.hold_history();
+    sleep(Duration::from_secs(1)).await;
+    follower.switch.set_silent(true);
+    leader.cluster.erase(&pump).await.expect("erased");
+    assert_replaced_and_kept(leader, old).await;
+    drop(hold);
+    follower.switch.set_silent(false);
+    until("the removal", async || !has(leader, &old)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_heavy_device_displaces_no_other_while_a_file_is_lost() {
+    let nodes = sealing_with(1, |config| {
+        unmerged(config);
+        config.retention.bytes_max = Some(60_000);
+    })
+    .await;
+    let (cluster, camera) = (&nodes[0].cluster, id("camera"));
+    let (shard, storage) = (shared_segment(&nodes, &camera).await.shard, &*cluster.shared.storage);
+    let (session, _queue) = open(cluster, &camera).await;
+    let picture = Content { body: "x".repeat(10_000).into(), ..Content::default() }.encode();
+    let offset = session.append(vec![picture.clone()]).await.expect("stored");
+    until_sealed(&nodes, shard).await;
+    let lost = Found { name: segment_at(&nodes[0], shard, offset), is_damaged: false };
+    storage.files().remove(shard, &[lost]).expect("removed");
+    for _ in 0..20 {
+        session.append(vec![picture.clone()]).await.expect("stored");
+    }
+    let stream = || state::stream(storage, shard).expect("readable");
+    until("the limit holds", async || stream().bytes < 100_000).await;
+    assert_eq!(stream().first, Offset::default(), "the other device has lost its message");
 }

@@ -75,6 +75,11 @@ impl FileName {
     pub fn overlaps(&self, offsets: &Range<Offset>) -> bool {
         self.first < offsets.end && offsets.start < self.end
     }
+
+    /// Whether this file can have been made from the content of another.
+    pub fn may_replace(&self, old: &Self) -> bool {
+        self.version >= old.version && self.overlaps(&old.offsets())
+    }
 }
 
 fn sha256(bytes: &[u8]) -> [u8; 32] {

@@ -263,7 +263,7 @@ async fn a_node_whose_file_system_turns_read_only_ends_the_others_serve_and_it_c
     fs::create_dir(&backing)?;
     // Declared before the nodes, so that it is unmounted after they have ended.
     let disk = Disk::mount(&mountpoint, &backing)?;
-    let mut nodes = Nodes::start_with_last_data(3, &mountpoint.join("data")).await?;
+    let mut nodes = Nodes::start_with_last_data(3, &mountpoint.join("data"), None, &[]).await?;
     let key = nodes.admin(0)?.create_device("logger").await?;
     let mut device = Device::connect(nodes.mqtt(0), "logger", &key).await?;
     device.send("before").await?;

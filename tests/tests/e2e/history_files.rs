@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
+use drover_chaos::disk::{Behaviour, Disk};
 use drover_chaos::receiver::Receiver;
 use drover_tests::clients::Device;
 use drover_tests::nodes::{Layout, Nodes};
@@ -158,6 +159,64 @@ async fn a_node_that_has_missed_an_erasure_fetches_no_unrelated_history() -> Res
         received += metric(&nodes, node, "raft_snapshot_bytes_sent_total").await;
     }
     assert!((1..kept.concat().len() as u64 / 10).contains(&received), "{received}");
+    assert!(bodies(&nodes, 2, "meter").await? == kept);
+    Ok(())
+}
+
+#[needs("fuse")]
+#[tokio::test]
+async fn a_node_with_less_room_than_history_catches_up_with_an_erasure() -> Result<()> {
+    const MIB: u64 = 1 << 20;
+    let folder = tempfile::tempdir()?;
+    let [mountpoint, backing] = ["disk", "backing"].map(|name| folder.path().join(name));
+    fs::create_dir(&mountpoint)?;
+    fs::create_dir(&backing)?;
+    // Declared before the nodes, so that it is unmounted after they have ended.
+    let (disk, data) = (Disk::mount(&mountpoint, &backing)?, mountpoint.join("data"));
+    let settings = [
+        SEALED_SOON[0],
+        SEALED_SOON[1],
+        UNMERGED,
+        ("storage.reserve", "4MiB"),
+        ("storage.memtables", "8MiB"),
+        ("limits.device_bytes_burst", "32MiB"),
+    ];
+    let mut nodes = Nodes::start_with_last_data(3, &data, Some(ONE_SHARD), &settings).await?;
+    let key = nodes.admin(0)?.create_device("bulk").await?;
+    let mut bulk = Device::connect(nodes.mqtt(0), "bulk", &key).await?;
+    let (topic, mut body) = (bulk.events(), vec![0_u8; 128 << 10]);
+    for _ in 0..23 * 8 {
+        rand::fill(&mut body[..]);
+        bulk.publish(&topic, &body).await?;
+    }
+    let (kept, erased) = (sealed(&nodes, "meter", 1).await?, sealed(&nodes, "camera", 1).await?);
+    let own = data.join("store/history/0");
+    let has_all = async |nodes: &Nodes| {
+        let mut bytes = 0;
+        for path in files(nodes, 0)? {
+            bytes += own.join(path.file_name().context("a file")?).metadata()?.len();
+        }
+        ensure!(bytes >= 23 * MIB, "only {bytes} bytes");
+        Ok(())
+    };
+    until_ok("the third node to have all files", async || has_all(&nodes).await).await;
+    nodes.stop(2)?;
+    let capacity_bytes = Some(disk.used_bytes() + 16 * MIB);
+    disk.behave(Behaviour { capacity_bytes, ..Behaviour::default() });
+
+    until_ok("the erasure", async || run(&nodes, 0, "devices erase camera").await).await;
+    for node in 0..3 {
+        if node == 2 {
+            nodes.restart(node)?;
+        }
+        let is_scrubbed = async || nodes.log(node).contains("erased data has been removed");
+        until("the removal from the disk", is_scrubbed, |is_scrubbed| *is_scrubbed).await;
+    }
+    nodes.until_ready().await;
+    until_ok("the third node to have all files", async || has_all(&nodes).await).await;
+    assert!(!has(&own, &erased[0][..1_000]));
+    assert!(metric(&nodes, 2, "history_fetched_bytes_total").await < MIB);
+    assert_eq!(disk.counters().failed_writes, 0);
     assert!(bodies(&nodes, 2, "meter").await? == kept);
     Ok(())
 }

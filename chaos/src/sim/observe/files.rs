@@ -225,8 +225,8 @@ impl Files {
             }
         }
         let mut lacking = before.files.intersection(&now.files);
-        let lacking = lacking.find(|new| new.overlaps(&name.offsets()) && !self.has(node, **new));
-        if let Some(new) = lacking.filter(|_| !now.has_erasure) {
+        let lacking = lacking.find(|new| new.may_replace(&name) && !self.has(node, **new));
+        if let Some(new) = lacking {
             self.violate(
                 "H2 replaced",
                 name,

@@ -197,16 +197,18 @@ impl Files {
     }
 }
 
-/// Sealing and erasure free room in the end, so files may use half of the disk's reserve.
-pub(crate) fn check_room(storage: &dyn Storage, bytes: u64) -> Result<(), Error> {
-    let Usage { free_bytes, reserve_bytes, .. } = storage.usage()?;
-    let has_room = free_bytes.saturating_sub(bytes) > reserve_bytes / 2;
+/// Sealing and erasure free room in the end, so files may use half of the disk's reserve. A spill may use nearly all of it, because
+/// it stands in for a file that had no room (H2).
+pub(crate) fn check_room(usage: Usage, kind: FileKind, bytes: u64) -> Result<(), Error> {
+    let Usage { free_bytes, reserve_bytes, .. } = usage;
+    let part = if kind == FileKind::Spill { 16 } else { 2 };
+    let has_room = free_bytes.saturating_sub(bytes) > reserve_bytes / part;
     if has_room { Ok(()) } else { Err(Error::Full { free_bytes, reserve_bytes }) }
 }
 
 /// Stores a file durably.
 pub fn put(storage: &dyn Storage, name: &FileName, bytes: &Bytes) -> Result<(), Error> {
-    check_room(storage, bytes.len() as u64)?;
+    check_room(storage.usage()?, name.kind, bytes.len() as u64)?;
     let files = storage.files();
     let written = files.folder.write(&name.to_string(), bytes);
     files.note_change(name.shard);
@@ -284,5 +286,18 @@ impl Checked {
     /// The error for a file that has its checksums and cannot be decoded. Every copy is the same, so it stops no replica.
     pub(super) fn malformed(&self, problem: impl std::fmt::Display) -> Error {
         Error::Io { what: format!("the file {} cannot be decoded: {problem}", self.listed.name) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_that_refuses_a_segment_takes_the_spill_of_its_rows() {
+        let usage = Usage { total_bytes: 9_000, free_bytes: 400, reserve_bytes: 1_000 };
+        assert!(check_room(usage, FileKind::Segment, 100).is_err());
+        assert_eq!(check_room(usage, FileKind::Spill, 300), Ok(()));
+        assert!(check_room(usage, FileKind::Spill, 399).is_err(), "the tables need room, too");
     }
 }
