@@ -515,13 +515,10 @@ fn decoded<M: prost::Message + Default>(
 }
 
 /// A hash of everything that a replica has applied to one shard, or to the meta state. It leaves out the index by device, which
-/// each replica cleans at its own pace, and the notes of reused ids, which depend on it.
+/// each replica cleans at its own pace.
 fn state_hash(storage: &SimulatedStorage, part: GroupId) -> Result<u64, storage::Error> {
     let mut records = Vec::new();
-    for table in Table::APPLIED
-        .into_iter()
-        .filter(|table| !matches!(table, Table::History | Table::StreamNote))
-    {
+    for table in Table::APPLIED.into_iter().filter(|table| *table != Table::History) {
         let mut found = storage.scan(table, keys::all(part), Order::Ascending, ScanLimit::NONE)?;
         if table == Table::Group {
             found.retain(|(key, _)| key[..] != keys::applied(part)[..]);

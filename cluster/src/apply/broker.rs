@@ -8,9 +8,10 @@ use drover_core::change::DeviceChange;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::mutants::{Mutation, is_planted};
+use drover_core::stream::Stream;
 
 use crate::storage::Error;
-use crate::storage::broker::{Ledger, Name};
+use crate::storage::broker::{Ledger, Name, is_discarded};
 use crate::wire::publication::date_will;
 use crate::wire::record;
 
@@ -65,9 +66,16 @@ pub(super) fn drop_retained(ledger: &mut Ledger, key: &DeviceId) -> Result<(), E
     ledger.take_topics(key)?.iter().try_for_each(|topic| retain(ledger, topic, None))
 }
 
-pub(super) fn expire(ledger: &mut Ledger, topic: &str, now: LogTime) -> Result<(), Error> {
-    let expires = ledger.retained(topic)?.and_then(|retained| retained.expires);
-    if expires.is_some_and(|at| at <= now) { retain(ledger, topic, None) } else { Ok(()) }
+/// Deletes a retained message that has expired, or was discarded after a restore.
+pub(super) fn expire(
+    ledger: &mut Ledger,
+    stream: &Stream,
+    topic: &str,
+    now: LogTime,
+) -> Result<(), Error> {
+    let is_over =
+        |it: Retained| it.expires.is_some_and(|at| at <= now) || is_discarded(stream, &it);
+    if ledger.retained(topic)?.is_some_and(is_over) { retain(ledger, topic, None) } else { Ok(()) }
 }
 
 fn retain(ledger: &mut Ledger, topic: &str, new: Option<Retained>) -> Result<(), Error> {

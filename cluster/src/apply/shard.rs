@@ -25,7 +25,7 @@ use super::working_set::WorkingSet;
 use super::{broker, mailbox, mutant, thinning};
 use crate::metrics;
 use crate::storage::broker::{Ledger, Name};
-use crate::storage::former::Reuse;
+use crate::storage::former::{Reuse, has_items};
 use crate::storage::segments::cut::{self, Cause};
 use crate::storage::{
     self, Error, Order, ScanLimit, Storage, Table, Write, consumers, dead_letters, extents, fleet,
@@ -250,7 +250,9 @@ impl ShardState {
                 let parcels = self.ledger.take_parcels(home, after, through)?;
                 self.stream.relays().release(home, parcels.iter().map(Parcel::bytes).sum());
             }
-            ShardWrite::ExpireRetained(topic, now) => broker::expire(&mut self.ledger, topic, now)?,
+            ShardWrite::ExpireRetained(topic, now) => {
+                broker::expire(&mut self.ledger, &self.stream, topic, now)?;
+            }
             ShardWrite::Audit(pending) => self.audit.append(pending, writes),
             ShardWrite::RenumberAudit(restore) => self.audit.renumber(restore),
             ShardWrite::TrimAudit(trim) => storage::audit::trim(shard, trim, writes),
@@ -280,7 +282,8 @@ impl ShardState {
         let (next, feedback_from) = (self.stream.next, self.stream.feedback.next);
         let origin =
             |records: &Records| records.device.as_ref().map(|device| Origin::new(device, change));
-        let before = origin(records);
+        let kept = |records: &Records| records.deletions.as_ref().map_or(0, Vec::len);
+        let (before, kept_before) = (origin(records), kept(records));
         let mut applied = apply_device(records, &mut self.stream, id, change, at);
         records.broker = None;
         let undeleted = records.former.take().filter(|_| before.is_none());
@@ -303,7 +306,14 @@ impl ShardState {
         } else if let Some(former) = undeleted {
             self.writes.extend(self.reuse.list(self.shard, id, former));
         } else if before.is_none() && records.device.is_some() && self.stream.retired > 0 {
-            self.writes.extend(self.reuse.created(&*self.storage, self.shard, id, next)?);
+            if kept(records) < kept_before {
+                metrics::evicted_deletions(1);
+            }
+            let (storage, sealed) = (&*self.storage, self.stream.sealed.until);
+            if kept_before > 0 || has_items(storage, &self.writes, self.shard, id, sealed)? {
+                let earlier = Offset::default()..next;
+                self.writes.extend(self.reuse.list(self.shard, id, vec![earlier]));
+            }
         }
         let retagged = applied.retagged.as_ref();
         self.writes

@@ -110,6 +110,8 @@ reads! {
     75 => broker::reads::ListChildren,
     76 => broker::reads::GetHint,
     120 => restores::reads::ListHeldCommands,
+    175 => restores::publications::ListUnreceived,
+    176 => restores::publications::ListHeldPublications,
     95 => notifications::reads::HandOver,
     80 => audit::reads::ReadAudit,
     81 => audit::reads::ListVersions,

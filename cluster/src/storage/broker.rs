@@ -20,10 +20,13 @@ use drover_core::broker::{
     Account, Claim, Holdings, Parcel, Post, RelayNumber, Retained, Timer, Usage,
 };
 use drover_core::ids::{DeviceId, LogTime, ShardId};
+use drover_core::restore::Restore;
+use drover_core::stream::Stream;
 
 use super::state::decoded;
 use super::{Error, Order, Record, ScanLimit, Storage, Table, Write, keys, scan};
-use crate::wire::record;
+use crate::wire::message::Content;
+use crate::wire::{publication, record};
 
 const TABLE: Table = Table::Broker;
 /// No text contains this byte, so it ends a range of names.
@@ -209,6 +212,31 @@ impl Ledger {
         Ok((entries.collect(), is_full))
     }
 
+    /// Shows the entries of each session that has any.
+    pub(crate) fn each_session(
+        &self,
+        mut look: impl FnMut(&DeviceId, &[(Box<str>, Bytes)]),
+    ) -> Result<(), Error> {
+        let range = self.joined(3, &[])..self.joined(4, &[]);
+        let (skipped, mut entries) = (range.start.len(), Vec::<(Box<str>, Bytes)>::new());
+        let mut session: Option<DeviceId> = None;
+        scan::for_each(&*self.storage, TABLE, range, |(key, value)| {
+            let key = text(&key[skipped..]);
+            let Some((id, name)) = key.split_once("\0\u{1}") else { return Ok(()) };
+            if let Some(former) = session.take_if(|it| it.as_str() != id) {
+                look(&former, &entries);
+                entries.clear();
+            }
+            session = Some(DeviceId::from_key(id).map_err(|_| malformed())?);
+            entries.push((name.into(), value));
+            Ok(())
+        })?;
+        if let Some(last) = session {
+            look(&last, &entries);
+        }
+        Ok(())
+    }
+
     pub(crate) fn parcels_after(
         &self,
         home: ShardId,
@@ -241,6 +269,22 @@ impl Ledger {
         }
         self.storage.scan(TABLE, range, Order::Ascending, limit)
     }
+}
+
+/// Whether subscribers must wait for this message until a person resumes the hub (P12).
+pub(crate) fn is_held(stream: &Stream, retained: &Retained) -> bool {
+    stream.restore().is_some_and(Restore::is_held) && is_restored(stream, retained)
+}
+
+/// Whether a person has discarded this message with the held commands.
+pub(crate) fn is_discarded(stream: &Stream, retained: &Retained) -> bool {
+    stream.restore().is_some_and(|it| it.discards_until.is_some()) && is_restored(stream, retained)
+}
+
+/// Whether it is a publication from before the last restore. A device's own telemetry is no command.
+fn is_restored(stream: &Stream, retained: &Retained) -> bool {
+    stream.jumps().is_before_last(retained.offset)
+        && Content::decode(retained.message.clone()).is_ok_and(|it| publication::has_sender(&it))
 }
 
 fn decode<T: record::Record>(value: Bytes) -> Result<T, Error> {

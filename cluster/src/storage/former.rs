@@ -1,9 +1,9 @@
 //! Tells the items of a device from those of former devices with its id, for readers of a whole stream.
 //!
-//! Apply lists each device that is created while the stream has items of its id. So the list is empty unless ids are reused.
+//! Apply lists each device that is created while the shard has items or a deletion of its id. So the list is empty unless ids are reused.
 //! For an undeleted device, those that had its id in between count as former ones, too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use drover_core::deletion::FormerOffsets;
@@ -11,7 +11,7 @@ use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::StoredMessage;
 use minicbor::{Decode, Encode};
 
-use super::scan::{first_id, for_each};
+use super::scan::for_each;
 use super::segments::Segment;
 use super::state::decoded;
 use super::{Error, Storage, Table, Write, keys};
@@ -114,23 +114,6 @@ impl Reuse {
         })
     }
 
-    /// `first` is the offset of the new device's first item.
-    pub(crate) fn created(
-        &mut self,
-        storage: &dyn Storage,
-        shard: ShardId,
-        id: &DeviceId,
-        first: Offset,
-    ) -> Result<Option<Write>, Error> {
-        let name = id.as_str().as_bytes();
-        let runs = keys::with(shard, &[name])..keys::with(shard, &[name, b" "]);
-        if !self.0.contains_key(id) && first_id(storage, runs)?.is_none() {
-            return Ok(None);
-        }
-        let before = Offset::default()..first;
-        Ok(self.list(shard, id, vec![before]))
-    }
-
     /// Without a present device, readers get the items of all former ones.
     pub(crate) fn deleted(
         &mut self,
@@ -143,5 +126,67 @@ impl Reuse {
         let is_listed =
             self.0.insert(id.clone(), Vec::new()).is_some() || storage.get(table, &key)?.is_some();
         Ok(is_listed.then_some(Write::Delete { table, key }))
+    }
+}
+
+/// Whether the stream has items or rollups of an id. All replicas give the same answer, although each stores its writes and
+/// deletes the runs before `sealed` at its own pace.
+pub(crate) fn has_items(
+    storage: &dyn Storage,
+    unstored: &[Write],
+    shard: ShardId,
+    id: &DeviceId,
+    sealed: Offset,
+) -> Result<bool, Error> {
+    let name = id.as_str().as_bytes();
+    let own = keys::with(shard, &[name])..keys::with(shard, &[name, b" "]);
+    let keys_in = |wanted: Table| {
+        let mut found = BTreeSet::<Vec<u8>>::new();
+        for_each(storage, wanted, own.clone(), |(key, _)| {
+            found.insert(key.to_vec());
+            Ok(())
+        })?;
+        for write in unstored {
+            match write {
+                Write::Put { table, key, .. } if *table == wanted && own.contains(key) => {
+                    found.insert(key.clone());
+                }
+                Write::Delete { table, key } if *table == wanted => {
+                    found.remove(key);
+                }
+                Write::DeleteRange { table, range } if *table == wanted => {
+                    found.retain(|key| !range.contains(key));
+                }
+                Write::Put { .. } | Write::Delete { .. } | Write::DeleteRange { .. } => {}
+            }
+        }
+        Ok::<_, Error>(found)
+    };
+    if !keys_in(Table::Extent)?.is_empty() {
+        return Ok(true);
+    }
+    let runs = keys_in(Table::History)?;
+    Ok(runs.iter().filter_map(|key| keys::history_place(key)).any(|(_, first)| first >= sealed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::{Batch, RocksStorage, Settings};
+
+    #[test]
+    fn replicas_agree_on_a_reused_id_whatever_they_have_stored_or_cleaned() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let store = RocksStorage::open(Settings::new(folder.path().to_owned())).expect("a store");
+        let (shard, id) = (ShardId::FIRST, DeviceId::from_key("pump").expect("legal"));
+        let run = keys::with(shard, &[b"pump", &[0; 9], &7_u64.to_be_bytes()]);
+        let put = || Write::set(Table::History, run.clone(), Some(bytes::Bytes::new()));
+        let has = |unstored: &[Write], sealed: u64| {
+            has_items(&store, unstored, shard, &id, Offset::new(sealed)).expect("readable")
+        };
+        assert!(has(&[put()], 7) && !has(&[], 7));
+        store.write(Batch { writes: vec![put()] }).expect("a sound disk");
+        assert!(has(&[], 7) && !has(&[], 8));
+        assert!(!has(&[Write::set(Table::History, run.clone(), None)], 7));
     }
 }

@@ -173,6 +173,11 @@ pub fn topic(content: &Content) -> Option<&str> {
     content.system_property(TOPIC)
 }
 
+/// Whether it is stored as a publication, and not as its sender's telemetry.
+pub(crate) fn has_sender(content: &Content) -> bool {
+    content.system_property(SENDER).is_some()
+}
+
 /// The bytes that the sender has sent, for any message.
 pub fn raw(content: &Content) -> Bytes {
     let text = content.system_property(RAW).map(|text| Bytes::copy_from_slice(text.as_bytes()));

@@ -122,6 +122,17 @@ pub struct Address {
     pub retained: Option<String>,
 }
 
+/// The filter without `$share/NAME/`.
+pub fn plain_filter(text: &str) -> &str {
+    let shared = text.strip_prefix(SHARE).and_then(|rest| rest.split_once('/'));
+    shared.map_or(text, |(_, filter)| filter)
+}
+
+/// Identifies the group of a user's shared subscription.
+pub fn group(user: &str, text: &str) -> String {
+    format!("{user}\0{text}")
+}
+
 /// The filters among the entries of a session.
 pub fn filters(entries: &[(Box<str>, Bytes)]) -> impl Iterator<Item = (&str, SavedFilter)> {
     entries.iter().filter_map(|(key, value)| {

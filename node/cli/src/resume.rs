@@ -45,6 +45,7 @@ async fn held(client: &Client) -> Result<ListHeldResponse, Failure> {
     let mut all = ListHeldResponse::default();
     while let Some(page) = pages.next().await? {
         (all.since, all.work) = (page.since, page.work);
+        all.publications = all.publications.or(page.publications);
         all.commands.extend(page.commands);
     }
     Ok(all)
@@ -71,15 +72,31 @@ fn show(held: &ListHeldResponse, out: &mut Output<'_>) -> Result<(), Failure> {
         }
         out.table(&table)?;
     }
+    let publications = held.publications.clone().unwrap_or_default();
+    if !publications.listed.is_empty() {
+        let mut table = Table::new(&["TOPIC", "RETAINED", "PAYLOAD"]);
+        for it in &publications.listed {
+            table.row([
+                it.topic.as_str(),
+                if it.retained { "yes" } else { "no" },
+                it.preview.as_str(),
+            ]);
+        }
+        out.table(&table)?;
+    }
     let campaigns = held.work.iter().filter(|it| it.kind == "campaign").count();
     out.line(&format!(
-        "Held since {}: {}, {}, {}",
+        "Held since {}: {}, {}, {}, {}{}",
         json::time_text(since),
         counted(held.commands.len() as u64, "command"),
         counted((held.work.len() - campaigns) as u64, "job"),
         counted(campaigns as u64, "campaign"),
+        if publications.partial { "at least " } else { "" },
+        counted(publications.count, "MQTT publication"),
     ))?;
-    out.line("MQTT publications that waited for stored sessions or shared subscriptions are not listed. They count as held commands.")?;
+    out.line(
+        "MQTT publications and the twin changes of rules are sent or discarded with the commands.",
+    )?;
     out.line("Devices may have carried out some of these already. Cancel those that must not run, then run one of:")?;
     out.line("drover cluster resume --commands send")?;
     out.line("drover cluster resume --commands discard")

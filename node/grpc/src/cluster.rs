@@ -67,7 +67,13 @@ impl ClusterMethods for Service {
             return Ok(Response::new(admin::ListHeldResponse::default()));
         };
         let (commands, next) = self.cluster.held_commands(from, limit).await.map_err(status::of)?;
+        let publications = if page_token.is_empty() {
+            Some(self.cluster.held_publications().await.map_err(status::of)?)
+        } else {
+            None
+        };
         Ok(Response::new(admin::ListHeldResponse {
+            publications: publications.map(restores::publications),
             since: Some(convert::timestamp(hold.at)),
             commands: commands.into_iter().map(restores::command).collect(),
             work: self.cluster.unfinished_work().iter().map(|it| restores::work(it)).collect(),

@@ -11,6 +11,7 @@ module.exports = {
     say('signed in');
     await page.button('Review').click();
     await page.link('slower').waitFor();
+    await page.getByRole('row').filter({ hasText: 'plant/mode' }).waitFor();
     const found = await inspect(page, 'held');
     say('inspected');
     const row = page.getByRole('row').filter({ hasText: 'flush' });

@@ -13,7 +13,7 @@ use drover_core::ids::LogTime;
 use drover_proto::admin::read_stream_request::From as Start;
 use drover_proto::admin::{CommandState, GetProgressRequest, ReadStreamRequest, Twin};
 use drover_tests::clients::Device;
-use drover_tests::clients::broker::{Publish, create_user};
+use drover_tests::clients::broker::{Publish, create_device, create_user};
 use drover_tests::https::Https;
 use drover_tests::nodes::Nodes;
 use drover_tests::{PATIENCE, needs, until, until_ok};
@@ -307,6 +307,8 @@ async fn publications_of_the_backup_wait_for_a_person_and_its_wills_are_dropped(
     sender.publish(TOPIC, "TOGGLE").await?;
     slow.receive_unacknowledged().await?;
     slow.disconnect().await?;
+    sender.send(Publish::new("plant/mode", "TOGGLE").retained()).await?;
+    sender.publish("plant/unheard", "no session waits for it").await?;
     back_up(&original).await?;
     original.kill(0)?;
 
@@ -319,7 +321,14 @@ async fn publications_of_the_backup_wait_for_a_person_and_its_wills_are_dropped(
         sender.subscribe(TOPIC, 1).await?;
         sender.publish(TOPIC, "new").await?;
         assert_eq!(sender.receive().await?.text(), "new");
-        assert!(nodes.drover(0, &["cluster", "resume"]).await?.contains("MQTT publications"));
+        let mut clean = connect(&nodes, 0, &user.clone().id("clean")).await;
+        clean.subscribe("plant/mode", 1).await?;
+        sender.publish("plant/mode", "new").await?;
+        clients.push(clean);
+        let shown = nodes.drover(0, &["cluster", "resume"]).await?;
+        for part in [TOPIC, "plant/mode", ", 2 MQTT publications"] {
+            assert!(shown.contains(part), "{shown}");
+        }
         for client in &mut clients {
             assert_eq!(client.ping().await?, 0, "the hub is held");
         }
@@ -328,6 +337,45 @@ async fn publications_of_the_backup_wait_for_a_person_and_its_wills_are_dropped(
             let earlier = client.receive_until("new").await?;
             assert_eq!(earlier.iter().map(Publish::text).collect::<String>(), expected);
         }
+    }
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn rules_configurations_and_device_types_send_no_desired_property_during_the_hold()
+-> Result<()> {
+    let mut original = Nodes::start(1).await?;
+    let relay = json!({"topic": "acme/{device}/set", "encode": "text", "desired": "relay"});
+    let acme = json!({"own": ["acme/{device}/#"], "down": {"relay": relay}}).to_string();
+    original.drover(0, &["types", "put", "acme", &acme]).await?;
+    let login = create_device(&original, "plug", "acme").await?;
+    original.admin(0)?.patch_desired("plug", &json!({ "relay": "on" })).await?;
+    let key = original.admin(0)?.create_device("pump").await?;
+    run(&original, 0, r#"rules put warm --when t>8 --desired {"cooling":1} --enable"#).await?;
+    back_up(&original).await?;
+    original.kill(0)?;
+
+    for (choice, response) in [("send", "done"), ("discard", "discarded")] {
+        let nodes = restored(&original).await?;
+        let admin = nodes.admin(0)?;
+        let twin = async || format!("{:?}", admin.twin("pump").await.map(|it| it.desired));
+        let alarms =
+            async || nodes.drover(0, &["alarms", "list", "--json"]).await.unwrap_or_default();
+        run(&nodes, 0, r#"configurations put all --devices * --desired {"pacing":5}"#).await?;
+        let mut plug = connect(&nodes, 0, &login).await;
+        plug.subscribe("acme/plug/set", 1).await?;
+        let mut pump = [Device::connect(nodes.mqtt(0), "pump", &key).await?];
+        send_until(&nodes, &mut pump, 9, 1).await?;
+        until("the action to wait", alarms, |it| it.contains("waiting")).await;
+        let held = twin().await;
+        assert!(!held.contains("cooling") && !held.contains("pacing"), "{held}");
+        assert_eq!(plug.ping().await?, 0, "the hub is held");
+        nodes.drover(0, &["cluster", "resume", "--commands", choice]).await?;
+        assert_eq!(plug.receive().await?.text(), "on");
+        until("the configuration", twin, |it| it.contains("pacing")).await;
+        until("the action to end", alarms, |it| it.contains(response)).await;
+        assert_eq!(twin().await.contains("cooling"), choice == "send");
     }
     Ok(())
 }
@@ -357,6 +405,8 @@ async fn an_administrator_sees_what_is_held_in_the_console_and_resumes() -> Resu
     for id in ["flush", "close"] {
         original.admin(0)?.send_command("pump", id).await?;
     }
+    let user = create_user(&original, "app", json!({"publish": ["#"], "subscribe": ["#"]})).await?;
+    connect(&original, 0, &user).await.send(Publish::new("plant/mode", "eco").retained()).await?;
     back_up(&original).await?;
     original.kill(0)?;
     let nodes = restored(&original).await?;

@@ -162,6 +162,21 @@ async fn five_hundred_devices_come_back_with_one_command_after_a_crash() -> Resu
 
 #[needs("time")]
 #[tokio::test]
+async fn the_fifth_device_of_an_id_evicts_a_deleted_one_and_that_is_counted() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let mut admin = nodes.admin(0)?;
+    for _ in 0..5 {
+        admin.create_device("pump").await?;
+        let request = DeleteDeviceRequest { id: "pump".to_owned(), ..Default::default() };
+        admin.devices.delete_device(request).await?;
+    }
+    let page = nodes.get(0, "/metrics").await?;
+    assert_eq!(metric(&page, "drover_storage_evicted_deletions_total"), Some(1.0));
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
 async fn a_device_replaces_its_successor_and_each_keeps_its_own_history() -> Result<()> {
     let nodes = Nodes::start_with(1, &SEALED_SOON).await?;
     let (admin, mut keys) = (nodes.admin(0)?, Vec::new());

@@ -183,10 +183,10 @@ pub enum Response {
     /// The device could not take it, for this reason.
     #[n(4)]
     Refused(#[n(0)] String),
-    /// The alarm is late, and newer samples may still end it.
+    /// The alarm is late, and newer samples may still end it. Or a restored hub is held.
     #[n(5)]
     Waiting,
-    /// The alarm was late, and the problem was over.
+    /// The problem was over before the rule could act.
     #[n(6)]
     Skipped,
 }

@@ -8,7 +8,7 @@ use minicbor::{Decode, Encode};
 
 use crate::clock::Clock as _;
 use crate::reads::{Page, Read, ReadError, ShardView};
-use crate::storage::broker::Ledger;
+use crate::storage::broker::{Ledger, is_discarded, is_held};
 use crate::storage::{ScanLimit, keys, state};
 use crate::wire::request::Response;
 
@@ -31,6 +31,9 @@ pub struct RetainedMessage {
     pub offset: Offset,
     #[n(3)]
     pub message: Message,
+    /// No subscriber may get it until a person resumes the hub.
+    #[n(4)]
+    pub is_held: bool,
 }
 
 /// Retained messages, sorted by topic. A page may be empty although others follow.
@@ -61,7 +64,7 @@ impl Read for ReadRetained {
     type Answer = RetainedPage;
 
     fn run(&self, view: &ShardView<'_>) -> Result<RetainedPage, ReadError> {
-        let as_of = state::stream(view.store, view.shard)?.next;
+        let stream = state::stream(view.store, view.shard)?;
         let (filter, ledger) = (&self.filter, ledger(view));
         let (found, next) = if let Some(wildcard) = filter.find(['+', '#']) {
             let stem = filter[..wildcard].strip_suffix('/');
@@ -77,14 +80,17 @@ impl Read for ReadRetained {
             (found.len() * 100 / PAGE.records).max(bytes as usize * 100 / PAGE.bytes);
         let now = view.shared.clock.now();
         let messages = found.into_iter().filter_map(|(topic, it)| {
-            let is_wanted = topic::matches(filter, &topic) && it.expires.is_none_or(|at| at > now);
+            let is_wanted = topic::matches(filter, &topic)
+                && it.expires.is_none_or(|at| at > now)
+                && !is_discarded(&stream, &it);
+            let is_held = is_held(&stream, &it);
             let (key, offset, message) = (it.key, it.offset, it.message);
-            is_wanted.then_some(RetainedMessage { topic, key, offset, message })
+            is_wanted.then_some(RetainedMessage { topic, key, offset, message, is_held })
         });
         Ok(RetainedPage {
             messages: messages.collect(),
             next,
-            as_of,
+            as_of: stream.next,
             work_percent: work_percent as u32,
         })
     }

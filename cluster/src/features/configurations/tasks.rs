@@ -72,7 +72,9 @@ impl LeaderTask for ApplyConfigurations {
         if self.ranked != versions {
             (self.ranked, self.ranking) = (versions, Arc::new(definitions.ranking()));
         }
-        Plan::new([self.ranking.digest()], !self.ranked.is_empty())
+        // A configuration may have been changed or deleted since the backup (P12).
+        let digest = (!cluster.is_held()).then(|| self.ranking.digest());
+        Plan::new(digest, !self.ranked.is_empty())
     }
 
     fn run(&self, cluster: Cluster, leader: ShardLeader, digest: u64) -> BoxFuture<'static, ()> {

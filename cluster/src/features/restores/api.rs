@@ -1,11 +1,13 @@
 //! Methods of the [`Cluster`] handle that show what a restored hub holds, and resume it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_core::definitions::{Definition, Kind};
 use drover_core::meta::MetaChange;
 use drover_core::restore::{Restore, Stage};
 
+use super::publications::{HeldPublications, ListHeldPublications, ListUnreceived};
 use super::reads::{HeldCommand, ListHeldCommands};
 use crate::error::Error;
 use crate::hub::cluster::{Cluster, PageStart};
@@ -36,6 +38,22 @@ impl Cluster {
         limit: u32,
     ) -> Result<(Vec<HeldCommand>, Option<PageStart>), Error> {
         self.scan(from, limit, |after, limit| ListHeldCommands { after, limit }).await
+    }
+
+    /// Counts the held MQTT publications, and lists the first ones.
+    pub async fn held_publications(&self) -> Result<HeldPublications, Error> {
+        let mut by_shard = BTreeMap::<_, Vec<_>>::new();
+        let found = self.read_all(ListUnreceived).await?;
+        let shards: Vec<_> = found.iter().map(|(shard, _)| *shard).collect();
+        for it in found.into_iter().flat_map(|(_, all)| all) {
+            by_shard.entry(it.shard).or_default().push(it);
+        }
+        let mut held = HeldPublications::default();
+        for shard in shards {
+            let unreceived = by_shard.remove(&shard).unwrap_or_default();
+            held.merge(self.read(shard, ListHeldPublications { unreceived }).await?);
+        }
+        Ok(held)
     }
 
     /// Completes when this node knows of no hold. The shards follow a moment later.

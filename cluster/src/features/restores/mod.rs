@@ -1,10 +1,12 @@
 //! A hub after a restore or a recovery: renumbers its shards, and holds its actions until a person resumes them (decision 80).
 
 mod api;
+pub(super) mod publications;
 pub(super) mod reads;
 mod tasks;
 
 pub use api::HeldCommands;
+pub use publications::{HeldPublication, HeldPublications};
 pub use reads::HeldCommand;
 
 use crate::hub::cluster::Cluster;

@@ -43,9 +43,7 @@ impl Read for ListHeldCommands {
                 for command in commands.filter(Command::is_waiting) {
                     let message = mailbox::body(store, shard, &device.id, command.sequence)?;
                     let content = message.and_then(|it| Content::decode(it).ok());
-                    let mut body = content.map(|it| it.body).unwrap_or_default();
-                    body.truncate(PREVIEW_BYTES);
-                    let preview = String::from_utf8_lossy(&body).into_owned();
+                    let preview = preview(&content.unwrap_or_default().body);
                     page.items.push(HeldCommand { device: device.id.clone(), command, preview });
                 }
             }
@@ -56,4 +54,8 @@ impl Read for ListHeldCommands {
         }
         Ok(page)
     }
+}
+
+pub(super) fn preview(body: &[u8]) -> String {
+    String::from_utf8_lossy(&body[..body.len().min(PREVIEW_BYTES)]).into_owned()
 }

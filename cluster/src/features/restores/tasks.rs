@@ -1,9 +1,10 @@
 //! Each shard's leader takes its devices through a stage of a restore. The leader of the meta group then begins the next stage.
 
+use drover_core::broker::Timer;
 use drover_core::meta::MetaChange;
 use drover_core::operations::FollowRestore;
 use drover_core::restore::{Restore, Stage};
-use drover_core::shard_operations::AdvanceRestore;
+use drover_core::shard_operations::{AdvanceRestore, RunTimers};
 use futures::future::BoxFuture;
 use tokio::task::yield_now;
 use tokio::time::sleep;
@@ -15,10 +16,12 @@ use crate::leader_tasks::supervisor::{ACTIVE_INTERVAL, LeaderTask, MetaLeader, P
 use crate::reads;
 use crate::reads::streams::GetStreamState;
 use crate::shard::leader::ShardLeader;
-use crate::storage::state;
+use crate::storage::broker::{Ledger, is_discarded};
+use crate::storage::{ScanLimit, state};
 
 /// A step rewrites the twins of this many devices.
 const DEVICES_AT_ONCE: usize = 128;
+const RETAINED_AT_ONCE: ScanLimit = ScanLimit { records: 512, bytes: 256 * 1024 };
 
 /// A stage in which the shards have work, and the stage after it.
 type Step = (Restore, Restore);
@@ -63,6 +66,9 @@ async fn sweep(
     let commit = |restore, devices| leader.commit(AdvanceRestore { restore, shards, devices });
     // From this entry on, new devices begin in the new stage. So the sweep misses none.
     commit(restore, Vec::new()).await?;
+    if restore.discards_until.is_some() {
+        discard_retained(leader).await?;
+    }
     let (follow, mut after) = (FollowRestore { restore }, None);
     loop {
         let page = leader.read(|store, shard| {
@@ -77,6 +83,23 @@ async fn sweep(
         } else {
             commit(restore, devices).await?;
         }
+    }
+}
+
+/// Apply checks each message again, because a client may have replaced it since.
+async fn discard_retained(leader: &ShardLeader) -> Result<(), Error> {
+    let ledger = Ledger::new(&leader.shared.storage, leader.shard);
+    let mut after: Option<String> = None;
+    leader.catch_up().await?;
+    let stream = leader.read(state::stream)?;
+    loop {
+        let (mut page, _) =
+            leader.read(|_, _| ledger.retained_after(None, after.as_deref(), RETAINED_AT_ONCE))?;
+        let Some((last, _)) = page.last() else { return Ok(()) };
+        after = Some(last.clone());
+        page.retain(|(_, it)| is_discarded(&stream, it));
+        let timers = page.into_iter().map(|(topic, _)| Timer::Retained(topic)).collect();
+        leader.commit(RunTimers { timers }).await?;
     }
 }
 

@@ -1,6 +1,7 @@
 //! Runs the rules in each shard. Without rules, the runner only clears the alarms of deleted ones, and ends.
 
 use drover_core::ids::Etag;
+use drover_core::restore::Stage;
 use futures::future::BoxFuture;
 
 use super::runner::Runner;
@@ -16,12 +17,15 @@ pub(super) struct RunRules {
 
 impl LeaderTask for RunRules {
     type Leader = ShardLeader;
-    /// The versions of the rules, and whether they are halted.
-    type Key = (Vec<Etag>, bool);
+    /// The versions of the rules and whether they are halted, and whether a shard may be held. After the hold, a new runner finds
+    /// the alarms whose actions wait.
+    type Key = ((Vec<Etag>, bool), bool);
 
     fn plan(&mut self, cluster: &Cluster) -> Plan<Self::Key> {
         self.rules.update(&cluster.shared.groups.definitions());
-        Plan::new([self.rules.versions()], self.rules.any())
+        let restore = cluster.meta().and_then(|meta| meta.restore);
+        let is_held = restore.is_some_and(|it| it.stage != Stage::Resumed);
+        Plan::new([(self.rules.versions(), is_held)], self.rules.any())
     }
 
     fn run(&self, _: Cluster, leader: ShardLeader, _: Self::Key) -> BoxFuture<'static, ()> {

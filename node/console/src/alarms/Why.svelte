@@ -121,8 +121,8 @@
       done: `Sent ${command}.`,
       halted: 'Not sent: automatic commands are stopped.',
       'over budget': 'Not sent: the rule reached its rate limit.',
-      waiting: 'Not sent yet: the device is still uploading its backlog.',
-      skipped: 'Not sent: the problem was over when its samples arrived.',
+      waiting: 'Not sent yet: the device is still uploading its backlog, or the hub is held after a restore.',
+      skipped: 'Not sent: the problem was over before the rule could act.',
     };
     return answers[alarm.response] ?? `Failed to send ${command}: ${alarm.response}.`;
   });

@@ -21,12 +21,13 @@
   const held = loaded(async (signal) => {
     const read = (pageToken: string) => hub.cluster.listHeld({ pageSize: SHOWN, pageToken }, { signal });
     let page = await read('');
+    const { publications } = page;
     const commands = [...page.commands];
     while (page.nextPageToken && commands.length <= SHOWN) {
       page = await read(page.nextPageToken);
       commands.push(...page.commands);
     }
-    return { commands: commands.slice(0, SHOWN), work: page.work, hasMore: commands.length > SHOWN };
+    return { commands: commands.slice(0, SHOWN), work: page.work, publications, hasMore: commands.length > SHOWN };
   });
   const amount = $derived(
     `${held.value?.hasMore ? 'more than ' : ''}${counted(held.value?.commands.length ?? 0, 'command')}`,
@@ -52,7 +53,21 @@
       <b>Waiting: {amount}.</b> Devices may have carried out some of this work already. Cancel what must not run. Jobs and
       campaigns continue with either choice.
     </p>
-    <p>MQTT publications that waited for subscribers are not listed. They count as held commands.</p>
+    <p>MQTT publications and the twin changes of rules are sent or discarded with the commands.</p>
+    {@const publications = held.value.publications}
+    {#if publications && (publications.count || publications.partial)}
+      <b>{publications.partial ? 'At least ' : ''}{counted(Number(publications.count), 'MQTT publication')}</b>
+      <div class="scroll">
+        <table>
+          <thead><tr><th>Topic</th><th>Payload</th><th>Retained</th></tr></thead>
+          <tbody>
+            {#each publications.listed as { topic, preview, retained }, index (index)}
+              <tr><td>{topic}</td><td><code>{preview}</code></td><td>{retained ? 'Yes' : 'No'}</td></tr>
+            {/each}
+          </tbody>
+        </table>
+      </div>
+    {/if}
     {#if held.value.work.length}
       <ul>
         {#each held.value.work as { kind, name } (`${kind}/${name}`)}

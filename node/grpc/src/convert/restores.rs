@@ -1,6 +1,6 @@
 //! Converts what a restored hub holds to protobuf, and the choice that resumes it from protobuf.
 
-use drover_cluster::features::restores::{HeldCommand, HeldCommands};
+use drover_cluster::features::restores::{HeldCommand, HeldCommands, HeldPublications};
 use drover_core::definitions::Definition;
 use drover_proto::admin;
 
@@ -14,6 +14,19 @@ pub(crate) fn command(HeldCommand { device, command, preview }: HeldCommand) -> 
         queued: Some(timestamp(command.queued)),
         expires: Some(timestamp(command.expires)),
         preview,
+    }
+}
+
+pub(crate) fn publications(held: HeldPublications) -> admin::HeldPublications {
+    let listed = held.listed.into_iter().map(|it| admin::HeldPublication {
+        topic: it.topic,
+        preview: it.preview,
+        retained: it.is_retained,
+    });
+    admin::HeldPublications {
+        listed: listed.collect(),
+        count: held.count,
+        partial: held.is_partial,
     }
 }
 

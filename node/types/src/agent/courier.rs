@@ -29,6 +29,8 @@ use crate::up::Reply;
 
 /// Calls that wait for a reply without an id to an earlier order.
 const CALLS_MAX: usize = 16;
+/// How often to look whether a restored hub is still held.
+const HELD_PAUSE: Duration = Duration::from_secs(2);
 
 pub(super) struct Courier<'a> {
     pub(super) hub: &'a Hub,
@@ -63,6 +65,11 @@ impl Courier<'_> {
     pub(super) async fn desire(&mut self, twin: &Twin, patch: Option<&Object>) {
         let (desired, reported) = (&twin.desired.properties, &twin.reported.properties);
         self.link.note_tags(twin);
+        // The desired properties of a backup may have been changed since (P12).
+        if patch.is_none() && !desired.is_empty() && self.hub.cluster.is_held() {
+            self.link.awaits_resume = true;
+            return;
+        }
         let kind = self.encoder().kind;
         for (name, row) in &kind.down {
             let Some(member) = row.desired.as_ref().filter(|_| self.encoder().applies(row)) else {
@@ -99,6 +106,13 @@ impl Courier<'_> {
 
     /// Sends everything that can be sent now.
     pub(super) async fn send(&mut self) -> Result<(), Error> {
+        if self.link.awaits_resume && self.hub.cluster.is_held() {
+            self.remind(Some(HELD_PAUSE));
+        } else if std::mem::take(&mut self.link.awaits_resume) {
+            let session = Arc::clone(&self.link.session);
+            let twin = Box::pin(patiently(|| session.twin())).await?;
+            Box::pin(self.desire(&twin, None)).await;
+        }
         let owed = std::mem::take(&mut self.link.owed).into_iter();
         let owed = owed.filter(|(_, outgoing)| !self.queue(Origin::Desired, outgoing)).collect();
         self.link.owed = owed;

@@ -41,6 +41,8 @@ pub(super) struct Link {
     pub(super) calls: VecDeque<Call>,
     /// The newest value of each row with `desired`, until a subscription matches it.
     pub(super) owed: Vec<(String, Outgoing)>,
+    /// Its desired properties are compared with the reported ones when a restored hub is resumed.
+    pub(super) awaits_resume: bool,
     pub(super) orders: Orders,
     /// A timer is running for it.
     pub(super) is_reminded: bool,
@@ -58,6 +60,7 @@ impl Link {
             commands: Unsent::default(),
             calls: VecDeque::new(),
             owed: Vec::new(),
+            awaits_resume: false,
             orders: Orders::default(),
             is_reminded: false,
         }

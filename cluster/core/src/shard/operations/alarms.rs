@@ -13,6 +13,7 @@ use crate::document::Object;
 use crate::event::Event;
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
 use crate::refusal::Refusal;
+use crate::restore::Restore;
 use crate::subject::Subject;
 
 /// A rule has decided something about a device, or about a group. It comes with
@@ -58,7 +59,7 @@ pub enum Verdict {
     /// Like `Clear`, at the time of a late sample.
     #[n(7)]
     ClearLate(#[n(0)] LogTime),
-    /// Carries out the actions of a late alarm, if they still wait.
+    /// Carries out the actions of an alarm, if they still wait.
     #[n(8)]
     Act(#[n(0)] Box<Raise>),
     /// Records the alarms of a backlog that came after the present. The cause is the first offset of the backlog.
@@ -199,8 +200,15 @@ impl Decide {
             // A timer may have raised the alarm after the time of the sample.
             Verdict::ClearLate(at) if *at < alarm.raised => alarm.end(self.cause, subject.at),
             Verdict::ClearLate(at) => alarm.end(self.cause, *at),
-            Verdict::Act(raise) if alarm.response == Response::Waiting => {
-                alarm.response = raise.respond(&mut alarm.spending, subject);
+            Verdict::Act(raise)
+                if alarm.response == Response::Waiting && !raise.is_held(subject) =>
+            {
+                let discarded = subject.stream.restore().and_then(|it| it.discards_until);
+                alarm.response = if discarded.is_some_and(|until| alarm.noticed() <= until) {
+                    Response::Refused("discarded when the hub was resumed".to_owned())
+                } else {
+                    raise.respond(&mut alarm.spending, subject)
+                };
                 alarm.late = alarm.late.map(|late| Late { acted: Some(subject.at), ..late });
                 Some(Step::Updated)
             }
@@ -306,11 +314,18 @@ impl Decide {
 }
 
 impl Raise {
+    /// A held mailbox keeps a command, but a change of the twin would reach the device at once (P12).
+    fn is_held(&self, subject: &Subject<'_>) -> bool {
+        self.desired.is_some() && subject.stream.restore().is_some_and(Restore::is_held)
+    }
+
     fn respond(&self, spending: &mut Spending, subject: &mut Subject<'_>) -> Response {
         if self.command.is_none() && self.desired.is_none() {
             Response::None
         } else if self.is_halted {
             Response::Halted
+        } else if self.is_held(subject) {
+            Response::Waiting
         } else if !spending.spend(self.at_most, subject.at) {
             Response::OverBudget
         } else {

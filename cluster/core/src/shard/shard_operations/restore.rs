@@ -35,6 +35,19 @@ impl AdvanceRestore {
     }
 }
 
+/// A parcel would get a new offset at its home, and so pass the hold. If the copy of the home lacks it, it was not acknowledged
+/// when that copy was made.
+fn drop_parcels(stream: &mut Stream, transaction: &mut Transaction<'_>) {
+    let Some(relays) = &mut stream.broker else { return };
+    for (home, outbox) in &mut relays.outboxes {
+        let (after, through) = (outbox.trimmed, outbox.last);
+        if after < through {
+            outbox.trimmed = through;
+            transaction.writes.push(ShardWrite::DropParcels { home: *home, after, through });
+        }
+    }
+}
+
 impl ShardOperation for AdvanceRestore {
     type Answer = ();
 
@@ -54,11 +67,34 @@ impl ShardOperation for AdvanceRestore {
             Some(known) => known.last = restore,
             None => {
                 self.renumber(stream);
+                drop_parcels(stream, transaction);
                 transaction.writes.push(ShardWrite::RenumberAudit(restore));
             }
         }
         let follow = |device: &DeviceId| (device.clone(), FollowRestore { restore }.into());
         transaction.follows = self.devices.iter().map(follow).collect();
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::RelayNumber;
+    use crate::ids::ShardId;
+    use crate::restore::{EARLIEST, Stage};
+
+    #[test]
+    fn only_parcels_from_before_the_restore_are_dropped() {
+        let mut stream = Stream::default();
+        for (stage, last) in [(Stage::Renumbering, 5), (Stage::Held, 9)] {
+            stream.relays().outboxes.entry(ShardId::FIRST).or_default().last =
+                RelayNumber::new(last);
+            let restore = Restore { at: EARLIEST, stage, discards_until: None };
+            let shards = ShardCount::new(2).expect("legal");
+            let step = AdvanceRestore { restore, shards, devices: Vec::new() };
+            assert_eq!(step.apply(&mut stream, &mut Transaction::default()), Ok(()));
+            assert_eq!(stream.relays().outboxes[&ShardId::FIRST].trimmed.get(), 5);
+        }
     }
 }

@@ -3,7 +3,7 @@
 mod api;
 mod dispatcher;
 pub(crate) mod reads;
-mod share_records;
+pub(crate) mod share_records;
 mod shared_subscriptions;
 
 pub use api::StreamFollower;

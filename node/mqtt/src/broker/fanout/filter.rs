@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use drover_cluster::wire::selection::Selection;
+pub use drover_cluster::wire::subscription::plain_filter;
 use drover_cluster::wire::subscription::{Options, Place, SHARE};
 use drover_core::broker::topic::{
     InvalidTopic, TOPIC_BYTES_MAX, check_filter, has_wildcard, matches,
@@ -53,12 +54,6 @@ impl Reason {
             Self::TooMany { .. } | Self::NoSeats => 0x97,
         }
     }
-}
-
-/// The filter without `$share/NAME/`.
-pub fn plain_filter(text: &str) -> &str {
-    let shared = text.strip_prefix(SHARE).and_then(|rest| rest.split_once('/'));
-    shared.map_or(text, |(_, filter)| filter)
 }
 
 pub(super) fn check(text: &str) -> Result<(), Reason> {

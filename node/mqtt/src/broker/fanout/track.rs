@@ -46,6 +46,8 @@ pub(super) struct Retained {
     /// The topic after which the next page begins. `None`: at the first one.
     pub(super) after: Option<String>,
     pub(super) is_last: bool,
+    /// A restored hub holds the message after these.
+    pub(super) is_held: bool,
 }
 
 #[derive(Debug)]

@@ -92,8 +92,8 @@ impl Subscriber {
                 let allowance = Arc::clone(&self.allowance);
                 tokio::spawn(async move {
                     let read =
-                        read_retained(&node, &allowance, shard, plain_filter(&filter), after);
-                    Ok(Fetched::Retained(shard, read.await?.0))
+                        await_retained(&node, &allowance, shard, plain_filter(&filter), after);
+                    Ok(Fetched::Retained(shard, read.await?))
                 })
             }
             Need::Feed(place) => tokio::spawn(async move {
@@ -154,7 +154,26 @@ async fn read_gap(
     Ok(Fetched::Gap(shard, items, Place::of(page.next)))
 }
 
-/// A page of retained messages, and the end of the stream when it was read.
+/// Waits while a restored hub holds the first of these retained messages.
+async fn await_retained(
+    node: &Node,
+    allowance: &Allowance,
+    shard: ShardId,
+    filter: &str,
+    mut after: Option<String>,
+) -> Result<Retained, Error> {
+    loop {
+        let (page, _) = read_retained(node, allowance, shard, filter, after).await?;
+        if !page.is_held || !page.items.is_empty() {
+            return Ok(page);
+        }
+        after = page.after;
+        node.cluster.until_released().await;
+        sleep(PAUSE).await;
+    }
+}
+
+/// A page of retained messages, and the end of the stream when it was read. The page ends before the first held message.
 pub(super) async fn read_retained(
     node: &Node,
     allowance: &Allowance,
@@ -162,8 +181,14 @@ pub(super) async fn read_retained(
     filter: &str,
     after: Option<String>,
 ) -> Result<(Retained, Place), Error> {
-    let page = patiently(|| node.cluster.retained(shard, filter, after.as_deref())).await?;
+    let mut page = patiently(|| node.cluster.retained(shard, filter, after.as_deref())).await?;
     allowance.spend(page.work_percent as usize).await;
+    let held = page.messages.iter().position(|it| it.is_held);
+    if let Some(index) = held {
+        page.messages.truncate(index);
+        page.next = page.messages.last().map(|it| it.topic.clone()).or(after);
+    }
+    let (is_held, is_last) = (held.is_some(), held.is_none() && page.next.is_none());
     let (catalog, count) =
         (node.catalog(), node.cluster.meta().ok_or(Error::NotInitialized)?.shard_count);
     let items = page.messages.into_iter().filter_map(|retained| {
@@ -173,8 +198,7 @@ pub(super) async fn read_retained(
             Publication::read(&Content::decode(retained.message).ok()?, &retained.key)?;
         Some(Item::new(Place::of(retained.offset), publication))
     });
-    let retained =
-        Retained { items: items.collect(), is_last: page.next.is_none(), after: page.next };
+    let retained = Retained { items: items.collect(), after: page.next, is_last, is_held };
     Ok((retained, Place::of(page.as_of)))
 }
 
@@ -203,7 +227,7 @@ async fn read_again(
 ) -> Result<Option<Arc<Item>>, Error> {
     let (shard, place) = (address.shard, address.place);
     if let Some(topic) = &address.retained {
-        let (page, _) = read_retained(node, allowance, shard, topic, None).await?;
+        let page = await_retained(node, allowance, shard, topic, None).await?;
         return Ok(page.items.into_iter().find(|item| item.place == place));
     }
     let all = Selection { keys: Vec::new(), sources: Sources::ALL, filter: None };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use drover_cluster::Error;
 use drover_cluster::wire::selection::MemberPoll;
-use drover_cluster::wire::subscription::{Options, Place, Replay, SHARE};
+use drover_cluster::wire::subscription::{self, Options, Place, Replay, SHARE};
 use drover_core::ids::{ShardCount, ShardId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -264,7 +264,7 @@ impl Subscriber {
     /// The first request of a member.
     fn member_poll(&self, filter: &Filter) -> MemberPoll {
         MemberPoll {
-            group: format!("{}\0{}", self.rights.user().unwrap_or_default(), filter.text),
+            group: subscription::group(self.rights.user().unwrap_or_default(), &filter.text),
             selection: filter.selection(),
             member: self.session.device().clone(),
             epoch: self.session.epoch(),
