@@ -119,6 +119,8 @@ pub struct Limits {
     pub announce_interval: Duration,
     /// A node that is silent for so long is gone, and its connections have ended.
     pub gone_after: Duration,
+    /// How long a device has to replace a connection that the hub has lost.
+    pub reconnect_grace: Duration,
     /// How long deleted devices and routes can be undeleted.
     pub deleted_age: Duration,
     /// How often a leader looks for messages to drop, and each replica for messages to seal.
@@ -154,6 +156,7 @@ impl Default for Limits {
             idle: Duration::from_secs(30),
             announce_interval: Duration::from_mins(1),
             gone_after: Duration::from_secs(5),
+            reconnect_grace: Duration::ZERO,
             deleted_age: Duration::from_hours(7 * 24),
             retention_interval: Duration::from_secs(10),
             split_bytes_per_second: 16 * 1024 * 1024,

@@ -56,7 +56,7 @@ impl<'a, S: Site> Publisher<'a, S> {
         Self { stage, name, will_topic, topics, sent: 0, open: VecDeque::new() }
     }
 
-    /// The last connection breaks off too, so at least one will is owed.
+    /// Its wills may come once, but are not owed: a CONNECT drops the will of a connection that the hub has lost.
     pub(super) async fn run(mut self, mut draw: StdRng) {
         let (stage, name, mut has_session) = (self.stage, self.name, false);
         loop {
@@ -70,7 +70,6 @@ impl<'a, S: Site> Publisher<'a, S> {
                 stage.leave(name, client).await;
                 continue;
             }
-            stage.checker.lock().broken(self.will_topic, will);
             if end == Ok(End::Finished) {
                 return;
             }

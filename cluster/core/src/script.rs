@@ -287,6 +287,7 @@ impl<'a> Command<'a> {
                 node: self.field("node").map(|node| NodeId::new(node as u32, 0)),
                 model_id: None,
                 will: None,
+                lost_at: None,
             }),
             "subscribe" => DeviceChange::Subscribe(Subscribe {
                 epoch: self.epoch(),

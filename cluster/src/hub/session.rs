@@ -13,17 +13,19 @@ use drover_core::change::{Change, DeviceChange, Message, Refusal, Sender};
 use drover_core::delivery::Delivery;
 use drover_core::device::{Channel, Subscriptions};
 use drover_core::document::{Object, json_size};
-use drover_core::ids::{CallId, CommandSequence, DeviceId, Offset, SessionEpoch, ShardId, Version};
+use drover_core::ids::{
+    CallId, CommandSequence, DeviceId, NodeId, Offset, SessionEpoch, ShardId, Version,
+};
 use drover_core::mailbox::Settlement;
 use drover_core::method::CallReport;
 use drover_core::operations::{
-    Answer as _, Appended, Connect, Connected, Disconnect, Join, JoinChild, Leave, Operation,
-    PatchReported, SettleCommand, Subscribe, Telemetry, Unsubscribe,
+    Answer as _, Appended, Connect, Connected, Disconnect, Interrupt, Join, JoinChild, Leave,
+    Operation, PatchReported, SettleCommand, Subscribe, Telemetry, Unsubscribe,
 };
 use drover_core::twin::{Twin, check_reported};
 use futures::StreamExt;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use crate::error::{Error, unexpected};
@@ -38,6 +40,8 @@ const CLOSING_TOGETHER: usize = 256;
 /// Retries of a close that drops a will. If the close fails, the leader takes the session for lost and publishes the will.
 const CLOSE_RETRIES: usize = 5;
 const CLOSE_PAUSE: Duration = Duration::from_millis(500);
+/// A node without a quorum must still let its devices go.
+const INTERRUPT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The longest id of a model (Digital Twins Definition Language). A longer one is not stored.
 const MODEL_ID_BYTES_MAX: usize = 128;
 
@@ -75,6 +79,8 @@ pub struct Session {
     pub(crate) rate_limit: Option<Arc<RateLimit>>,
     /// The end needs no further report.
     is_closed: AtomicBool,
+    /// A gateway shares it with its children.
+    is_interrupted: Arc<AtomicBool>,
 }
 
 impl Session {
@@ -90,7 +96,8 @@ impl Session {
             check_rate(rate_limit.as_deref(), |it, now| it.spend(1, bytes, now))?;
         }
         let node = Some(cluster.shared.config.node);
-        let connect = Connect { credentials, clean_session, node, model_id, will };
+        let lost_at = Some(nodes_without(cluster, &device)?);
+        let connect = Connect { credentials, clean_session, node, model_id, will, lost_at };
         let is_gateway = terms.as_ref().is_some_and(|terms| terms.is_gateway);
         let change = match terms {
             None => DeviceChange::from(connect),
@@ -116,7 +123,10 @@ impl Session {
             return Err(Refusal::not_found(child).into());
         }
         let join = JoinChild { gateway: self.epoch, node: self.cluster.shared.config.node };
-        Self::connect(&self.cluster, child.clone(), join.into(), deliveries).await
+        let mut session =
+            Self::connect(&self.cluster, child.clone(), join.into(), deliveries).await?;
+        session.is_interrupted = Arc::clone(&self.is_interrupted);
+        Ok(session)
     }
 
     async fn connect(
@@ -146,6 +156,7 @@ impl Session {
             subscriptions,
             rate_limit,
             is_closed: AtomicBool::new(false),
+            is_interrupted: Arc::default(),
         };
         if opened.open(epoch, deliveries) {
             Ok(session)
@@ -248,6 +259,12 @@ impl Session {
         self.cluster.with_permit(self.shard, || self.cluster.ask(&self.device, operation)).await
     }
 
+    /// Notes that the hub ends this connection for its own reasons. Closing the session then starts the device's grace period
+    /// (P12). Do that before closing the socket, so that it precedes the next connection.
+    pub fn interrupt(&self) {
+        self.is_interrupted.store(true, Ordering::Relaxed);
+    }
+
     /// Ends the session and drops its stored will. `will` is appended to the stream if the session is still the live one.
     pub async fn close(self, will: Option<Message>) -> Result<(), Error> {
         let drops_will = will.is_none();
@@ -264,6 +281,12 @@ impl Session {
 
     async fn finish(&self, change: DeviceChange, drops_will: bool) -> Result<(), Error> {
         let closed = self.cluster.shared.sessions.close(self.shard, &self.device, self.epoch);
+        if self.is_interrupted.load(Ordering::Relaxed) {
+            // `closed` stays unsettled, so the leader learns from an announcement that the connection is gone.
+            let noted =
+                Box::pin(timeout(INTERRUPT_WAIT_MAX, self.ask(Interrupt { epoch: self.epoch })));
+            return noted.await.unwrap_or(Err(Error::Timeout));
+        }
         // From here on the change is in flight. If the caller gives up, the drop ends the session once more.
         let retries = if self.has_will && drops_will { CLOSE_RETRIES } else { 0 };
         let done = record_end(&self.cluster, closed, change, retries).await;
@@ -279,10 +302,24 @@ impl Drop for Session {
         }
         let shared = &self.cluster.shared;
         let closed = shared.sessions.close(self.shard, &self.device, self.epoch);
-        if shared.closing.try_send(closed).is_err() {
+        if !self.is_interrupted.load(Ordering::Relaxed) && shared.closing.try_send(closed).is_err()
+        {
             debug!(device = %self.device, "the end of a session is announced: too many end at once");
         }
     }
+}
+
+/// The nodes that this one cannot reach, and itself unless it has a connection of the device.
+fn nodes_without(cluster: &Cluster, device: &DeviceId) -> Result<Vec<NodeId>, Error> {
+    let (shared, shard) = (&cluster.shared, cluster.shard_of(device)?);
+    let may_have = |node: NodeId| {
+        if node == shared.config.node {
+            shared.sessions.has(shard, device)
+        } else {
+            shared.peers.is_connected(node)
+        }
+    };
+    Ok(shared.members().into_iter().filter(|node| !may_have(*node)).collect())
 }
 
 async fn record_end(

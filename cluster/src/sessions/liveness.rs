@@ -4,7 +4,7 @@
 //! Silence is counted in this node's own heartbeats and not in time: after a stall of this node, all last contacts are long ago,
 //! and that is not the fault of the others. Any message from a node counts as contact.
 //!
-//! A node that is silent for longer than `gone_after` is gone, and its devices count as disconnected. A committed change with the
+//! A node that is silent for longer than `gone_after` is gone, and its devices count as disconnected after a grace period. A change with the
 //! epoch says so, so that a newer connection elsewhere is not affected. If the node was only cut off, it could acknowledge
 //! nothing meanwhile. After the next contact it is asked to announce its sessions, learns which of them have ended, and closes
 //! those.

@@ -138,6 +138,14 @@ impl Sessions {
         self.table().overdue.remove(&shard)
     }
 
+    /// Whether a connection of the device is open here, or is being opened or closed.
+    pub(crate) fn has(&self, shard: ShardId, device: &DeviceId) -> bool {
+        let (key, table) = ((shard, device.clone()), self.table());
+        table.open.contains_key(&key)
+            || table.opening.contains_key(&key)
+            || table.closing.contains_key(&key)
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.table().open.len()
     }

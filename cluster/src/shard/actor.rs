@@ -147,7 +147,8 @@ impl ShardState {
     fn start(myself: ActorRef<ShardMsg>, arguments: ShardArguments) -> Self {
         let ShardArguments { group, queue, shared } = arguments;
         let (node, limits) = (shared.config.node, shared.config.limits.clone());
-        let (shard, disconnects) = (group.shard(), Disconnects::new(group.span()));
+        let (shard, disconnects) =
+            (group.shard(), Disconnects::new(group.span(), limits.reconnect_grace));
         let tasks = [
             tokio::spawn(follow(group.leadership(), myself.clone())),
             tokio::spawn(tick(limits.idle / 2, myself.clone())),
@@ -318,6 +319,8 @@ impl ShardState {
     /// may be failing.
     fn end_older(&mut self, device: &DeviceId, live: SessionEpoch, connected: &[Connected]) {
         if let Some(Address { node, epoch, .. }) = self.addresses.take_older(device, live) {
+            // An interrupted connection ends without an event.
+            self.actors.tell_running(device, DeviceMsg::ConnectionEnded(epoch));
             self.actors.release(device);
             // Most connections replace none, so this search is rare.
             let replaced = connected.iter().any(|connected| connected.device == *device);
@@ -339,7 +342,8 @@ impl ShardState {
         record.map_err(|error| unreadable(&self.context.group, error)).ok()??.presence.node
     }
 
-    fn nodes_present(&self, present: &Present) {
+    fn nodes_present(&mut self, present: &Present) {
+        self.disconnects.end_overdue(&self.context, &self.addresses);
         for (device, epoch) in self.addresses.at_others(&present.nodes, present.moment) {
             self.disconnects.end(&self.context, &device, epoch);
         }
@@ -373,6 +377,7 @@ impl ShardState {
             if address.epoch != epoch {
                 continue;
             }
+            self.disconnects.keep(&device);
             let lost = address.missed.is_some() && address.missed == missed;
             address.missed = missed;
             if lost {

@@ -1,21 +1,24 @@
 //! Commits the end of connections that no node has open any more. At the start of a term, searches the records for connections
 //! that were not announced.
 //!
-//! Each proposal names the epoch, so that apply refuses it if the connection was replaced. Nothing is retried here: as long as
-//! the address exists, the reason is found again (`addresses`).
+//! Each proposal names the epoch, so that apply refuses it if the connection was replaced. A device first gets a grace
+//! period to reconnect (P12). A new leader finds the connection again (`addresses`), and restarts that period.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::change::DeviceChange;
 use drover_core::device::{Device, Presence};
 use drover_core::ids::{DeviceId, SessionEpoch, ShardId, Span};
-use drover_core::operations::Disconnect;
+use drover_core::operations::{Disconnect, Interrupt};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 use crate::admission::requests::RequestLimiter;
 use crate::error::unreadable;
+use crate::sessions::addresses::Addresses;
 use crate::shard::context::DeviceContext;
 use crate::shard::inbox::{Connected, ShardMsg};
 use crate::storage;
@@ -38,26 +41,59 @@ pub(crate) struct Disconnects {
     limiter: Arc<RequestLimiter>,
     /// The search through the records at the beginning of a term.
     look: Option<AbortOnDropHandle<()>>,
+    grace: Duration,
+    lost: BTreeMap<DeviceId, Lost>,
+}
+
+/// A connection whose end is not committed yet.
+#[derive(Debug)]
+struct Lost {
+    epoch: SessionEpoch,
+    since: Instant,
+    /// Whether its [`Interrupt`] was proposed.
+    is_noted: bool,
 }
 
 impl Disconnects {
-    pub(crate) fn new(group: Span) -> Self {
+    pub(crate) fn new(group: Span, grace: Duration) -> Self {
         let together = (TOGETHER_MAX / group.width() as usize).max(TOGETHER_MIN);
-        Self { limiter: RequestLimiter::new(together, usize::MAX), look: None }
+        Self {
+            limiter: RequestLimiter::new(together, usize::MAX),
+            look: None,
+            grace,
+            lost: BTreeMap::new(),
+        }
     }
 
-    /// Proposes that the connection has ended. If too many end at once, this is left for the next time.
-    pub(crate) fn end(&self, context: &DeviceContext, device: &DeviceId, epoch: SessionEpoch) {
-        let change = DeviceChange::Disconnect(Disconnect { epoch, will: None, is_lost: true });
-        let answer = context.propose_own(&self.limiter, device.clone(), change);
-        let Some(answer) = answer else { return };
-        let (shard, device) = (context.owner.clone(), device.clone());
-        tokio::spawn(async move {
-            // Success shows in the effects. If the proposal was lost, the reason will be found again.
-            if let Ok(Err(Failure::Refused(_))) = answer.await {
-                drop(shard.send_message(ShardMsg::NotLive(device, epoch)));
+    /// No node has the connection open. Starts its grace period.
+    pub(crate) fn end(&mut self, context: &DeviceContext, device: &DeviceId, epoch: SessionEpoch) {
+        if self.grace.is_zero() {
+            propose(&self.limiter, context, device, epoch, disconnect(epoch));
+        } else if self.lost.get(device).is_none_or(|lost| lost.epoch != epoch) {
+            let is_noted =
+                propose(&self.limiter, context, device, epoch, Interrupt { epoch }.into());
+            self.lost.insert(device.clone(), Lost { epoch, since: Instant::now(), is_noted });
+        }
+    }
+
+    /// The connection is still open: its node was only cut off.
+    pub(crate) fn keep(&mut self, device: &DeviceId) {
+        self.lost.remove(device);
+    }
+
+    /// Ends the connections whose devices have not returned in time. If there are too many, the rest is left for the next call.
+    pub(crate) fn end_overdue(&mut self, context: &DeviceContext, addresses: &Addresses) {
+        self.lost
+            .retain(|device, lost| addresses.get(device).is_some_and(|it| it.epoch == lost.epoch));
+        for (device, lost) in &mut self.lost {
+            let epoch = lost.epoch;
+            if lost.since.elapsed() >= self.grace {
+                propose(&self.limiter, context, device, epoch, disconnect(epoch));
+            } else if !lost.is_noted {
+                lost.is_noted =
+                    propose(&self.limiter, context, device, epoch, Interrupt { epoch }.into());
             }
-        });
+        }
     }
 
     /// Reports the connections in the records to the shard's actor, once nodes have had time to announce them.
@@ -72,7 +108,31 @@ impl Disconnects {
 
     pub(crate) fn stop(&mut self) {
         self.look = None;
+        self.lost.clear();
     }
+}
+
+fn disconnect(epoch: SessionEpoch) -> DeviceChange {
+    Disconnect { epoch, will: None, is_lost: true }.into()
+}
+
+/// Returns whether there was room for the proposal.
+fn propose(
+    limiter: &Arc<RequestLimiter>,
+    context: &DeviceContext,
+    device: &DeviceId,
+    epoch: SessionEpoch,
+    change: DeviceChange,
+) -> bool {
+    let Some(answer) = context.propose_own(limiter, device.clone(), change) else { return false };
+    let (shard, device) = (context.owner.clone(), device.clone());
+    tokio::spawn(async move {
+        // Success shows in the effects. An end that was lost is proposed again.
+        if let Ok(Err(Failure::Refused(_))) = answer.await {
+            drop(shard.send_message(ShardMsg::NotLive(device, epoch)));
+        }
+    });
+    true
 }
 
 async fn look(context: &DeviceContext) {

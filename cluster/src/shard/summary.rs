@@ -16,6 +16,13 @@ use crate::wire::request::{BackupReport, GroupSummary, NodeSummary, ShardSummary
 #[derive(Default)]
 pub(crate) struct ServedCertificates(pub(crate) Mutex<BTreeMap<String, Validity>>);
 
+impl ServedCertificates {
+    /// Whether a certificate for devices has expired.
+    pub(crate) fn has_expired(&self, now_s: u64) -> bool {
+        self.0.lock().iter().any(|(name, it)| name != "peer" && it.until_s < now_s.cast_signed())
+    }
+}
+
 /// The status that this node reports about itself.
 pub(crate) fn summary(shared: &Shared) -> NodeSummary {
     let problems = shared.groups.problems();

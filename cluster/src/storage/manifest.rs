@@ -123,6 +123,7 @@ pub(crate) fn without(
                 Some(Replacement { offsets: offsets.clone(), record: bytes::Bytes::new() });
         } else if let Some(segment) = stream::segment_at(storage, shard, name.first)? {
             replace.segment = Some(segments::seal::gap(&offsets, file.times.0));
+            replace.lost_times = Some(file.times.0..file.times.1);
             replace.lost_bytes = segment.weight().item_bytes;
         }
         Ok(Some((file, replace)))

@@ -29,7 +29,14 @@ async fn unheld(cluster: &Cluster, device: &DeviceId) {
     create(cluster, device).await;
     let credentials = cluster.device(device).await.expect("a device").etag;
     let node = Some(cluster.shared.config.node);
-    let unheld = Connect { credentials, clean_session: false, node, model_id: None, will: None };
+    let unheld = Connect {
+        credentials,
+        clean_session: false,
+        node,
+        model_id: None,
+        will: None,
+        lost_at: None,
+    };
     cluster.ask(device, unheld).await.expect("connected by nobody");
 }
 

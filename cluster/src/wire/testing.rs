@@ -219,6 +219,7 @@ fn session_change() -> impl Strategy<Value = DeviceChange> {
                     node,
                     model_id: model.map(Into::into),
                     will,
+                    lost_at: node.map(|node| vec![node]),
                 })
             }
         ),
@@ -334,8 +335,13 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
         alarm::run(),
         (prop::sample::select(ReaderKind::ALL.to_vec()), offset(), offset())
             .prop_map(|(kind, first, next)| Gap::before(first, next, kind.named("a")).into()),
-        prop::sample::select(vec![Heartbeat::Regular, Heartbeat::NodeFailed, Heartbeat::Last])
-            .prop_map(StreamChange::from),
+        prop::sample::select(vec![
+            Heartbeat::Regular,
+            Heartbeat::NodeFailed,
+            Heartbeat::Last,
+            Heartbeat::LockedOut
+        ])
+        .prop_map(StreamChange::from),
         broker::stream_change(),
         (device_id(), firmware::step()).prop_map(|step| MoveActions { moves: vec![step] }.into()),
     ]
@@ -392,6 +398,7 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
     let presence = (any::<u64>(), time(), time(), time(), node(), subscriptions()).prop_map(
         |(epoch, connected_since, changed, active, node, subscriptions)| Presence {
             has_will: connected_since.is_some(),
+            interrupted: connected_since,
             session: broker::session(epoch),
             gateway: epoch.is_multiple_of(3).then(|| SessionEpoch::new(epoch / 3)),
             epoch: SessionEpoch::new(epoch),
@@ -513,6 +520,8 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                 holes: (at % 3 == 0).then(|| [(Source::Telemetry, Offset::new(first))].into()),
                 outages: (at % 2 == 0).then(|| Outages {
                     heard: Some(LogTime::new(at)),
+                    locked_out: Some(LogTime::new(at)),
+                    lost: Some(vec![LogTime::new(first)..LogTime::new(next); 2]),
                     periods: vec![LogTime::new(first)..LogTime::new(next); 2],
                 }),
             }
@@ -534,7 +543,8 @@ fn replacement() -> impl Strategy<Value = StreamChange> {
     prop_oneof![
         (any::<[u64; 2]>(), part(), part()).prop_map(
             |([version, lost_bytes], segment, rollups)| {
-                Replace { version, segment, rollups, lost_bytes }.into()
+                let lost_times = Some(LogTime::new(version)..LogTime::new(lost_bytes));
+                Replace { version, segment, rollups, lost_bytes, lost_times }.into()
             }
         ),
         (any::<u64>(), prop::option::of(extent)).prop_map(|(version, extent)| {

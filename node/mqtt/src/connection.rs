@@ -369,8 +369,16 @@ impl<S: Stream> Connection<S> {
         self.in_flight = None;
         let unsent = self.deliveries.take().map(calls_left).unwrap_or_default();
         self.encode(self.shared.now());
-        self.socket.close().await;
-        let Some(session) = self.cluster_session.take().and_then(Arc::into_inner) else { return };
+        let is_interrupted = reason == CloseReason::Stopping;
+        let Some(session) = self.cluster_session.take().and_then(Arc::into_inner) else {
+            self.socket.close().await;
+            return;
+        };
+        if is_interrupted {
+            session.interrupt();
+        } else {
+            self.socket.close().await;
+        }
         debug!(device = %session.device(), epoch = %session.epoch(), reason = reason.label(), "closed");
         let live = &session;
         let given_back = unsent.into_iter().map(async |call| {
@@ -383,6 +391,9 @@ impl<S: Stream> Connection<S> {
         let closed = Box::pin(session.close(self.session.take_will()));
         if let Err(error) = closed.await {
             debug!(%error, "a session was not closed in order: the next connection replaces it");
+        }
+        if is_interrupted {
+            self.socket.close().await;
         }
     }
 }

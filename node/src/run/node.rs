@@ -432,6 +432,7 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
                 .map_or(u64::MAX, NonZeroU64::get),
             deleted_age: config.retention.deleted_age.as_duration(),
             gone_after: config.presence.gone_after.as_duration(),
+            reconnect_grace: config.presence.reconnect_grace.as_duration(),
             ..cluster_config::Limits::default()
         },
         zones: zones(config),

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use drover_tests::certificates::Authority;
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
 use drover_tests::{needs, until};
@@ -140,4 +141,33 @@ async fn the_time_while_a_device_was_deleted_is_no_silence() -> Result<()> {
     let since = Instant::now();
     nodes.drover(0, &["devices", "undelete", "pump"]).await?;
     assert_silent_since(&nodes, "pump", since).await
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn the_time_while_a_device_was_disabled_is_no_silence() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let key = nodes.admin(0)?.create_device("pump").await?;
+    Device::connect(nodes.mqtt(0), "pump", &key).await?.send(r#"{"n":1}"#).await?;
+    nodes.drover(0, &["devices", "disable", "pump"]).await?;
+    sleep(OUTAGE).await;
+    let since = Instant::now();
+    nodes.drover(0, &["devices", "enable", "pump"]).await?;
+    assert_silent_since(&nodes, "pump", since).await
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn an_expired_certificate_reboots_no_healthy_device() -> Result<()> {
+    only_the_dead_device_is_found(Nodes::start(1).await?, async |nodes| {
+        let path = nodes.folder().join("server.pem");
+        let valid = fs::read_to_string(&path)?;
+        let expired = Authority::new("old")?.sign_expired("intermediate")?.certificate;
+        fs::write(&path, format!("{valid}{expired}"))?;
+        nodes.hang_up(0)?;
+        sleep(OUTAGE).await;
+        fs::write(&path, valid)?;
+        nodes.hang_up(0)
+    })
+    .await
 }

@@ -12,6 +12,8 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout};
 
+const SHORT_GRACE: (&str, &str) = ("presence.reconnect_grace", "1s");
+
 /// Whether the device is connected, and to which node.
 async fn state(admin: &Admin, device: &str) -> Option<(bool, String)> {
     let request = GetDeviceRequest { id: device.to_owned() };
@@ -21,7 +23,7 @@ async fn state(admin: &Admin, device: &str) -> Option<(bool, String)> {
 
 #[tokio::test]
 async fn a_killed_node_takes_its_connections_along_and_no_others() -> Result<()> {
-    let mut nodes = Nodes::start_with(3, &[("presence.gone_after", "2s")]).await?;
+    let mut nodes = Nodes::start_with(3, &[("presence.gone_after", "2s"), SHORT_GRACE]).await?;
     let admin = nodes.admin(1)?;
     let mut keys = Vec::new();
     for id in ["lost", "kept", "moved"] {
@@ -118,7 +120,7 @@ async fn until_connected(admin: &Admin, id: &str, is_connected: bool) {
 #[needs("mosquitto_pub")]
 #[tokio::test]
 async fn a_will_survives_its_node_and_is_stored_once() -> Result<()> {
-    let mut nodes = Nodes::start_with(3, &[("presence.gone_after", "3s")]).await?;
+    let mut nodes = Nodes::start_with(3, &[("presence.gone_after", "3s"), SHORT_GRACE]).await?;
     let (admin, will) = (nodes.admin(1)?, "x".repeat(60_000));
     let cases = [("clean", 0), ("crashed", 1), ("revoked", 0), ("replaced", 1), ("lost", 1)];
     let (mut keys, mut clients) = (Vec::new(), Vec::new());
@@ -144,4 +146,44 @@ async fn a_will_survives_its_node_and_is_stored_once() -> Result<()> {
         assert_eq!(lengths, [vec![will.len(); wills], vec!["back".len()]].concat(), "{id}");
     }
     Ok(())
+}
+
+/// Both devices lose the first node, and one of them reconnects to `next`.
+async fn only_the_absent_device_is_reported(
+    next: usize,
+    trouble: impl FnOnce(&mut Nodes) -> Result<()>,
+) -> Result<()> {
+    let mut nodes = Nodes::start_with(3, &[("presence.reconnect_grace", "15s")]).await?;
+    let admin = nodes.admin(1)?;
+    let (back, away) = (admin.create_device("back").await?, admin.create_device("away").await?);
+    let _back = with_will(&nodes, "back", &back, "gone").await?;
+    let _away = with_will(&nodes, "away", &away, "gone").await?;
+    trouble(&mut nodes)?;
+    // An attempt with an unknown outcome could leave a connection of its own.
+    until_connected(&admin, "back", true).await;
+    let connect = async || Device::connect(nodes.mqtt(next), "back", &back).await;
+    let _again = drover_tests::until_ok("a new connection", connect).await;
+    until_connected(&admin, "away", false).await;
+    for (id, count) in [("back", 0), ("away", 1)] {
+        assert_eq!(admin.messages_of(id).await?.len(), count, "{id}");
+        let log = nodes.drover(1, &["devices", "log", id]).await?;
+        assert_eq!(log.matches("deviceDisconnected").count(), count, "{log}");
+    }
+    Ok(())
+}
+
+#[needs("mosquitto_pub")]
+#[tokio::test]
+async fn a_killed_node_reports_no_device_that_reconnects() -> Result<()> {
+    only_the_absent_device_is_reported(1, |nodes| nodes.kill(0)).await
+}
+
+#[needs("mosquitto_pub")]
+#[tokio::test]
+async fn a_restarted_node_reports_no_device_that_reconnects() -> Result<()> {
+    only_the_absent_device_is_reported(0, |nodes| {
+        nodes.stop(0)?;
+        nodes.restart(0)
+    })
+    .await
 }

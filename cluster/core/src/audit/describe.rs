@@ -122,6 +122,7 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         | D::JoinChild(_)
         | D::Leave(_)
         | D::RunSessionTimer(_)
+        | D::Interrupt(_)
         | D::HoldCommand(_)
         | D::PatchShadow(_)
         | D::ConcludeCommand(_)

@@ -7,8 +7,8 @@ use crate::change::{DeviceChange, Done, Message, Outcome, Refusal, Sender, Strea
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, SessionEpoch, ShardCount, ShardId};
 use crate::message::Item;
 use crate::operations::{
-    Connect, Connected, Create, Disconnect, EndConnection, Join, Leave, Publish, RevokeLogin,
-    RunSessionTimer, UpdateTwin,
+    Connect, Connected, Create, Disconnect, EndConnection, Interrupt, Join, Leave, Publish,
+    RevokeLogin, RunSessionTimer, UpdateTwin,
 };
 use crate::shard::{Records, Stream};
 use crate::shard_operations::Relay;
@@ -34,7 +34,14 @@ fn one_shard() -> ShardCount {
 }
 
 fn connect(clean_session: bool) -> Connect {
-    Connect { credentials: Etag::new(1), clean_session, node: None, model_id: None, will: None }
+    Connect {
+        credentials: Etag::new(1),
+        clean_session,
+        node: None,
+        model_id: None,
+        will: None,
+        lost_at: None,
+    }
 }
 
 impl Shard {
@@ -142,6 +149,20 @@ fn an_outage_postpones_the_will_and_the_expiry_of_a_session() {
         assert!(!returns || shard.join(102, false, Terms::default()));
         shard.apply(103, RunSessionTimer).expect("it exists");
         assert_eq!(shard.appended, Vec::from_iter((!returns).then(|| ("gone".to_owned(), 103))));
+    }
+}
+
+#[test]
+fn an_interrupted_connection_has_a_will_only_if_its_client_stays_away() {
+    for returns in [true, false] {
+        let mut shard = Shard::of(DeviceId::client("user", "one"));
+        shard.join(0, true, Terms { will: vec![post("gone")], ..Terms::default() });
+        shard.apply(1, Interrupt { epoch: shard.epoch }).expect("it is live");
+        if returns {
+            shard.join(2, true, Terms::default());
+        }
+        shard.lose(31);
+        assert_eq!(shard.appended, Vec::from_iter((!returns).then(|| ("gone".to_owned(), 31))));
     }
 }
 

@@ -179,7 +179,7 @@ impl Definition {
         let since = last.map_or(alarm.noticed(), |last| last.at);
         // Waiting for a time that a wrong clock has stamped would hide the alarm.
         let is_wrong = since > now.plus_ms(LogTime::AHEAD_MS_MAX);
-        let due = if is_wrong { now } else { outages.deadline(since, *after_ms) };
+        let due = if is_wrong { now } else { outages.escalation_deadline(since, *after_ms) };
         let at = due.max(alarm.shelved_until.unwrap_or_default());
         let (notification, contacts) = (self.name.clone(), contacts.clone());
         Some(Call { notification, step, contacts, at, is_lapsed: false })

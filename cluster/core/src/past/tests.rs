@@ -67,6 +67,7 @@ impl Story {
             node: Some(NodeId::new(2, 0)),
             model_id: None,
             will: None,
+            lost_at: None,
         });
     }
 

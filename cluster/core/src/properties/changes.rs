@@ -104,6 +104,7 @@ fn session_change() -> impl Strategy<Value = DeviceChange> {
             node: None,
             model_id: None,
             will: None,
+            lost_at: None,
         })
     });
     prop_oneof![
@@ -217,6 +218,7 @@ pub(super) fn mail_log() -> impl Strategy<Value = Vec<(LogTime, DeviceChange)>> 
             node: None,
             model_id: None,
             will: None,
+            lost_at: None,
         })
     });
     let listen = epoch().prop_map(|epoch| {

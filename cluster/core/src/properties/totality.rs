@@ -66,6 +66,7 @@ fn any_records() -> impl Strategy<Value = Records> {
                 node: None,
                 subscriptions: subs,
                 has_will: false,
+                interrupted: None,
                 session: None,
                 gateway: None,
             };

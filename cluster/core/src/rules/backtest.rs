@@ -13,7 +13,7 @@ use super::version::{Version, signals};
 use super::{Needs, Transition};
 use crate::alarm::Spending;
 use crate::definitions::{Rule, Share, Zones};
-use crate::ids::{DeviceId, LogTime};
+use crate::ids::{DeviceId, Etag, LogTime};
 use crate::outages::Outages;
 use crate::query::Scope;
 use crate::query::budget::OverBudget;
@@ -50,6 +50,8 @@ pub struct TestedDevice {
     instance: Instance,
     /// Since when it is watched.
     met: LogTime,
+    /// It may have been disabled or deleted until then.
+    enabled: Option<LogTime>,
     now: LogTime,
     /// The test has not begun yet: the rule only remembers.
     is_replay: bool,
@@ -143,6 +145,7 @@ impl TestedDevice {
             id,
             instance,
             met: at,
+            enabled: None,
             now: at,
             is_replay,
             order: Order::Empty,
@@ -197,7 +200,12 @@ impl Backtester {
             let rule = &self.version.rule;
             let mut instance = Instance::begin(0, rule, None, at);
             instance.read_zone(rule, row.twin);
-            TestedDevice::new(row.device.id.clone(), instance, &self.version, at, self.since)
+            // An identity that has never changed was never disabled.
+            let matters = row.device.etag != Etag::new(1)
+                && rule.conditions().any(Condition::notices_silence);
+            let device =
+                TestedDevice::new(row.device.id.clone(), instance, &self.version, at, self.since);
+            TestedDevice { enabled: matters.then_some(row.device.status_updated), ..device }
         })
     }
 
@@ -243,6 +251,7 @@ impl Backtester {
         let rule = &self.version.rule;
         let fresh = device.instance.fresh(rule, at);
         let fresh = TestedDevice::new(device.id.clone(), fresh, &self.version, at, self.since);
+        let fresh = TestedDevice { enabled: device.enabled, ..fresh };
         mem::replace(device, fresh).report
     }
 
@@ -285,7 +294,27 @@ impl Backtester {
         device.defined_ms += lasted_ms.min(self.defined_ms_max);
     }
 
+    /// Timers on absence restart after each period in which the device could not send, or whose messages are lost.
     fn advance(&mut self, device: &mut TestedDevice, until: LogTime) {
+        let from = device.now;
+        if let Some(enabled) = device.enabled.filter(|at| from < *at && *at <= until) {
+            device.instance.restart_timers(&self.version, enabled, device.is_replay);
+        }
+        self.version.unread_until = None;
+        for place in 0..self.version.outages.lost().partition_point(|it| it.start <= until) {
+            let lost = self.version.outages.lost()[place].clone();
+            if from < lost.start {
+                self.run_until(device, lost.start);
+            }
+            self.version.unread_until = Some(lost.end);
+            if from < lost.end {
+                device.instance.restart_timers(&self.version, lost.end, device.is_replay);
+            }
+        }
+        self.run_until(device, until);
+    }
+
+    fn run_until(&mut self, device: &mut TestedDevice, until: LogTime) {
         device.now = until;
         if device.is_replay && until >= self.since {
             self.run_timers(device, self.since);

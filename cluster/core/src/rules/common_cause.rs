@@ -142,7 +142,7 @@ impl Group {
         };
         let terms = terms.filter(|terms| terms.origin == alarm.origin);
         if let Some((after_ms, severity)) = terms.and_then(|terms| terms.rule.escalation)
-            && let due = survey.outages.deadline(alarm.raised, after_ms)
+            && let due = survey.outages.escalation_deadline(alarm.raised, after_ms)
             && has_passed(due.since_ms(alarm.raised), alarm.raised, now)
             && alarm.escalates_to(severity)
         {

@@ -399,7 +399,11 @@ impl Instance {
     }
 
     fn escalation_due(&self, version: &Version) -> Option<LogTime> {
-        Some(version.outages.deadline(self.rare.as_ref()?.since?, version.rule.escalation?.0))
+        Some(
+            version
+                .outages
+                .escalation_deadline(self.rare.as_ref()?.since?, version.rule.escalation?.0),
+        )
     }
 
     /// When a function or the schedule changes next, in the time of the device.

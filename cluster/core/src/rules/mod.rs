@@ -217,7 +217,7 @@ impl Engine {
     pub fn pass_gap(&mut self, until: LogTime, informed: &[Etag]) {
         for active in &mut self.rules {
             if !informed.contains(&active.definition.etag) {
-                active.version.unread_until = Some(until);
+                active.version.unread_until = active.version.unread_until.max(Some(until));
             }
         }
         for watched in self.devices.values_mut() {
@@ -402,8 +402,8 @@ impl Engine {
         self.set_timer(device, due_before, due);
     }
 
-    /// A replay has come to the creation of a device, or to its undelete. The time since its earlier messages is no silence.
-    pub fn replay_creation(&mut self, device: &DeviceId, at: LogTime) {
+    /// A replay has come to where a device was created, undeleted or enabled. The time since its earlier messages is no silence.
+    pub fn replay_enabling(&mut self, device: &DeviceId, at: LogTime) {
         let Some(watched) = self.devices.get_mut(device) else { return };
         let due_before = watched.first_due();
         for instance in &mut watched.instances {

@@ -48,6 +48,21 @@ impl Engine {
         self.rules.iter().filter(looks_back).map(|active| active.definition.etag).collect()
     }
 
+    /// The rules that have passed a gap, each with the end of its last one.
+    pub fn unread(&self) -> Option<Vec<(Etag, LogTime)>> {
+        let unread = |it: &Active| Some((it.definition.etag, it.version.unread_until?));
+        let all: Vec<_> = self.rules.iter().filter_map(unread).collect();
+        (!all.is_empty()).then_some(all)
+    }
+
+    /// Continues with the saved result of [`Engine::unread`]. Call it before the engine knows any device.
+    pub fn set_unread(&mut self, unread: &[(Etag, LogTime)]) {
+        for active in &mut self.rules {
+            let saved = unread.iter().find(|(rule, _)| *rule == active.definition.etag);
+            active.version.unread_until = saved.map(|(_, until)| *until);
+        }
+    }
+
     /// Takes devices with unsaved state, and returns the whole state of each, and whether they are the last. It stops after the device
     /// that reaches the size of this many states.
     pub fn take_unsaved(&mut self, weight_max: usize) -> (Vec<(DeviceId, Vec<Remembered>)>, bool) {

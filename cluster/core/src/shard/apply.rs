@@ -157,7 +157,8 @@ mod tests {
             clean_session: false,
             node: None,
             model_id: None,
-            will: None
+            will: None,
+            lost_at: None
         })));
         let subscriptions = [(Channel::DesiredPatches, Qos::AtMostOnce)].into();
         assert!(active_after(DeviceChange::Subscribe(Subscribe { epoch, subscriptions })));

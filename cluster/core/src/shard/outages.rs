@@ -29,11 +29,18 @@ pub struct Outages {
     /// Oldest first. An empty one is the failure of a node, whose devices have to reconnect.
     #[n(1)]
     pub periods: Vec<Range<LogTime>>,
+    /// Since when devices cannot connect, although the log continues.
+    #[n(2)]
+    pub locked_out: Option<LogTime>,
+    /// The periods whose messages were given up with a lost file, by their starts.
+    #[n(3)]
+    pub lost: Option<Vec<Range<LogTime>>>,
 }
 
 impl Outages {
     pub fn none() -> &'static Self {
-        static NONE: Outages = Outages { heard: None, periods: Vec::new() };
+        static NONE: Outages =
+            Outages { heard: None, periods: Vec::new(), locked_out: None, lost: None };
         &NONE
     }
 
@@ -51,6 +58,26 @@ impl Outages {
             }
         }
         due
+    }
+
+    /// The same for an escalation. A lockout lasts until a person acts, so it must not keep alarms from people.
+    pub fn escalation_deadline(&self, since: LogTime, length_ms: u64) -> LogTime {
+        if self.locked_out.is_some() {
+            since.plus_ms(length_ms)
+        } else {
+            self.deadline(since, length_ms)
+        }
+    }
+
+    pub fn lost(&self) -> &[Range<LogTime>] {
+        self.lost.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn lose(&mut self, period: Range<LogTime>) {
+        let lost = self.lost.get_or_insert_default();
+        lost.push(period);
+        lost.sort_by_key(|period| period.start);
+        shorten(lost);
     }
 
     /// The reverse of [`Self::deadline`]: when a timer must have begun to have expired by `now`.
@@ -80,10 +107,11 @@ impl Outages {
 
     /// Notes that the log's time moves.
     pub(crate) fn follow(&mut self, from: LogTime, to: LogTime) {
+        let has_paused = self.heard.is_some_and(|heard| to.since_ms(heard) > PAUSE_MS_MAX);
         if to < from {
             self.periods.retain(|outage| outage.end <= to);
             self.heard = self.heard.min(Some(to));
-        } else if from < to && self.heard.is_some_and(|heard| to.since_ms(heard) > PAUSE_MS_MAX) {
+        } else if from < to && (has_paused || self.locked_out.is_some()) {
             self.add(from..to);
         }
     }
@@ -100,13 +128,17 @@ impl Outages {
             Some(last) if last.end >= outage.start => last.end = outage.end,
             Some(_) | None => periods.push(outage),
         }
-        // Forgetting one would let running timers expire at once. So the two closest ones are merged.
-        let distance = |place: &usize| periods[*place].start.since_ms(periods[place - 1].end);
-        if periods.len() > OUTAGES_MAX
-            && let Some(place) = (1..periods.len()).min_by_key(distance)
-        {
-            periods[place - 1].end = periods.remove(place).end;
-        }
+        shorten(periods);
+    }
+}
+
+/// Forgetting a period would let running timers expire at once. So the two closest ones are merged.
+fn shorten(periods: &mut Vec<Range<LogTime>>) {
+    let distance = |place: &usize| periods[*place].start.since_ms(periods[place - 1].end);
+    if periods.len() > OUTAGES_MAX
+        && let Some(place) = (1..periods.len()).min_by_key(distance)
+    {
+        periods[place - 1].end = periods.remove(place).end;
     }
 }
 
@@ -146,6 +178,18 @@ mod tests {
     }
 
     #[test]
+    fn a_lockout_is_an_outage_in_a_busy_shard_and_delays_no_escalation() {
+        let mut outages =
+            Outages { heard: Some(time(10)), locked_out: Some(time(10)), ..Outages::default() };
+        for second in 10..200 {
+            outages.follow(time(second), time(second + 1));
+            outages.hear(time(second + 1));
+        }
+        assert_eq!(outages.deadline(time(0), 60_000), time(260));
+        assert_eq!(outages.escalation_deadline(time(20), 60_000), time(80));
+    }
+
+    #[test]
     fn looking_back_passes_over_an_outage_and_its_grace_period() {
         let mut outages = Outages::default();
         outages.add(time(10_000)..time(10_070));
@@ -169,6 +213,6 @@ mod tests {
         outages.follow(time(202), time(9_000));
         outages.hear(time(9_000));
         outages.follow(time(9_000), time(210));
-        assert_eq!(outages, Outages { heard: Some(time(210)), periods: Vec::new() });
+        assert_eq!(outages, Outages { heard: Some(time(210)), ..Outages::default() });
     }
 }

@@ -45,6 +45,9 @@ pub struct Presence {
     /// The connection of the gateway, if the newest connection of a child goes through it.
     #[n(8)]
     pub gateway: Option<SessionEpoch>,
+    /// When the hub lost the live connection through no fault of the device.
+    #[n(9)]
+    pub interrupted: Option<LogTime>,
 }
 
 /// The device's subscriptions, with the granted quality of service.
@@ -155,6 +158,7 @@ impl Presence {
     pub(crate) fn end(&mut self, at: LogTime) -> Option<SessionEpoch> {
         self.connected_since.take()?;
         self.has_will = false;
+        self.interrupted = None;
         self.changed = Some(at);
         Some(self.epoch)
     }

@@ -62,6 +62,9 @@ pub struct Saved {
     pub from: Offset,
     #[n(1)]
     pub rules: Vec<Etag>,
+    /// The rules that could not read a period, and its end. Their counts are in doubt.
+    #[n(2)]
+    pub unread: Option<Vec<(Etag, LogTime)>>,
 }
 
 impl RulesProgress {

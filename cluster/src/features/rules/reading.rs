@@ -68,6 +68,8 @@ pub(super) struct Reading<'s> {
     unmet: Option<Unmet>,
     /// The end of the last messages that were removed from files, as by an accepted gap, if it is still ahead.
     hole_end: Option<Offset>,
+    /// The accepted gaps on which the rules have not decided yet, the next one last.
+    lost: Vec<Range<LogTime>>,
     /// That of the last step. Record it before the position is committed.
     pub(super) gap: Option<Gap>,
 }
@@ -132,6 +134,7 @@ impl<'s> Reading<'s> {
         let (live_from, noticed) = (progress.next.unwrap_or_default(), progress.until);
         let looks_back_to = outages.reach_back(noticed, engine.reach_ms(&[]));
         let saved = rules::saved(storage, shard)?;
+        engine.set_unread(saved.unread.as_deref().unwrap_or_default());
         let has_saved = engine.remembering().iter().any(|rule| saved.rules.contains(rule));
         let has_new = engine.remembering().iter().any(|rule| !saved.rules.contains(rule));
         let known_until = if has_saved { saved.from } else { live_from };
@@ -171,6 +174,7 @@ impl<'s> Reading<'s> {
             passed: Passed::from(live_from),
             decisions: Vec::new(),
             gap: None,
+            lost: outages.lost().iter().rev().filter(|it| it.end > noticed).cloned().collect(),
             hole_end: hole_end.filter(|end| *end >= next && *end > stored.first),
             unmet: Some(Unmet { among: Among::Remembered, after: None, at: looks_back_to }),
         })
@@ -378,6 +382,9 @@ impl<'s> Reading<'s> {
 
     /// Fires the timers, and reviews the backlogs that have ended.
     fn advance(&mut self, at: LogTime, cause: Offset) -> Result<(), Error> {
+        while let Some(lost) = self.lost.pop_if(|lost| lost.end <= at) {
+            self.engine.pass_gap(lost.end, &[]);
+        }
         // The time of a hole's last item is not stored, so the next known time stands for it.
         if let Some(end) = self.hole_end.take_if(|end| *end <= cause) {
             self.pass_gap(end, at);
@@ -421,9 +428,11 @@ impl<'s> Reading<'s> {
         if !self.engine.knows(device) || self.engine.chooses_by(*source) {
             self.choose(device, *at, *offset)?;
         }
-        let is_creation = || matches!(decode(stored.message.0.clone()), Ok(Event::Created(_)));
-        if *source == Source::Lifecycle && !self.is_live && is_creation() {
-            self.engine.replay_creation(device, *at);
+        if *source == Source::Lifecycle && !self.is_live {
+            let identity = state::device(self.storage, self.shard, device)?;
+            if identity.is_some_and(|it| *at <= it.status_updated) {
+                self.engine.replay_enabling(device, *at);
+            }
         }
         self.engine.replay_choice(device, *source, *at, &self.saved.rules);
         let needs = self.engine.needs(device, *source);
@@ -518,7 +527,7 @@ impl<'s> Reading<'s> {
         let rules = self.engine.remembering();
         let is_ahead =
             self.is_live && (self.has_new || self.next > self.saved.from) && !rules.is_empty();
-        is_ahead.then_some(Saved { from: self.next, rules })
+        is_ahead.then_some(Saved { from: self.next, rules, unread: self.engine.unread() })
     }
 
     /// A part of what the rules remember and is not saved, and whether it is the last.

@@ -323,6 +323,7 @@ pub(crate) fn saved() -> impl Strategy<Value = Saved> {
     (any::<u64>(), any::<[u64; 2]>()).prop_map(|(from, rules)| Saved {
         from: Offset::new(from),
         rules: rules.map(Etag::new).into(),
+        unread: Some(vec![(Etag::new(rules[0]), LogTime::new(from))]),
     })
 }
 

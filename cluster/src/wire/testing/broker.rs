@@ -7,7 +7,7 @@ use drover_core::broker::{
 use drover_core::change::{DeviceChange, StreamChange};
 use drover_core::ids::{Etag, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId};
 use drover_core::operations::{
-    Connect, CreateChild, Join, JoinChild, Leave, Publish, RevokeLogin, RunSessionTimer,
+    Connect, CreateChild, Interrupt, Join, JoinChild, Leave, Publish, RevokeLogin, RunSessionTimer,
 };
 use drover_core::shard_operations::{
     PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes,
@@ -66,7 +66,14 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
         let login = seed.map(login);
         let (credentials, clean_session) = (Etag::new(1), true);
         Box::new(Join {
-            connect: Connect { credentials, clean_session, node: None, model_id: None, will: None },
+            connect: Connect {
+                credentials,
+                clean_session,
+                node: None,
+                model_id: None,
+                will: None,
+                lost_at: None,
+            },
             terms: Terms { will, will_delay_s, expiry_s, is_gateway, login, device_type },
             shards: shards(),
         })
@@ -86,6 +93,8 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
             Leave { epoch: SessionEpoch::new(epoch), publish_will, expiry_s }.into()
         }),
         Just(DeviceChange::from(RunSessionTimer)),
+        any::<u64>()
+            .prop_map(|epoch| DeviceChange::from(Interrupt { epoch: SessionEpoch::new(epoch) })),
         any::<(u64, bool)>().prop_map(|(seed, is_deleted)| {
             DeviceChange::from(RevokeLogin { login: login(seed), is_deleted })
         }),

@@ -178,6 +178,9 @@ impl Device {
 
     /// Detaches all links. SDKs connect again only when their connection ends, so it does unless others need it.
     pub(super) fn fail(&self, error: &Error) {
+        if *error == ended(EndReason::Stopping) {
+            self.session.interrupt();
+        }
         for link in self.attached() {
             link.fail(error);
         }
@@ -195,6 +198,9 @@ impl Device {
         self,
         mut deliveries: Deliveries,
     ) -> Result<(), drover_cluster::Error> {
+        if self.client.hub.stop.is_cancelled() {
+            self.session.interrupt();
+        }
         deliveries.close();
         while let Ok(delivery) = deliveries.try_recv() {
             if let Delivery::Call(call) = *delivery {

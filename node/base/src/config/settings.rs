@@ -233,10 +233,13 @@ settings! {
     }
 
     presence: Presence {
-        /// A node that is silent for this long counts as failed. Its devices are shown as disconnected within about two
-        /// more seconds. Nodes send heartbeats five times as often. Below 2s, a node that is only busy can lose its
+        /// A node that is silent for this long counts as failed.
+        /// Nodes send heartbeats five times as often. Below 2s, a node that is only busy can lose its
         /// live connections.
         gone_after: Span = Span::seconds(5),
+        /// How long a device has to reconnect after its node has stopped or failed. Until then it is shown as connected,
+        /// and its will and its disconnect event wait.
+        reconnect_grace: Span = Span::seconds(30),
     }
 
     retention: Retention {

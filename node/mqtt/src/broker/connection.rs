@@ -306,6 +306,9 @@ impl Connection {
             self.send(&Reply::Disconnect(reason).into(), now);
         }
         let (mut socket, Client { subscriber, role, in_cluster, .. }) = (self.socket, self.client);
+        if end.reason == CloseReason::Stopping && end.publishes_will {
+            in_cluster.interrupt();
+        }
         let ending = async {
             if let Some(subscriber) = subscriber {
                 subscriber.close().await;
@@ -315,7 +318,7 @@ impl Connection {
             }
             requests::end(&in_cluster, end.publishes_will, end.expiry_s).await;
         };
-        if end.reason == CloseReason::Disconnected {
+        if matches!(end.reason, CloseReason::Disconnected | CloseReason::Stopping) {
             // A client that waits for the end of its socket can then connect again without taking its own session over.
             ending.await;
             socket.close().await;

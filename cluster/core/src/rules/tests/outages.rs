@@ -95,3 +95,29 @@ fn a_gap_is_no_silence_and_clears_no_alarm() {
         assert_eq!(shard.story(), story, "{when}");
     }
 }
+
+#[test]
+fn a_backtest_takes_no_accepted_gap_for_silence() {
+    for (when, found) in [("missing(t, '60s')", 460), ("count(t, '80s') < 1", 480)] {
+        let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
+        shard.send(10, r#"{"t":1}"#);
+        shard.send(210, r#"{"t":1}"#);
+        shard.outages.lose(time(220)..time(400));
+        shard.outages.lose(time(20)..time(200));
+        let alarms = shard.backtest(10, 600).alarms;
+        let raised: Vec<_> = alarms.iter().map(|alarm| seconds(alarm.raised)).collect();
+        assert_eq!(raised, [found], "{when}");
+    }
+}
+
+#[test]
+fn a_count_stays_in_doubt_after_a_failover() {
+    let mut shard = Shard::new(r#"{"when":"count(t, '80s') < 3"}"#, "{}");
+    shard.engine.pass_gap(time(160), &[]);
+    shard.send(170, r#"{"t":1}"#);
+    shard.save();
+    shard.fail_over();
+    shard.send(180, r#"{"t":1}"#);
+    shard.pass(300);
+    assert_eq!(shard.story(), "+240 !240");
+}

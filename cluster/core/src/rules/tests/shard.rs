@@ -50,7 +50,7 @@ pub(super) struct Shard {
     pub(super) engine: Engine,
     definition: Arc<Definition>,
     id: DeviceId,
-    outages: Outages,
+    pub(super) outages: Outages,
     records: BTreeMap<DeviceId, Records>,
     messages: Vec<(LogTime, Vec<Sample>)>,
     /// The saved state, and how many messages it includes.
@@ -169,7 +169,9 @@ impl Shard {
     /// The same if the shard has no leader until this second.
     pub(super) fn fail_over_at(&mut self, at: i64) {
         let engine = Engine::new([Arc::clone(&self.definition)], true, zones).starting_at(time(at));
+        let unread = self.engine.unread().unwrap_or_default();
         let now = mem::replace(&mut self.engine, engine).now();
+        self.engine.set_unread(&unread);
         self.engine.set_outages(&self.outages);
         self.choose(time(0));
         for place in self.saved.1..self.messages.len() {

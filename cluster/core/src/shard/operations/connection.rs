@@ -28,6 +28,9 @@ pub struct Connect {
     /// Published if this connection is lost or replaced. A revocation drops it (S-8).
     #[n(4)]
     pub will: Option<Message>,
+    /// Nodes that cannot have a connection of the device. If the record shows one there, the hub has lost it: see [`Interrupt`].
+    #[n(5)]
+    pub lost_at: Option<Vec<NodeId>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -70,6 +73,29 @@ pub struct Disconnect {
     pub is_lost: bool,
 }
 
+/// The hub has lost or closed the connection through no fault of the device. It counts as live until the leader ends it after a
+/// grace period. A connection that replaces it before then causes neither its will nor the event of its end (P12).
+#[derive(Debug, Clone, Copy, PartialEq, Encode, Decode)]
+pub struct Interrupt {
+    #[n(0)]
+    pub epoch: SessionEpoch,
+}
+
+impl Operation for Interrupt {
+    type Answer = ();
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { frees_room: true, ..Facts::NONE }
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        subject.device()?.presence.check_live(self.epoch)?;
+        let at = subject.at;
+        subject.device_mut().presence.interrupted.get_or_insert(at);
+        Ok(())
+    }
+}
+
 impl Operation for Connect {
     type Answer = Connected;
 
@@ -79,6 +105,7 @@ impl Operation for Connect {
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<Connected, Refusal> {
         subject.device()?.check_credentials(self.credentials)?;
+        self.end_interrupted(subject);
         subject.end_broker_session();
         Ok(self.open(subject))
     }
@@ -92,6 +119,16 @@ impl Connect {
         activity: Activity::Always,
         ..Facts::NONE
     };
+
+    /// Ends the live connection without its will and its event, if the hub has lost it.
+    pub(super) fn end_interrupted(&self, subject: &mut Subject<'_>) {
+        let at = subject.at;
+        let presence = &mut subject.device_mut().presence;
+        let is_lost = self.lost_at.iter().flatten().any(|node| presence.node == Some(*node));
+        if (is_lost || presence.interrupted.is_some()) && presence.end(at).is_some() {
+            presence.drop_will();
+        }
+    }
 
     pub(super) fn open(&self, subject: &mut Subject<'_>) -> Connected {
         subject.publish_will();

@@ -27,7 +27,7 @@ pub use commands::{
     CancelCommand, FetchCommand, PurgeCommands, RunCommandTimers, SettleCommand, SettleFetched,
 };
 pub use configure::Configure;
-pub use connection::{Connect, Connected, Disconnect, Subscribe, Unsubscribe};
+pub use connection::{Connect, Connected, Disconnect, Interrupt, Subscribe, Unsubscribe};
 pub use dialects::{ConcludeCommand, HoldCommand, PatchShadow};
 pub use end_connection::EndConnection;
 pub use firmware::{ActionStep, MoveAction, NewOffer};
@@ -214,6 +214,7 @@ operations! {
     31 => Join(Box<Join>),
     32 => JoinChild(JoinChild),
     33 => Leave(Leave),
+    170 => Interrupt(Interrupt),
     34 => RunSessionTimer(RunSessionTimer),
     35 => HoldCommand(HoldCommand),
     36 => PatchShadow(PatchShadow),

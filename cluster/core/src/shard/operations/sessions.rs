@@ -52,13 +52,14 @@ impl Operation for Box<Join> {
         if is_foreign || logins.is_some_and(|(former, new)| former.digest != new.digest) {
             subject.device_mut().presence.drop_will();
         }
+        let had_will = subject.session().is_some_and(|former| former.will_delay_s.is_some());
+        connect.end_interrupted(subject);
         let session_present = !connect.clean_session && !is_foreign && !subject.has_expired();
         if session_present {
             subject.publish_will_if_due();
         } else {
             subject.end_broker_session();
         }
-        let had_will = subject.session().is_some_and(|former| former.will_delay_s.is_some());
         // The connection derives its channels from its filters.
         let connected = Connect { clean_session: true, ..connect.clone() }.open(subject);
         let Terms { ref will, will_delay_s, expiry_s, is_gateway, login, .. } = *terms;
@@ -159,7 +160,10 @@ pub struct JoinChild {
 impl JoinChild {
     fn connect(self, child: &Device) -> Connect {
         let (credentials, node) = (child.etag, Some(self.node));
-        Connect { credentials, clean_session: true, node, model_id: None, will: None }
+        // If an earlier connection of the gateway is still recorded, the child has not left. The gateway has its own events.
+        let has_moved = child.presence.gateway.is_some_and(|former| former != self.gateway);
+        let lost_at = child.presence.node.filter(|_| has_moved).map(|former| vec![former]);
+        Connect { credentials, clean_session: true, node, model_id: None, will: None, lost_at }
     }
 }
 
@@ -242,6 +246,7 @@ impl DeviceChange {
             Self::Join(_)
                 | Self::Publish(_)
                 | Self::Leave(_)
+                | Self::Interrupt(_)
                 | Self::Disconnect(_)
                 | Self::EndConnection(_)
                 | Self::RunSessionTimer(_)

@@ -18,6 +18,9 @@ pub enum Heartbeat {
     /// No timer needs further ones.
     #[n(2)]
     Last,
+    /// Devices refuse the hub's certificate. The outage lasts until the next heartbeat of another kind.
+    #[n(3)]
+    LockedOut,
 }
 
 impl ShardOperation for Heartbeat {
@@ -30,6 +33,7 @@ impl ShardOperation for Heartbeat {
     ) -> Result<(), Refusal> {
         let (outages, at) = (stream.outages.get_or_insert_default(), transaction.at);
         outages.heard = (*self != Self::Last).then_some(at);
+        outages.locked_out = (*self == Self::LockedOut).then_some(outages.locked_out.unwrap_or(at));
         if *self == Self::NodeFailed {
             outages.add(at..at);
         }

@@ -25,6 +25,9 @@ pub struct Replace {
     /// The size of the items that are given up with a lost file.
     #[n(3)]
     pub lost_bytes: u64,
+    /// The times of the first and the last of them.
+    #[n(4)]
+    pub lost_times: Option<Range<LogTime>>,
 }
 
 /// One record of the manifest, which replaces all that begin at these offsets.
@@ -55,6 +58,9 @@ impl ShardOperation for Replace {
         }
         stream.sealed.until = stream.sealed.until.max(end);
         stream.sealed.changes = stream.sealed.changes.saturating_add(1);
+        if let Some(times) = &self.lost_times {
+            stream.outages.get_or_insert_default().lose(times.clone());
+        }
         if self.lost_bytes > 0 {
             stream.note_holes(Sources::ALL, end);
             stream.cuts = stream.cuts.next();

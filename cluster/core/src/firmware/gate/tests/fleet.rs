@@ -335,8 +335,14 @@ impl Fleet {
     fn connect(&mut self, index: usize) {
         if self.devices[index].habit != Habit::Polling {
             let (credentials, clean_session) = (Etag::new(1), false);
-            let connect =
-                Connect { credentials, clean_session, node: None, model_id: None, will: None };
+            let connect = Connect {
+                credentials,
+                clean_session,
+                node: None,
+                model_id: None,
+                will: None,
+                lost_at: None,
+            };
             self.apply(index, connect);
         }
     }
