@@ -165,6 +165,8 @@ impl Nodes {
     pub fn start_without_cluster(count: usize) -> Result<Self> {
         let mut nodes = Self::prepare(count, &[])?;
         for index in 0..count {
+            // The connections in a restored backup would stay for the whole grace period.
+            nodes.set(index, "presence.reconnect_grace", "1s");
             nodes.restart(index)?;
         }
         Ok(nodes)
