@@ -27,7 +27,7 @@ use super::log_store::LogStore;
 use super::runtime::Runtime;
 use super::shard_group::ShardGroup;
 use super::state_machine::StateMachine;
-use super::transport::Transport;
+use super::transport::{MISDATING_MAX, Transport};
 use super::types::PeerNode;
 use super::{Error, Leadership, incarnation, stored_span};
 use crate::apply::definitions::Definitions;
@@ -557,6 +557,11 @@ fn meta_voters<'a>(this: NodeId, members: impl Iterator<Item = &'a NodeId>) -> V
 
 fn raft_config(group: GroupId, timing: Timing, kept: LogRetention) -> Result<Config, Error> {
     let Timing { heartbeat_ms, election_min_ms, election_max_ms } = timing;
+    let least = 2 * MISDATING_MAX;
+    if Duration::from_millis(election_min_ms) < least {
+        let problem = format!("reads could be stale: set raft.election_min to at least {least:?}");
+        return Err(Error::Stopped { problem });
+    }
     let raft = Config {
         cluster_name: group.to_string(),
         heartbeat_interval: heartbeat_ms,
@@ -600,6 +605,17 @@ mod tests {
         assert_eq!(voters.len(), 5);
         assert!(voters.contains(&nodes[6]));
         assert_eq!(meta_voters(nodes[0], nodes[..3].iter()), nodes[..3]);
+    }
+
+    #[test]
+    fn elections_must_outlast_a_misdated_answer() {
+        for (election_min_ms, is_valid) in [(199, false), (200, true)] {
+            let timing = Timing { heartbeat_ms: 50, election_min_ms, election_max_ms: 400 };
+            assert_eq!(
+                raft_config(GroupId::Meta, timing, LogRetention::default()).is_ok(),
+                is_valid
+            );
+        }
     }
 
     #[test]

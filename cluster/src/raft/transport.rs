@@ -42,8 +42,9 @@ use crate::{metrics, storage};
 /// Time-out of an append. It detects a follower whose disk hangs; a lost connection is noticed at once.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// openraft takes the answer to an append for the later empty ones too, and dates the follower's last contact by them. A delayed
-/// answer could then pass the read barrier of a deposed leader. An error of this size is harmless, because no election is so fast.
-const MISDATING_MAX: Duration = Duration::from_millis(100);
+/// answer could then pass the read barrier of a deposed leader. An error of this size is harmless, because no election is so fast:
+/// a group refuses to start with an election time-out of less than twice this.
+pub(super) const MISDATING_MAX: Duration = Duration::from_millis(100);
 /// Limit of appends of one group in flight to one peer.
 const PIPELINE: usize = 64;
 /// How long a replica may take to answer whether it is empty.
@@ -302,13 +303,26 @@ struct Pipeline<'s, S> {
 }
 
 /// An append in flight, with the log ids before it and at its end.
-struct Append {
+struct Append<C = Call> {
     prev: Option<LogId>,
     last: Option<LogId>,
     sent: Instant,
     /// An empty append has followed after more than [`MISDATING_MAX`]. Only the success of that one is reported.
     is_superseded: bool,
-    call: Call,
+    call: C,
+}
+
+impl<C> Append<C> {
+    /// Notes that openraft has issued a later request.
+    fn precede(&mut self, later: &AppendEntriesRequest<TypeConfig>) {
+        if later.entries.is_empty() && self.last == later.prev_log_id {
+            self.is_superseded = self.sent.elapsed() > MISDATING_MAX;
+        }
+    }
+
+    fn is_reported(&self, is_success: bool) -> bool {
+        !is_success || !self.is_superseded
+    }
 }
 
 impl<S> Pipeline<'_, S>
@@ -352,9 +366,9 @@ where
     }
 
     fn take(&mut self, request: Option<AppendEntriesRequest<TypeConfig>>) {
-        if let Some(empty) = request.as_ref().filter(|request| request.entries.is_empty()) {
-            for append in self.under_way.iter_mut().filter(|it| it.last == empty.prev_log_id) {
-                append.is_superseded = append.sent.elapsed() > MISDATING_MAX;
+        if let Some(later) = &request {
+            for append in &mut self.under_way {
+                append.precede(later);
             }
         }
         match request {
@@ -426,7 +440,7 @@ where
         } else if let Some(last) = append.last.filter(|_| append.last != append.prev) {
             self.pace.acknowledged(&(append.prev.map_or(0, |prev| prev.index + 1)..=last.index));
         }
-        (!goes_on || !append.is_superseded).then_some(concluded)
+        append.is_reported(goes_on).then_some(concluded)
     }
 }
 
@@ -523,4 +537,31 @@ pub(crate) fn parts(
         Some((SnapshotPart { part: Some(part) }, (state, failure)))
     });
     stream::once(std::future::ready(header)).chain(rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::log_id;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_delayed_success_does_not_answer_a_later_heartbeat() {
+        let heartbeat = |index| AppendEntriesRequest::<TypeConfig> {
+            vote: vote_from_record(record::Vote::default()),
+            prev_log_id: Some(log_id(1, index)),
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let (last, sent) = (Some(log_id(1, 7)), Instant::now());
+        let mut append = Append { prev: None, last, sent, is_superseded: false, call: () };
+        tokio::time::advance(MISDATING_MAX).await;
+        append.precede(&heartbeat(7));
+        assert!(append.is_reported(true), "no election is so fast");
+        tokio::time::advance(Duration::from_millis(1)).await;
+        append.precede(&heartbeat(8));
+        assert!(append.is_reported(true), "its answer does not cover that heartbeat");
+        append.precede(&heartbeat(7));
+        assert!(!append.is_reported(true));
+        assert!(append.is_reported(false), "a failure ends the stream");
+    }
 }

@@ -120,6 +120,9 @@ impl Config {
                     .to_owned(),
             );
         }
+        if raft.election_min.as_millis() < 200 {
+            problems.push("raft.election_min is less than 200ms: reads could be stale".to_owned());
+        }
         if raft.election_max.as_millis() <= raft.election_min.as_millis() {
             problems.push(
                 "raft.election_max is not above raft.election_min: nodes would campaign together"

@@ -373,7 +373,7 @@ settings! {
     raft: Raft {
         /// Time between two heartbeats of a leader.
         heartbeat: Span = Span::milliseconds(200),
-        /// Minimum time that a follower waits for a heartbeat before it starts an election. Below 500ms a busy machine
+        /// Minimum time that a follower waits for a heartbeat before it starts an election, at least 200ms. Below 500ms a busy machine
         /// starts needless elections.
         election_min: Span = Span::milliseconds(500),
         /// Maximum time that a follower waits for a heartbeat. This is also the lease of a leader. With the defaults, a
