@@ -10,6 +10,7 @@ mod commands;
 mod damage;
 mod deletions;
 mod emptied;
+mod gaps;
 mod held;
 mod history;
 mod jobs;
@@ -89,6 +90,16 @@ async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
         }
     });
     assert!(waited.await.is_ok(), "waited in vain for: {what}");
+}
+
+/// Checks that a condition holds for this long.
+async fn throughout(time: Duration, what: &str, holds: impl Fn() -> bool) {
+    let broken = timeout(time, async {
+        while holds() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    });
+    assert!(broken.await.is_err(), "did not last: {what}");
 }
 
 async fn start(count: u32, configure: impl Fn(&mut Config)) -> Vec<Node> {

@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use drover_core::definitions::Kind;
 use drover_core::gaps::ReaderKind;
 use tokio::time::sleep;
 
+use super::broker::subscriptions;
 use crate::consumers::metrics;
 use crate::hub::cluster::Cluster;
-use crate::reads::consumers::summary;
 use crate::reads::gaps::Readers;
 use crate::shard::leader::ShardLeader;
-use crate::storage::{Error, at_length, consumers};
+use crate::storage::{Error, at_length};
 use crate::wire::consumer::Loss;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -25,6 +24,7 @@ struct Sums {
 }
 
 pub(super) async fn measure(cluster: Cluster) {
+    cluster.spawn(subscriptions::backlogs::watch(cluster.detached()));
     let mut former = BTreeMap::<String, u64>::new();
     loop {
         let mut sums = Sums::default();
@@ -48,11 +48,11 @@ pub(super) async fn measure(cluster: Cluster) {
 impl Sums {
     fn add(&mut self, leader: &ShardLeader) -> Result<(), Error> {
         let readers = Readers::of(&leader.shared, leader.shard)?;
-        for route in leader.shared.groups.definitions().all_of(Kind::Route) {
-            let backlog = summary(&readers, &consumers::cursor(&route))?.backlog;
-            *self.backlogs.entry(route.name.clone()).or_default() += backlog;
+        let routes = readers.routes()?;
+        for (name, route) in &routes {
+            *self.backlogs.entry(name.clone()).or_default() += route.backlog;
         }
-        for (reader, loss) in readers.losses()? {
+        for (reader, loss) in readers.losses(&routes)? {
             self.losses.entry(reader.kind).or_default().merge(loss);
         }
         Ok(())

@@ -84,6 +84,7 @@ reads! {
     16 => consumers::GetConsumer,
     17 => consumers::ListDeadLetters,
     131 => gaps::ListLosses,
+    180 => gaps::GetWatermarks,
     18 => alarms::GetAlarms [0],
     19 => alarms::ListAlarms,
     20 => drover_core::job::Read,

@@ -53,7 +53,8 @@ pub(crate) fn summary(
         consumers::next(store, shard, name)?
     };
     let (reader, done) = (ReaderKind::Route.named(name), next.max(state.delays.end()));
-    state.loss = match route.map(|route| route.source).filter(|it| *it != Source::Audit) {
+    state.loss = match route.map(|route| route.source) {
+        Some(Source::Audit) => readers.audit_loss(&reader, done)?,
         Some(source) => readers.loss(reader, Sources::of(source), done)?,
         None if is_rule => readers.loss(ReaderKind::Rules.named(""), Sources::TELEMETRY, done)?,
         None => readers.recorded(&reader),

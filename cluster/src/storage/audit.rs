@@ -138,6 +138,33 @@ pub(crate) fn plan_trim(
     Ok(trim)
 }
 
+/// Whether a record from this number on has reached half of a limit.
+pub(crate) fn is_at_risk(
+    storage: &dyn Storage,
+    (shard, shards): (ShardId, ShardCount),
+    from: u64,
+    limits: Limits,
+    now: LogTime,
+) -> Result<bool, Error> {
+    let Some(oldest) = in_order(storage, shard, from, 1)?.0.pop() else { return Ok(false) };
+    let (head, half) =
+        (head(storage, shard)?, Limits { bytes_max: limits.bytes_max / 2, ..limits });
+    let is_half_over = |entry: &Entry| {
+        let at_twice_its_age = now.plus_ms(now.since_ms(entry.place.time));
+        entry.place.number >= from && half.drops(entry, &head, shards, at_twice_its_age)
+    };
+    for lane in Lane::all().filter(|lane| head.bytes(*lane) > 0) {
+        let range = entries_since(shard, lane, oldest.place.time);
+        // Some records of the same time may have lower numbers.
+        let (found, _) =
+            scanned::<Entry>(storage, range, Order::Ascending, ScanLimit::records(64))?;
+        if found.iter().any(is_half_over) {
+            return Ok(true);
+        }
+    }
+    Ok(is_half_over(&oldest))
+}
+
 /// The versions that exceed their limits. Reads all versions.
 pub(crate) fn surplus(storage: &dyn Storage, shard: ShardId) -> Result<Vec<VersionKey>, Error> {
     let mut stored = Vec::new();

@@ -195,6 +195,20 @@ impl Ledger {
         Ok((found.into_iter().map(retained).collect::<Result<_, Error>>()?, is_full))
     }
 
+    /// The next identity that has a will or entries.
+    pub(crate) fn session_after(
+        &self,
+        after: Option<&DeviceId>,
+    ) -> Result<Option<DeviceId>, Error> {
+        let first = self.joined(3, &[]);
+        let start = after.map_or_else(|| first.clone(), |id| self.bound(Name::Entry(id, ""), END));
+        let found = self.page(start..self.joined(4, &[]), ScanLimit::records(1))?;
+        let Some((key, _)) = found.first() else { return Ok(None) };
+        let name = &key[first.len()..];
+        let end = name.windows(2).position(|it| matches!(it, [0, 0 | 1])).ok_or_else(malformed)?;
+        DeviceId::from_key(&text(&name[..end])).map(Some).map_err(|_| malformed())
+    }
+
     /// Entries after a name, and whether they reach the limit.
     pub(crate) fn entries_after(
         &self,

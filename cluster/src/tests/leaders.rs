@@ -104,21 +104,30 @@ async fn other_nodes_lead_and_write_in_place_of_one_whose_disk_is_full() {
 #[tokio::test(start_paused = true)]
 async fn a_full_follower_gets_no_entries_until_it_is_needed_and_then_writes_are_refused() {
     let (_pipes, nodes) = start_whole(3, |_| {}).await;
-    sleep(PATIENCE).await;
     let group = |node: &Node| {
         node.cluster.shared.groups.get(GroupId::Shard(ShardId::FIRST)).expect("a replica")
     };
+    let leads_as_placed = |node: &Node| {
+        let placed = node.cluster.meta().map(|meta| meta.placement[&ShardId::FIRST][0]);
+        placed == Some(node.cluster.shared.config.node)
+            && node.cluster.shared.groups.led(GroupId::Shard(ShardId::FIRST)).is_some()
+    };
+    until("the preferred node leads", async || nodes.iter().any(leads_as_placed)).await;
     let mut nodes: Vec<_> = nodes.iter().collect();
     nodes.sort_by_key(|node| group(node).leadership().borrow().serving);
     let (full, other, cluster, pump) = (nodes[0], nodes[1], &nodes[2].cluster, id("pump"));
     create(cluster, &pump).await;
     full.disk.set_free_bytes(0);
-    sleep(Duration::from_secs(5)).await;
+    until("the follower is paused, and has applied its log", async || {
+        let (disks, progress) = (cluster.shared.peers.disks(), group(full).progress());
+        disks.is_paused(group(full).id(), full.cluster.shared.config.node)
+            && progress.applied_index == progress.last_log_index
+    })
+    .await;
     let before = group(full).progress();
     let write = async || cluster.ask(&pump, UpdateTwin::merge(Some(Object::new()), None)).await;
     write().await.expect("two nodes have room");
-    sleep(PATIENCE).await;
-    assert_eq!(group(full).progress(), before, "no entry, and no election");
+    throughout(PATIENCE, "no entry, and no election", || group(full).progress() == before).await;
 
     other.cluster.stop(1_000).await;
     until("a refusal", async || matches!(write().await, Err(Error::DiskFull { .. }))).await;

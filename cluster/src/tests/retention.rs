@@ -57,23 +57,30 @@ async fn history_stops_growing_on_a_short_disk_but_never_shrinks() {
     let (Node { cluster, disk, .. }, camera) = (&nodes[0], id("camera"));
     create(cluster, &camera).await;
     let (session, _queue) = open(cluster, &camera).await;
-    // Sets the free space, adds 20 kB, waits, and returns the kilobytes of the stream. The reserve is one byte.
-    let size_with = async |free_bytes, seconds| {
+    let (shared, shard) = (&cluster.shared, shard(cluster, &camera));
+    let kilobytes = || state::stream(&*shared.storage, shard).expect("readable").bytes / 1_000;
+    let is_capped = || shared.occupancy.lock().get(&shard).map(|it| it.is_capped);
+    // Sets the free space, and adds 20 kB. The reserve is one byte.
+    let grow_with = async |free_bytes: u64| {
         disk.set_free_bytes(free_bytes);
-        sleep(2 * cluster.shared.config.limits.retention_interval).await;
+        until("retention knows the free space", async || is_capped() == Some(free_bytes == 1))
+            .await;
         for _ in 0..20 {
             session.append(vec![message(&"x".repeat(1_000))]).await.expect("stored");
         }
-        sleep(Duration::from_secs(seconds)).await;
-        let stream = state::stream(&*cluster.shared.storage, shard(cluster, &camera));
-        stream.expect("readable").bytes / 1_000
     };
-    size_with(u64::MAX, 0).await;
-    assert!(size_with(1, 30).await >= 40, "a short shortage deletes nothing");
-    let before = size_with(u64::MAX, 0).await;
-    let capped = size_with(1, 310).await;
-    assert!(before >= 60 && (before..before + 3).contains(&capped), "{before}, {capped}");
-    assert!(size_with(u64::MAX, 20).await >= capped + 20);
+    grow_with(u64::MAX).await;
+    grow_with(1).await;
+    throughout(PATIENCE, "a short shortage deletes nothing", || kilobytes() >= 40).await;
+    grow_with(u64::MAX).await;
+    let before = kilobytes();
+    grow_with(1).await;
+    throughout(Duration::from_secs(290), "the grace time", || kilobytes() >= before + 20).await;
+    until("the cap applies", async || kilobytes() < before + 3).await;
+    throughout(PATIENCE, "the former size", || kilobytes() >= before.max(60)).await;
+    let capped = kilobytes();
+    grow_with(u64::MAX).await;
+    throughout(PATIENCE, "the cap is lifted", || kilobytes() >= capped + 20).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -95,13 +102,12 @@ async fn a_split_deletes_nothing_while_the_disk_has_room() {
     }
     let before = stream().bytes;
     cluster.split_group(shard).await.expect("split");
-    sleep(rounds).await;
-    assert!(stream().bytes >= before && before > DISK_BYTES / 4, "{} of {before}", stream().bytes);
+    assert!(before > DISK_BYTES / 4, "{before}");
+    throughout(rounds, "nothing is deleted", || stream().bytes >= before).await;
     for _ in 0..24 {
         session.append(vec![picture.clone(); 10]).await.expect("stored");
     }
-    sleep(rounds).await;
-    assert!(stream().bytes < DISK_BYTES * 6 / 10, "the limit still holds: {}", stream().bytes);
+    until("the limit still holds", async || stream().bytes < DISK_BYTES * 6 / 10).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -28,9 +28,13 @@ impl Selection {
             let content = Content::decode(stored.message.clone());
             content.is_ok_and(|it| publication::topic(&it).is_some_and(|it| matches(filter, it)))
         };
+        self.has_origin(stored) && self.filter.as_ref().is_none_or(has_topic)
+    }
+
+    /// Whether it has the source and the key of an item.
+    pub(crate) fn has_origin(&self, stored: &StoredMessage) -> bool {
         self.sources.has(stored.source)
             && (self.keys.is_empty() || self.keys.contains(&stored.device))
-            && self.filter.as_ref().is_none_or(has_topic)
     }
 }
 

@@ -11,6 +11,7 @@ use drover_core::restore::Jumps;
 use minicbor::{Decode, Encode};
 
 use super::record;
+use super::selection::Selection;
 
 /// The key of the [`Checkpoint`].
 pub const CHECKPOINT: &str = "c";
@@ -67,6 +68,9 @@ pub struct SavedFilter {
     pub starts: Vec<(ShardId, Place)>,
     #[n(2)]
     pub replays: Vec<(ShardId, Replay)>,
+    /// The items that wait for it. `None`: at QoS 0, none do.
+    #[n(3)]
+    pub selection: Option<Selection>,
 }
 
 /// Retained messages of one shard that a filter has not received yet.
@@ -189,7 +193,12 @@ mod tests {
             let options = Options { qos, ..Options::default() };
             (
                 key.into(),
-                record::encode(&SavedFilter { options, starts: at(start), replays: vec![] }),
+                record::encode(&SavedFilter {
+                    options,
+                    starts: at(start),
+                    replays: vec![],
+                    selection: None,
+                }),
             )
         };
         let entries = |reached| {

@@ -33,6 +33,14 @@ async fn readers_are_warned_of_retention_and_their_gaps_are_counted_durably() ->
     let mut session = connect(&nodes, 0, &user).await;
     session.subscribe_all(&[("meter/n", 1), ("$share/g/meter/n", 1)], &[]).await?;
     session.disconnect().await?;
+    // No message waits for this session, so it is never listed.
+    let idle =
+        create_user(&nodes, "idle", json!({"subscribe": ["#"]})).await?.id("two").persistent();
+    let mut session = connect(&nodes, 0, &idle).await;
+    session
+        .subscribe_all(&[("meter/n", 0), ("+/other", 1), ("$share/g/meter/other", 1)], &[])
+        .await?;
+    session.disconnect().await?;
     let receiver = Receiver::start(Ipv4Addr::LOCALHOST.into(), 1).await?;
     run(&nodes, 0, &format!("routes put erp --to {}", receiver.url("events"))).await?;
     run(&nodes, 0, "messages read --group billing --commit").await?;
@@ -41,8 +49,13 @@ async fn readers_are_warned_of_retention_and_their_gaps_are_counted_durably() ->
     for _ in 0..40 {
         meter.publish("meter/n", &body).await?;
     }
-    let warned =
-        BTreeMap::from(["consumer-group billing", "route erp"].map(|it| (it.to_owned(), 0)));
+    let readers = [
+        "route erp",
+        "consumer-group billing",
+        "mqtt-session app one",
+        "shared-subscription app $share/g/meter/n",
+    ];
+    let warned = BTreeMap::from(readers.map(|it| (it.to_owned(), 0)));
     until("the warnings", async || gaps(&nodes).await, |seen| *seen == warned).await;
     assert!(nodes.drover(0, &["routes", "list"]).await?.contains("retention"));
     let name = r#"drover_consumers_backlog_messages{route="erp"}"#;
@@ -68,12 +81,6 @@ async fn readers_are_warned_of_retention_and_their_gaps_are_counted_durably() ->
     nodes.kill(0)?;
     nodes.restart(0)?;
     nodes.until_ready().await;
-    let readers = [
-        "route erp",
-        "consumer-group billing",
-        "mqtt-session app one",
-        "shared-subscription app $share/g/meter/n",
-    ];
     assert_eq!(gaps(&nodes).await, BTreeMap::from(readers.map(|it| (it.to_owned(), 136))));
     let route = run(&nodes, 0, "routes get erp").await?.remove(0);
     assert_eq!((&route["state"], &route["shards"][0]["missed"]), (&json!("degraded"), &json!(136)));

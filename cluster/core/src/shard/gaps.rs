@@ -7,14 +7,14 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
-use crate::ids::{LogTime, Offset};
+use crate::ids::{DeviceId, LogTime, Offset};
 use crate::message::{Sources, StreamPage};
 use crate::named::named;
 use crate::restore::Jumps;
 use crate::stream::Stream;
 
 /// Clients choose the names of most readers. So a shard keeps only the latest gaps of each such kind.
-const READERS_MAX: usize = 100;
+pub const READERS_MAX: usize = 100;
 const READER_CHARACTERS_MAX: usize = 300;
 
 named! {
@@ -47,6 +47,16 @@ pub struct Reader {
     pub kind: ReaderKind,
     #[n(1)]
     pub name: String,
+}
+
+impl Reader {
+    /// The MQTT session of a device, or of a back end's hidden identity.
+    pub fn session(id: &DeviceId) -> Self {
+        match id.client_names() {
+            Some((user, client)) => ReaderKind::MqttSession.named(&format!("{user} {client}")),
+            None => ReaderKind::MqttSession.named(id.as_str()),
+        }
+    }
 }
 
 impl ReaderKind {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use drover_core::ids::ShardId;
+use drover_core::ids::{Offset, ShardId};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::debug;
 
@@ -20,6 +21,7 @@ pub struct Lease {
     cluster: Cluster,
     shard: ShardId,
     claim: Claim,
+    position: Mutex<Option<Offset>>,
 }
 
 impl Cluster {
@@ -32,18 +34,31 @@ impl Cluster {
     ) -> Result<Result<Lease, Denial>, Error> {
         let claim =
             Claim { group: group.to_owned(), reader: self.shared.draw(), access, since: None };
-        let granted = self.read(shard, HoldLease { claim: claim.clone(), wait_ms: 0 }).await?;
+        let granted = self
+            .read(shard, HoldLease { claim: claim.clone(), wait_ms: 0, position: None })
+            .await?;
         let claim = granted.map(|since| Claim { since: Some(since), ..claim });
-        Ok(claim.map(|claim| Lease { cluster: self.clone(), shard, claim }))
+        Ok(claim.map(|claim| Lease {
+            cluster: self.clone(),
+            shard,
+            claim,
+            position: Mutex::default(),
+        }))
     }
 }
 
 impl Lease {
+    /// Sets the reader's position in the stream. Renewals report it, so that the leader can warn of retention.
+    pub fn advance(&self, next: Offset) {
+        *self.position.lock() = Some(next);
+    }
+
     /// Renews the lease until another reader takes it.
     pub async fn keep(&self) -> Denial {
         let wait_ms = self.cluster.bounded_wait(RENEWAL.as_millis() as u32);
         loop {
-            let renewal = HoldLease { claim: self.claim.clone(), wait_ms };
+            let position = *self.position.lock();
+            let renewal = HoldLease { claim: self.claim.clone(), wait_ms, position };
             match self.cluster.read(self.shard, renewal).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(denial)) => return denial,
@@ -54,7 +69,8 @@ impl Lease {
 
     /// Makes room for another reader at once.
     pub async fn release(self) {
-        if let Err(error) = self.cluster.read(self.shard, ReleaseLease(self.claim.reader)).await {
+        let release = ReleaseLease { claim: self.claim, position: self.position.into_inner() };
+        if let Err(error) = self.cluster.read(self.shard, release).await {
             debug!(shard = %self.shard, %error, "a lease was not released, and will expire");
         }
     }

@@ -1,11 +1,14 @@
 //! Requests for the leases of readers. They change only the leader's memory, so they travel as reads.
 
-use drover_core::ids::LogTime;
+use drover_core::definitions::Kind;
+use drover_core::ids::{LogTime, Offset};
 use minicbor::{Decode, Encode};
 use tokio::time::{Instant, timeout};
 
+use super::routing::Routing;
 use super::state::{Claim, Denial, Holder, Leases};
 use crate::clock::Clock as _;
+use crate::reads::gaps::Observed;
 use crate::reads::{Read, ReadError, ShardView};
 use crate::wire::request::Response;
 
@@ -17,6 +20,9 @@ pub(crate) struct HoldLease {
     /// The answer comes after this time, or as soon as another reader takes over.
     #[n(1)]
     pub(crate) wait_ms: u32,
+    /// The offset after the last event that the reader was sent.
+    #[n(2)]
+    pub(crate) position: Option<Offset>,
 }
 
 impl HoldLease {
@@ -42,6 +48,7 @@ impl Read for HoldLease {
             Ok(holder) => holder,
             Err(denial) => return Ok(Err(denial)),
         };
+        note_position(view, &self.claim, self.position);
         let wait = std::time::Duration::from_millis(self.wait_ms.into());
         if self.wait_ms > 0 && timeout(wait, holder.displaced.notified()).await.is_ok() {
             return view.run(self);
@@ -52,14 +59,25 @@ impl Read for HoldLease {
 
 /// Ends the lease of this reader.
 #[derive(Debug, Encode, Decode)]
-#[cbor(transparent)]
-pub(crate) struct ReleaseLease(#[n(0)] pub(crate) u64);
+pub(crate) struct ReleaseLease {
+    #[n(0)]
+    pub(crate) claim: Claim,
+    #[n(1)]
+    pub(crate) position: Option<Offset>,
+}
 
 impl Read for ReleaseLease {
     type Answer = ();
 
     fn run(&self, view: &ShardView<'_>) -> Result<(), ReadError> {
-        view.shared.state::<Leases>().release(view.shard, self.0);
+        view.shared.state::<Leases>().release(view.shard, self.claim.reader);
+        note_position(view, &self.claim, self.position);
         Ok(())
     }
+}
+
+fn note_position(view: &ShardView<'_>, claim: &Claim, position: Option<Offset>) {
+    let Some(next) = position else { return };
+    let sources = Routing(view.shared.groups.definitions().all_of(Kind::Route)).sources();
+    Observed::with(view.shared, view.shard, |it| it.note_group(&claim.group, sources, next));
 }

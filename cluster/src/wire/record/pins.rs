@@ -156,7 +156,10 @@ fn the_pinned_bytes_of_every_record_keep_their_meaning() {
     let (shard, at, topic) = (ShardId::FIRST, Place::of(Offset::new(1)), Some("a/b".to_owned()));
     let options = Options { qos: 1, no_local: true, id: Some(2), ..Options::default() };
     let replays = vec![(shard, Replay { at, after: topic.clone() })];
-    samples.check("mqtt-filter", [SavedFilter { options, starts: vec![(shard, at)], replays }]);
+    samples.check(
+        "mqtt-filter",
+        [SavedFilter { options, starts: vec![(shard, at)], replays, selection: None }],
+    );
     let message = Some(Address { shard, place: at, retained: topic });
     let open = vec![OpenDelivery { packet_id: 3, qos: 2, message }];
     samples.check(

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use drover_cluster::features::event_hubs::{Access, Denial, EventPage, Mark};
+use drover_cluster::features::event_hubs::{Access, Denial, EventPage, Lease, Mark};
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{LogTime, Offset, ShardId};
 use tokio::task::consume_budget;
@@ -80,7 +80,7 @@ impl Consumer<'_> {
             biased;
             () = link.detached() => Ok(()),
             denial = lease.keep() => Err(denied(denial)),
-            ended = self.follow(from) => ended,
+            ended = self.follow(&lease, from) => ended,
         };
         lease.release().await;
         ended
@@ -130,12 +130,13 @@ impl Consumer<'_> {
         Err(Condition::OutOfRange.because(problem))
     }
 
-    async fn follow(&self, mut from: Offset) -> Result<(), Error> {
+    async fn follow(&self, lease: &Lease, mut from: Offset) -> Result<(), Error> {
         let (hub, shard, hub_name) = (self.hub, self.shard, self.hub.config.hub_name());
         let mut end: Option<(Instant, Option<Mark>)> = None;
         // Retention may run between the attach and the first read. That is no gap for a consumer that has just begun.
         let mut has_begun = false;
         loop {
+            lease.advance(from);
             let EventPage { events, next, first, is_full } =
                 retrying(|| hub.endpoint.read(shard, self.group, from, WAIT_MS)).await?;
             if std::mem::replace(&mut has_begun, true) {
@@ -161,6 +162,7 @@ impl Consumer<'_> {
                 if self.link.send(&payload).await.is_none() {
                     return Ok(());
                 }
+                lease.advance(event.stored.offset.next());
                 hub.events.increment(1);
             }
             // Pages that the routes leave empty need no socket, and would keep this thread.

@@ -226,6 +226,7 @@ impl Subscriber {
                 options: filter.options,
                 starts: filter.starts.to_vec(),
                 replays: replays.remove(&**text).unwrap_or_default(),
+                selection: (filter.options.qos > 0).then(|| filter.selection()),
             });
             (format!("{FILTER}{text}").into(), saved.as_ref().map(record::encode))
         };

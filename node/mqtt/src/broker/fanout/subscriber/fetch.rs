@@ -12,7 +12,7 @@ use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::wire::selection::Selection;
 use drover_cluster::wire::subscription::{Address, Place};
-use drover_core::gaps::{Gap, ReaderKind};
+use drover_core::gaps::{Gap, Reader};
 use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::{Sources, StreamPage};
 use futures::FutureExt as _;
@@ -139,10 +139,7 @@ async fn read_gap(
         client_log::overtaken(&reader, shard, page.removed);
         counter!(MQTT_OVERTAKEN).increment(1);
     }
-    let session = || match reader.client_names() {
-        Some((user, client)) => ReaderKind::MqttSession.named(&format!("{user} {client}")),
-        None => ReaderKind::MqttSession.named(reader.as_str()),
-    };
+    let session = || Reader::session(&reader);
     if let Some(missed) = Gap::in_page(&page, within.start, selection.sources, session) {
         patiently(|| node.cluster.record_gap(shard, missed.clone())).await?;
     }
