@@ -1,6 +1,7 @@
 //! Measures what an actor for each of 10,000 connections costs: memory, idle CPU, throughput and the time of a failover.
 //!
-//! This build takes turns with the one that `--baseline` names. Every turn has a new cluster, and the order reverses in each round.
+//! This build takes turns with the one that `--baseline` names. The speed of a shared machine drifts within a minute. So both
+//! clusters run at once, and one rests while the other has a load or a kill. Each round has new clusters.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::figures::System;
 use super::hub::{ACTORS, DEVICES, RESTART_TIMEOUT, SHARDS, sum_of, until_spread};
-use super::{Options, Row, Sitting};
+use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::kill::failover::quantile;
 use crate::load::{Kind, closed, herd, idle};
@@ -36,8 +37,9 @@ const CONNECTIONS: usize = 10_000;
 const SILENCE: Duration = Duration::from_secs(46);
 /// Idle CPU is measured for this long, while the allocator returns freed memory.
 const REST: Duration = Duration::from_secs(10);
-/// Loads and kills in a turn. The timeout of an election is random, so one sample says little.
-const SAMPLES: usize = 3;
+const LOADS: usize = 6;
+/// The timeout of an election is random, so one kill says little.
+const KILLS: usize = 3;
 const PATIENCE: Duration = Duration::from_mins(1);
 
 type Samples = Vec<(&'static str, f64)>;
@@ -51,14 +53,43 @@ pub(super) async fn all(sitting: &mut Sitting) {
 
 async fn take_turns(sitting: &mut Sitting) -> anyhow::Result<()> {
     let options = sitting.options.clone();
+    let count = options.scaled(CONNECTIONS);
+    let plan = closed::Plan::new(Kind::Telemetry, count, 1, options.duration());
     let mut systems = vec![(System::Drover3, None)];
     systems.extend(options.baseline.as_deref().map(|program| (System::Baseline, Some(program))));
     let mut runs: BTreeMap<_, Vec<f64>> = BTreeMap::new();
+    let mut note = |system: System, samples: Samples| {
+        tracing::info!(system = system.name(), ?samples, "a turn");
+        for (metric, value) in samples {
+            runs.entry((system, metric)).or_default().push(value);
+        }
+    };
     for _ in 0..options.repeats() {
+        let mut hubs = Vec::new();
         for (system, program) in &systems {
-            for (metric, value) in turn(*program, &options).await.context(system.name())? {
-                runs.entry((*system, metric)).or_default().push(value);
+            hubs.push((*system, Hub::start(*program, count, &plan).await.context(system.name())?));
+        }
+        sleep(SILENCE).await;
+        for (system, hub) in &hubs {
+            note(*system, hub.at_rest(count as f64).await?);
+        }
+        for _ in 0..LOADS {
+            for (system, hub) in &mut hubs {
+                let report = hub.connections.run(&plan).await?;
+                ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
+                note(*system, vec![(RATE, report.per_second)]);
             }
+            hubs.reverse();
+        }
+        let mut clusters: Vec<_> =
+            hubs.into_iter().map(|(system, hub)| (system, hub.nodes)).collect();
+        for _ in 0..KILLS {
+            for (system, nodes) in &mut clusters {
+                let actors = (*system != System::Baseline).then_some(count);
+                note(*system, failover(nodes, count, actors).await.context(system.name())?);
+                nodes.check_alive()?;
+            }
+            clusters.reverse();
         }
         systems.reverse();
     }
@@ -68,47 +99,44 @@ async fn take_turns(sitting: &mut Sitting) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn turn(baseline: Option<&Path>, options: &Options) -> anyhow::Result<Samples> {
-    // One group, so that a kill takes the actors of all devices.
-    let shape = Shape { nodes: 3, shards: SHARDS, groups: Some(1) };
-    let mut nodes = match baseline {
-        Some(program) => Nodes::start_program(program.to_owned(), &shape).await?,
-        None => Nodes::start(&shape).await?,
-    };
-    let count = options.scaled(CONNECTIONS);
-    let mut samples = rest_and_load(&nodes, count, options.duration()).await?;
-    for _ in 0..SAMPLES {
-        let actors = baseline.is_none().then_some(count);
-        samples.extend(failover(&mut nodes, count, actors).await?);
-    }
-    nodes.check_alive()?;
-    Ok(samples)
+struct Hub {
+    nodes: Nodes,
+    connections: closed::Connections,
+    /// Both were read before the devices existed, because their creation starts actors, too.
+    empty_rss: u64,
+    empty_heap: f64,
 }
 
-async fn rest_and_load(nodes: &Nodes, count: usize, duration: Duration) -> anyhow::Result<Samples> {
-    let (fleet, http, devices) = (nodes.fleet(DEVICES), nodes.http(), count as f64);
-    // Read before the devices exist, because their creation starts actors, too.
-    let (rss, heap) = (nodes.usage()?.rss_bytes, sum_of(&http, ALLOCATED).await?);
-    nodes.admin().create_devices(&fleet, 0..count).await?;
-    let plan = closed::Plan::new(Kind::Telemetry, count, 1, duration);
-    let mut connections = closed::Connections::open(&fleet, &plan).await?;
-    sleep(SILENCE).await;
-    let cpu = nodes.usage()?.cpu;
-    sleep(REST).await;
-    let usage = nodes.usage()?;
-    let mut samples = vec![
-        (KEPT, sum_of(&http, ACTORS).await? / devices),
-        (RSS, usage.rss_bytes.saturating_sub(rss) as f64 / 1024.0 / devices),
-        (HEAP, (sum_of(&http, ALLOCATED).await? - heap) / 1024.0 / devices),
-        (IDLE_CPU, 100.0 * usage.cpu.saturating_sub(cpu).div_duration_f64(REST)),
-    ];
-    tracing::info!(?samples, "at rest");
-    for _ in 0..SAMPLES {
-        let report = connections.run(&plan).await?;
-        ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
-        samples.push((RATE, report.per_second));
+impl Hub {
+    async fn start(
+        baseline: Option<&Path>,
+        count: usize,
+        plan: &closed::Plan,
+    ) -> anyhow::Result<Self> {
+        // One group, so that a kill takes the actors of all devices.
+        let shape = Shape { nodes: 3, shards: SHARDS, groups: Some(1) };
+        let nodes = match baseline {
+            Some(program) => Nodes::start_program(program.to_owned(), &shape).await?,
+            None => Nodes::start(&shape).await?,
+        };
+        let (fleet, empty_rss) = (nodes.fleet(DEVICES), nodes.usage()?.rss_bytes);
+        let empty_heap = sum_of(&nodes.http(), ALLOCATED).await?;
+        nodes.admin().create_devices(&fleet, 0..count).await?;
+        let connections = closed::Connections::open(&fleet, plan).await?;
+        Ok(Self { nodes, connections, empty_rss, empty_heap })
     }
-    Ok(samples)
+
+    async fn at_rest(&self, devices: f64) -> anyhow::Result<Samples> {
+        let (http, cpu) = (self.nodes.http(), self.nodes.usage()?.cpu);
+        sleep(REST).await;
+        let usage = self.nodes.usage()?;
+        Ok(vec![
+            (KEPT, sum_of(&http, ACTORS).await? / devices),
+            (RSS, usage.rss_bytes.saturating_sub(self.empty_rss) as f64 / 1024.0 / devices),
+            (HEAP, (sum_of(&http, ALLOCATED).await? - self.empty_heap) / 1024.0 / devices),
+            (IDLE_CPU, 100.0 * usage.cpu.saturating_sub(cpu).div_duration_f64(REST)),
+        ])
+    }
 }
 
 /// Connects all devices to the followers and kills the leader. Then each device sends a message. `actors`: how many to wait for.
