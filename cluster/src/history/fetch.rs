@@ -1,6 +1,6 @@
 //! Gets a checked copy of a file: from a peer, or else from what the file has replaced on this node.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use drover_core::ids::NodeId;
 use tracing::{debug, error, info};
 
@@ -23,8 +23,8 @@ impl History {
             return Ok(());
         }
         files::check_room(storage.usage()?, file.name.kind, file.bytes)?;
-        let bytes = self.find(file, first).await?;
-        at_length(|| files::put(storage, &file.name, &bytes))
+        let (name, bytes) = (file.name, self.find(file, first).await?);
+        self.in_background(move |storage| files::put(storage, &name, &bytes)).await
     }
 
     /// The bytes of a file from any node. This one keeps no copy.
@@ -82,21 +82,28 @@ impl History {
 
     /// `None`: the node has no intact copy.
     async fn download(&self, node: NodeId, file: &HistoryFile) -> Result<Option<Bytes>, String> {
-        let mut bytes = BytesMut::new();
-        while (bytes.len() as u64) < file.bytes {
-            let part = self.call(node, FileRequest::Read(file.name, bytes.len() as u64)).await?;
+        let (name, mut parts, mut length) = (file.name, Vec::new(), 0);
+        while length < file.bytes {
+            let part = self.call(node, FileRequest::Read(name, length)).await?;
             if part.is_empty() {
                 break;
             }
             metrics::history_fetched(part.len());
-            bytes.extend_from_slice(&part);
+            length += part.len() as u64;
+            parts.push(part);
         }
-        if at_length(|| file.name.matches(&bytes)) {
-            return Ok(Some(bytes.freeze()));
+        if parts.is_empty() {
+            return Ok(None);
         }
-        if !bytes.is_empty() {
-            self.call(node, FileRequest::Check(file.name)).await?;
+        let check = self.in_background(move |_| {
+            let bytes =
+                if let [only] = &parts[..] { only.clone() } else { Bytes::from(parts.concat()) };
+            name.matches(&bytes).then_some(bytes)
+        });
+        let intact = check.await;
+        if intact.is_none() {
+            self.call(node, FileRequest::Check(name)).await?;
         }
-        Ok(None)
+        Ok(intact)
     }
 }

@@ -98,14 +98,14 @@ impl History {
         Arc::strong_count(&self.holds) > 1
     }
 
-    /// Runs work at a low priority. It must not write to the tables: an interrupted writer would hold up all others.
+    /// Runs work below the priority of devices. It must not write to the tables: an interrupted writer would hold up all others.
     pub(crate) async fn in_background<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Storage) -> T + Send + 'static,
     ) -> T {
         let storage = Arc::clone(&self.storage);
         let Some(threads) = &self.background else { return at_length(|| work(&*storage)) };
-        match threads.spawn(async move { work(&*storage) }).await {
+        match threads.spawn_blocking(move || work(&*storage)).await {
             Ok(result) => result,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             // The node stops.

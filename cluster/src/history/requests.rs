@@ -109,10 +109,9 @@ impl History {
         let files = self.storage.files();
         match request {
             FileRequest::Read(name, from) => {
-                let part = at_length(|| {
-                    files.unchecked(&name, from..from.saturating_add(PART_BYTES as u64))
-                });
-                return Ok(part.unwrap_or_default());
+                let range = from..from.saturating_add(PART_BYTES as u64);
+                let part = self.in_background(move |it| it.files().unchecked(&name, range));
+                return Ok(part.await.unwrap_or_default());
             }
             FileRequest::Check(name) => drop(at_length(|| files.get(&name))),
             FileRequest::Fetch(wanted, first) => {

@@ -33,6 +33,8 @@ use crate::causes::with_causes;
 
 /// Flow-control window of a stream and of the whole connection: 8 MiB keep 1 Gbit/s busy over 60 ms.
 pub(crate) const WINDOW_BYTES: u32 = 8 * 1024 * 1024;
+/// Each DATA frame of HTTP/2 costs the sender a system call. The receiver sets the limit, and its default is 16 KiB.
+pub(super) const DATA_FRAME_BYTES: u32 = 128 * 1024;
 /// A peer that vanishes without closing the connection is noticed after the interval plus the time-out.
 pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -25,7 +25,9 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::frames::{FRAME_BYTES_MAX, Outbox, outbox};
 use super::interest::Interest;
-use super::link::{FORMAT, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, WINDOW_BYTES};
+use super::link::{
+    DATA_FRAME_BYTES, FORMAT, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, WINDOW_BYTES,
+};
 use super::network::ProvenPeer;
 use super::replicas::{self, Parts};
 use super::reply::{Answer, Reply};
@@ -39,8 +41,6 @@ const RUNNING_MAX: usize = 65_536;
 const ANSWERS_TOGETHER: usize = 512;
 /// Limit of streams on one connection: one exchange, and a snapshot for each of some groups.
 const STREAMS_MAX: u32 = 64;
-/// Each DATA frame of HTTP/2 costs the sender a system call. The default is 16 KiB.
-const DATA_FRAME_BYTES: u32 = 128 * 1024;
 
 /// Accepts connections of peers until the node stops.
 pub(crate) async fn listen(shared: Arc<PeerContext>) {

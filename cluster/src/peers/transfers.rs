@@ -11,7 +11,7 @@ use futures::TryFutureExt as _;
 use hyper_util::rt::TokioIo;
 use tonic::transport::Channel;
 
-use super::link::{CONNECT_TIMEOUT, endpoint};
+use super::link::{CONNECT_TIMEOUT, DATA_FRAME_BYTES, endpoint};
 use crate::causes::with_causes;
 use crate::peers::{CallError, Peers};
 
@@ -41,7 +41,8 @@ impl Peers {
             let (network, address) = (Arc::clone(&self.shared.network), member.address.clone());
             let connector =
                 tower::service_fn(move |_| network.connect(node, &address).map_ok(TokioIo::new));
-            let endpoint = endpoint().connect_timeout(CONNECT_TIMEOUT);
+            let endpoint =
+                endpoint().connect_timeout(CONNECT_TIMEOUT).max_frame_size(DATA_FRAME_BYTES);
             PeerClient::new(endpoint.connect_with_connector_lazy(connector))
         });
         Some(client.clone())

@@ -1,5 +1,6 @@
 //! The folder that holds the files of history.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::ops::Range;
@@ -7,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::storage::fence::sync_folder;
 
@@ -36,12 +38,14 @@ const INCOMING: &str = "incoming";
 pub(in crate::storage) struct Disk {
     root: PathBuf,
     writes: AtomicU64,
+    /// The folders whose own names are fsynced.
+    durable: Mutex<BTreeSet<PathBuf>>,
 }
 
 impl Disk {
     /// Removes what interrupted writes have left.
     pub(in crate::storage) fn open(root: PathBuf) -> io::Result<Self> {
-        let disk = Self { root, writes: AtomicU64::new(0) };
+        let disk = Self { root, writes: AtomicU64::new(0), durable: Mutex::default() };
         disk.list(INCOMING)?.iter().try_for_each(|path| disk.remove(path))?;
         Ok(disk)
     }
@@ -49,18 +53,24 @@ impl Disk {
     fn write_through(&self, temporary: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let folder = path.parent().unwrap_or(&self.root);
         fs::create_dir_all(self.root.join(INCOMING))?;
-        fs::create_dir_all(folder)?;
+        if !folder.exists() {
+            self.durable.lock().remove(folder);
+            fs::create_dir_all(folder)?;
+        }
         let mut file = File::create(temporary)?;
         file.write_all(bytes)?;
         file.sync_data()?;
         fs::rename(temporary, path)?;
-        sync_with_parents(folder)
+        self.sync_with_parents(folder)
     }
-}
 
-/// A shard's folder and the root may be new, too. An fsync of an unchanged folder costs little.
-fn sync_with_parents(folder: &Path) -> io::Result<()> {
-    folder.ancestors().take(3).try_for_each(sync_folder)
+    /// A shard's folder and the root may be new, too. Their names are fsynced once, because each fsync flushes the disk's cache.
+    fn sync_with_parents(&self, folder: &Path) -> io::Result<()> {
+        let levels = if self.durable.lock().contains(folder) { 1 } else { 3 };
+        folder.ancestors().take(levels).try_for_each(sync_folder)?;
+        self.durable.lock().insert(folder.to_owned());
+        Ok(())
+    }
 }
 
 impl Folder for Disk {
@@ -99,6 +109,6 @@ impl Folder for Disk {
     }
 
     fn sync(&self, folder: &str) -> io::Result<()> {
-        sync_with_parents(&self.root.join(folder))
+        self.sync_with_parents(&self.root.join(folder))
     }
 }
