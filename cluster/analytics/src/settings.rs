@@ -54,6 +54,8 @@ const REPORTED: &[(&str, &str, Rule)] = &[
 const OTHERS: &[(&str, &str, Rule)] = &[
     ("bytea_output", "hex", Same(&[])),
     ("client_min_messages", "notice", Any),
+    ("default_table_access_method", "heap", Same(&[])),
+    ("default_tablespace", "", Same(&[])),
     ("default_transaction_isolation", "read committed", ISOLATION),
     ("enable_seqscan", "on", Any),
     ("extra_float_digits", "1", Same(&["2", "3"])),
