@@ -116,6 +116,7 @@ def run_configurations():
     configure("drives", "FROM devices.modules WHERE moduleId = 'drive'", 50, "module_content")
     until(lambda: drive().get("motor"), {"rpm": 50})
     assert [one.id for one in configurations.get_configurations(1)] == ["drives"]
+    assert "drives" in [one.id for one in configurations.get_configurations(0)]
     content = models.ConfigurationContent(modules_content={"drive": {"properties.desired": {"gear": 2}}})
     configurations.apply_configuration_on_edge_device("valve", content)
     assert drive()["gear"] == 2

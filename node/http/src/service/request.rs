@@ -94,9 +94,10 @@ impl Call {
         wanted.map_or(Ok(PAGE_SIZE_DEFAULT), |wanted| count("the size of a page", &wanted))
     }
 
-    /// The query item `top`: 1 to 1,000, which is also the default.
+    /// The query item `top`: 1 to 1,000, which is also the default. Some clients send 0 for the default.
     pub(super) fn top(&self) -> Result<u32, Problem> {
-        self.query("top").map_or(Ok(PAGE_SIZE_MAX), |wanted| count("top", &wanted))
+        let wanted = self.query("top").filter(|wanted| wanted != "0");
+        wanted.map_or(Ok(PAGE_SIZE_MAX), |wanted| count("top", &wanted))
     }
 
     /// The token that came with the previous page.
