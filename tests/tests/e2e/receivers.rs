@@ -188,6 +188,7 @@ async fn a_route_says_what_a_database_lacks_and_goes_on_when_it_is_there() -> Re
     arguments.extend(
         ["--enrich", "site=$twin.tags.site", "--enrich", "hub=$hubname"].map(str::to_owned),
     );
+    arguments.extend(["--enrich", "place=$twin.tags.Site"].map(str::to_owned));
     let shown = put(&nodes, "sql", &arguments).await?;
     ensure!(!shown.contains("cret"), "a password is shown: {shown}");
 
@@ -211,6 +212,8 @@ async fn a_route_says_what_a_database_lacks_and_goes_on_when_it_is_there() -> Re
     let site = "SELECT DISTINCT properties->>'site' FROM small ORDER BY 1";
     // A path that leads to nothing stands for itself.
     assert_eq!(database.ask(site).await?, ["$twin.tags.site", "north"]);
+    let place = "SELECT DISTINCT properties->>'place' FROM small ORDER BY 1";
+    assert_eq!(database.ask(place).await?, ["$twin.tags.Site", "north"]);
     Ok(())
 }
 

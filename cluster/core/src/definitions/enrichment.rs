@@ -62,13 +62,15 @@ impl Enrichment {
         matches!(self.source, Source::Twin(..))
     }
 
-    /// The value for a message. A path that leads to nothing stands for itself, as in Azure IoT Hub.
+    /// The value for a message. As in Azure IoT Hub, a path ignores case, and stands for itself if it leads to nothing.
     pub fn value(&self, hub: &str, twin: Option<Row<'_>>) -> Value {
         match &self.source {
             Source::Text(text) => Value::Text(text.clone()),
             Source::HubName => Value::Text(hub.to_owned()),
             Source::Twin(attribute, path) => {
-                let found = twin.and_then(|twin| twin.value(attribute));
+                let found = twin.and_then(|row| {
+                    row.value(attribute).or_else(|| row.value(&attribute.with_case_of(row.twin)?))
+                });
                 found.unwrap_or_else(|| Value::Text(path.clone()))
             }
         }

@@ -139,6 +139,29 @@ impl Attribute {
         Segment::find(members, &self.rest)
     }
 
+    /// The same name with the case of this twin's keys. At each level, an exact match comes first.
+    pub(crate) fn with_case_of(&self, twin: &Twin) -> Option<Self> {
+        let sections = [
+            (Fact::Tags, &*twin.tags),
+            (Fact::Desired, &twin.desired.properties),
+            (Fact::Reported, &twin.reported.properties),
+        ];
+        let (fact, root) = sections.into_iter().find(|(fact, _)| *fact == self.fact)?;
+        let mut rest = self.rest.clone();
+        for (depth, segment) in self.rest.iter().enumerate() {
+            let parent = match Segment::find(root, &rest[..depth]) {
+                Some(Value::Object(parent)) => parent,
+                None if depth == 0 => root,
+                _ => continue,
+            };
+            if let Some(name) = segment.member().filter(|name| !parent.contains_key(*name)) {
+                let key = parent.keys().find(|key| key.eq_ignore_ascii_case(name))?;
+                rest[depth] = Segment::Member(key.clone());
+            }
+        }
+        Some(Self { fact, rest })
+    }
+
     /// The path below `tags`, if it leads there.
     pub(super) fn tag(&self) -> Option<&[Segment]> {
         (self.fact == Fact::Tags).then_some(&self.rest[..])
