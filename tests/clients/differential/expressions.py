@@ -39,9 +39,9 @@ def some(kind):
 
 
 def is_extension(statement, expected):
-    """The guide lists these: JSON operators on text, and date_bin without an origin. The hub also infers some types that PostgreSQL asks for."""
+    """The guide lists these: JSON operators on text, functions of json on jsonb, and date_bin without an origin. The hub also infers some types that PostgreSQL asks for."""
     if expected.code == "42883":
-        return re.search(r"text (->>?|#>>?|@>|\?) |date_bin\([a-z ]+, [a-z ]+\)|\[\] (@>|<@|&&|[<=>]+) \S", expected.text)
+        return re.search(r"text (->>?|#>>?|@>|\?) |function json_\w+\(jsonb|date_bin\([a-z ]+, [a-z ]+\)|\[\] (@>|<@|&&|[<=>]+) \S", expected.text)
     return expected.code in ("42725", "42804") and re.search(r"unknown|time without time zone \+", expected.text)
 
 

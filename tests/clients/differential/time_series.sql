@@ -47,3 +47,8 @@ SELECT device, day, delta(counter_agg(time, level)) a, rate(counter_agg(time, le
 = SELECT device, day, coalesce(sum(step), 0) a, sum(step) / extract(epoch FROM max(time) - min(time))::float8 b, count(*) FILTER (WHERE level < before) c FROM (SELECT *, CASE WHEN level < before THEN level ELSE level - before END::float8 step FROM (SELECT *, time::date AS day, lag(level) OVER (PARTITION BY device, time::date ORDER BY time) before FROM $samples s) s) t GROUP BY 1, 2
 SELECT average(time_weight('locf', time, value)) a, delta(counter_agg(time, value)) b, rate(counter_agg(time, value)) c FROM (VALUES (now(), 4), (now(), 5), (NULL, 9)) t(time, value)
 = SELECT NULL::float8 a, 0::float8 b, NULL::float8 c
+-- The functions of json also read jsonb.
+SELECT device, cell->>'v' AS v, json_typeof(cell) AS kind FROM messages, json_array_elements(body->'cells') cell WHERE body LIKE '{"cells%'
+= SELECT device, cell->>'v' AS v, jsonb_typeof(cell) AS kind FROM messages, jsonb_array_elements(body::jsonb->'cells') cell WHERE body LIKE '{"cells%'
+SELECT device, key, value FROM devices, json_each_text(tags)
+= SELECT device, key, value FROM devices, jsonb_each_text(tags)

@@ -40,7 +40,7 @@ pub(crate) fn resolve(
     context: &Arc<Context>,
     catalog: &Catalog,
 ) -> Result<Instance> {
-    let overloads = overloads(name);
+    let overloads = for_jsonb(name, arguments).unwrap_or_else(|| overloads(name));
     let accepting = |function: &'static Function| Some((function, function.accepting(arguments)?));
     let mut candidates: Vec<Candidate> = overloads.iter().filter_map(accepting).collect();
     narrow(&mut candidates, arguments, is_operator(name));
@@ -78,6 +78,14 @@ pub(crate) fn resolve(
         instance.call(&[])?;
     }
     Ok(instance)
+}
+
+/// A function that reads `json` also reads `jsonb`, because a statement does not show which of them `body->'a'` returns.
+fn for_jsonb(name: &str, arguments: &[Type]) -> Option<&'static [Function]> {
+    let rest = name.strip_prefix("json_")?;
+    let reads_json = overloads(name).first()?.parameters.starts_with(&[Type::Json]);
+    (reads_json && arguments.starts_with(&[Type::Jsonb]))
+        .then(|| overloads(&format!("jsonb_{rest}")))
 }
 
 impl Function {
