@@ -283,3 +283,4 @@ SELECT NOT EXISTS (SELECT 1) IS NULL, NOT EXISTS (SELECT 1 WHERE NOT EXISTS (SEL
 SELECT n, (SELECT x::text), (SELECT x::text || count(*) FROM devices WHERE x = 0), (SELECT (SELECT min(y::text || x::text || z) FROM (VALUES ('a'), ('b')) v(z)) FROM (VALUES (1)) u LIMIT 1) FROM (VALUES (1, '-0'::float8, '-0'::float4), (2, 0, 0.1), (3, 'NaN', NULL), (4, '-Infinity', 0), (5, 0.30000000000000004, 1e-40), (6, NULL, 0)) t(n, x, y) ORDER BY n
 SELECT n, s.* FROM (VALUES (1, '-0'::float8), (2, 0), (3, 2.5)) t(n, x), LATERAL (WITH RECURSIVE r(i, v) AS (SELECT 1, x::text UNION ALL SELECT i + 1, v || x::text FROM r WHERE i < 3) SELECT v FROM r UNION SELECT x::text || '!') s ORDER BY n, v
 SELECT date_trunc('month', date '2026-02-10') + interval '1 month - 1 day', interval '+ 2 days - 3:04', interval '- 1.5 hours'
+SELECT 1.5^2, 0.5^17, (-2.5)^(-3), 100^0.5, 1.0001^10000, 0.0^0, ln(2.0), ln(1.001), exp(ln(1000.0)), exp(-50.0), log(0.001), log(2, 64)

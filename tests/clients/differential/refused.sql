@@ -13,7 +13,8 @@ SELECT locf(value) FROM readings -- 42803 -- must list time_bucket_gapfill
 SELECT delta(time_weight('LOCF', time, value)) FROM readings -- 22023 -- the result of counter_agg
 SELECT time_weight('cubic', time, value) FROM readings -- 22023 -- 'Linear' or 'LOCF'
 SELECT arrow_cast(1, 'Int8') -- 42883 -- drover_functions()
-SELECT ln(2.0) -- 0A000 -- float8
+SELECT ln(0.0) -- 2201E -- logarithm
+SELECT 10.0 ^ 2000 -- 22003 -- float8
 SELECT 'NaN'::numeric -- 0A000 -- float8
 SELECT 'a'::char(3) -- 0A000 -- text
 SELECT '{{1}}'::int[][] -- 0A000 -- one dimension

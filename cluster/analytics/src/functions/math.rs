@@ -70,13 +70,17 @@ fn integers(all: &mut Registry, of: Type) {
 
 fn numerics(all: &mut Registry) {
     type Operation = fn(&Numeric, &Numeric) -> Result<Numeric>;
-    let operations: [(_, Operation); 7] = [
+    let operations: [(_, Operation); 11] = [
         ("+", Numeric::plus),
         ("-", |left, right| left.plus(&right.negated())),
         ("*", Numeric::times),
         ("/", Numeric::divided),
         ("%", Numeric::remainder),
         ("mod", Numeric::remainder),
+        ("^", Numeric::power),
+        ("power", Numeric::power),
+        ("pow", Numeric::power),
+        ("log", |base, number| number.log(base)),
         ("div", |left, right| left.divided_at(right, 0, Rounding::TowardsZero)),
     ];
     for (name, operation) in operations {
@@ -104,13 +108,11 @@ fn numerics(all: &mut Registry) {
     all.add("sqrt", &[NUMERIC], NUMERIC, |a| {
         a[0].numeric().root_at(a[0].numeric().scale_of_root())
     });
-    for name in ["exp", "ln", "log", "log10"] {
-        all.missing(name, &[NUMERIC], "cast the argument to float8");
+    all.add("exp", &[NUMERIC], NUMERIC, |a| a[0].numeric().exp());
+    all.add("ln", &[NUMERIC], NUMERIC, |a| a[0].numeric().ln());
+    for name in ["log", "log10"] {
+        all.add(name, &[NUMERIC], NUMERIC, |a| a[0].numeric().log(&Numeric::from(10_i64)));
     }
-    for name in ["^", "power", "pow"] {
-        all.missing(name, &[NUMERIC, NUMERIC], "cast an argument to float8");
-    }
-    all.missing("log", &[NUMERIC, NUMERIC], "write ln(x::float8) / ln(base::float8)");
 }
 
 fn float_operators(all: &mut Registry) {
@@ -176,8 +178,7 @@ fn float_functions(all: &mut Registry) {
 }
 
 fn positive(x: f64) -> Result<f64> {
-    let text = "cannot take the logarithm of zero or of a negative number";
-    if x <= 0.0 { Err(Error::new("2201E", text)) } else { Ok(x) }
+    if x <= 0.0 { Err(float::no_logarithm()) } else { Ok(x) }
 }
 
 fn defined(x: f64, function: fn(f64) -> f64) -> Result<f64> {
@@ -187,10 +188,10 @@ fn defined(x: f64, function: fn(f64) -> f64) -> Result<f64> {
 
 fn power(base: f64, exponent: f64) -> Result<f64> {
     if base == 0.0 && exponent < 0.0 {
-        return Err(Error::new("2201F", "zero raised to a negative power is undefined"));
+        return Err(float::negative_power_of_zero());
     }
     if base < 0.0 && exponent.floor() < exponent {
-        return Err(Error::new("2201F", "a negative number needs a whole exponent"));
+        return Err(float::complex_power());
     }
     nonzero(base.powf(exponent), &[base, exponent])
 }

@@ -7,6 +7,18 @@ pub(crate) fn overflow() -> Error {
     Error::new(OUT_OF_RANGE, "value out of range: overflow")
 }
 
+pub(crate) fn no_logarithm() -> Error {
+    Error::new("2201E", "cannot take the logarithm of zero or of a negative number")
+}
+
+pub(crate) fn negative_power_of_zero() -> Error {
+    Error::new("2201F", "zero raised to a negative power is undefined")
+}
+
+pub(crate) fn complex_power() -> Error {
+    Error::new("2201F", "a negative number needs a whole exponent")
+}
+
 pub(crate) fn negative_root() -> Error {
     Error::new("2201F", "cannot take square root of a negative number")
 }

@@ -1,5 +1,7 @@
 //! `numeric`: exact decimals that remember their scale (PostgreSQL: section 8.1.2). NaN and infinity are refused.
 
+mod powers;
+
 use std::cmp::Ordering;
 use std::fmt;
 
