@@ -12,6 +12,23 @@ const { drover, inspect, inspectAt, say, signedIn, WALL } = require('./person');
 const TILES = 'https://tiles.example/';
 const TILE = '<svg xmlns="http://www.w3.org/2000/svg" width="256" height="256"><path d="M0 0h256v256H0z" fill="#eee"/><path d="M0 90h256M70 0v256" stroke="#fff" stroke-width="5"/></svg>';
 
+/** The lower left part of this drawing has the colour of lines in draw.io. It must stand out from the empty rest. */
+async function showsInTheDark(page, given) {
+  const svg = '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 800 400" style="color-scheme: light dark;"><path d="M0 300h400v100H0z" style="fill: light-dark(#000, #fff)"/></svg>';
+  const file = path.join(given.shots, 'themed.svg');
+  fs.writeFileSync(file, svg);
+  drover(given, 'drawings', 'put', 'hall-1', file);
+  await page.emulateMedia({ colorScheme: 'dark' });
+  await page.reload();
+  const shot = await page.locator('[data-theme=dark] .paper img').screenshot();
+  const [ink, paper] = await page.evaluate(async (bytes) => {
+    const context = new OffscreenCanvas(100, 100).getContext('2d');
+    context.drawImage(await createImageBitmap(new Blob([new Uint8Array(bytes)])), 0, 0, 100, 100);
+    return [10, 90].map((x) => context.getImageData(x, 88, 1, 1).data[1]);
+  }, [...shot]);
+  assert.ok(ink > paper + 128, `the ink has the brightness ${ink}, and the paper ${paper}`);
+}
+
 /** Every way that an SVG has to run or to load something. The comment makes it larger than a drawing may be when stored. */
 const hostile = (elsewhere) => `<?xml version="1.0"?><?xml-stylesheet href="${elsewhere}/sheet"?>
   <svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 800 400" onload="fetch('${elsewhere}/onload')">
@@ -143,6 +160,7 @@ module.exports = {
     const reached = once(elsewhere, 'connection');
     await direct.goto(`file://${file}`, { waitUntil: 'commit' });
     await reached;
+    await showsInTheDark(page, given);
     say('contained');
   },
 };

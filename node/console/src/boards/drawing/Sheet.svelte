@@ -57,6 +57,7 @@
   }
   .paper {
     background: #fff;
+    color-scheme: light;
   }
   /* The white of a drawing becomes the colour of the page. */
   .white {

@@ -42,6 +42,13 @@ async function unpacked(compressed: Blob): Promise<Blob> {
   );
 }
 
+/** A drawing lies on white in both themes. So `light-dark()`, which draw.io writes, must choose its light colours. */
+async function inLightColours(svg: Blob): Promise<Blob> {
+  const text = await svg.text(),
+    light = text.replace(/(?<!-)color-scheme:[a-z ]+/g, 'color-scheme: light');
+  return light === text ? svg : new Blob([light], { type: SVG });
+}
+
 async function imageOf(stored: Stored): Promise<HTMLImageElement> {
   if ('svg' in stored) return decoded(new Blob([stored.svg], { type: SVG }));
   const text = atob(stored.base64),
@@ -54,7 +61,8 @@ async function imageOf(stored: Stored): Promise<HTMLImageElement> {
 }
 
 async function decoded(content: Blob): Promise<HTMLImageElement> {
-  const image = Object.assign(new Image(), { src: URL.createObjectURL(content), alt: '', draggable: false });
+  const src = URL.createObjectURL(content.type === SVG ? await inLightColours(content) : content);
+  const image = Object.assign(new Image(), { src, alt: '', draggable: false });
   try {
     await new Promise((onload, onerror) => Object.assign(image, { onload, onerror }));
     return image;
