@@ -23,15 +23,15 @@ const newKey = () => crypto.generateKeyPairSync('rsa', { modulusLength: 2048 }).
 /**
  * Starts a provider, and registers it at the hub as `company`. `accounts` has the claims of each person, such as `{ ada: { name, groups } }`,
  * and `groups` is the hub's mapping. A scenario may set `forge(claims, key)` of the result to replace ID tokens, and `detour(url)` to change the
- * address of callbacks.
+ * address of callbacks. `redeemed` counts the codes that it has received.
  */
 async function startProvider(given, accounts, groups) {
   const { default: Provider } = await import(require.resolve('oidc-provider'));
   const server = http.createServer().listen(0, '127.0.0.1').unref();
   await once(server, 'listening');
-  const issuer = `http://127.0.0.1:${server.address().port}`, key = newKey(), control = { issuer };
+  const issuer = `http://127.0.0.1:${server.address().port}`, key = newKey(), control = { issuer, redeemed: 0 };
   const provider = new Provider(issuer, {
-    clients: [{ ...CLIENT, redirect_uris: [`${given.url}/console/sso/callback`] }],
+    clients: [{ ...CLIENT, redirect_uris: [`${given.url}/console/sso/callback/company`] }],
     claims: { profile: ['name', 'preferred_username'], email: ['email'], groups: ['groups'] },
     cookies: { keys: ['for tests'] },
     features: { devInteractions: { enabled: false } },
@@ -41,6 +41,7 @@ async function startProvider(given, accounts, groups) {
     ttl: Object.fromEntries(['AccessToken', 'Grant', 'IdToken', 'Interaction', 'Session'].map((name) => [name, 600])),
   });
   provider.use(async (ctx, next) => {
+    if (ctx.path === '/token') control.redeemed++;
     await next();
     const [idToken, location] = [ctx.body?.id_token, ctx.response.get('location')];
     if (idToken && control.forge) ctx.body.id_token = control.forge(JSON.parse(Buffer.from(idToken.split('.')[1], 'base64url')), key);

@@ -44,9 +44,19 @@ async function refusesForgedTokens(page, provider) {
     say('seen a refusal');
   }
   provider.forge = undefined;
-  provider.detour = (url) => url.replace('state=', 'state=0');
-  await page.button('Continue with Company').click();
-  await alert(page, 'began in another browser');
+  const { redeemed } = provider;
+  for (const [reason, part, replacement] of [
+    ['does not name the issuer', 'iss=', 'iss=another'],
+    ['began at another identity provider', '/company?', '/another?'],
+    ['does not name the issuer', 'iss=', 'unknown='],
+    ['began in another browser', 'state=', 'state=0'],
+  ]) {
+    provider.detour = (url) => url.replace(part, replacement);
+    await page.button('Continue with Company').click();
+    await alert(page, reason);
+    say('seen a refusal');
+  }
+  assert.equal(provider.redeemed, redeemed, 'the provider has got none of these codes');
   provider.detour = undefined;
 }
 

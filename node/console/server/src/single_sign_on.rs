@@ -3,7 +3,7 @@
 //! Both end on the page that the person has asked for. After a failure that page shows the sign-in form with the reason.
 
 use axum::Router;
-use axum::extract::{Extension, Query, State};
+use axum::extract::{Extension, Path, Query, State};
 use axum::http::header::{CACHE_CONTROL, HOST, LOCATION, REFERRER_POLICY};
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
@@ -19,6 +19,7 @@ use serde::Deserialize;
 use super::browser::origin;
 use super::cookies::{ATTEMPT, PROBLEM, SESSION};
 
+/// The name of the provider follows. It shows which provider has answered, even without `iss` (RFC 9700, section 4.4.2.2).
 const CALLBACK: &str = "/console/sso/callback";
 /// A cookie has at most 4 KiB. These limits leave room for its encoding.
 const NEXT_BYTES_MAX: usize = 2_000;
@@ -38,13 +39,14 @@ struct Start {
 struct Callback {
     state: String,
     code: String,
+    iss: Option<String>,
     error: String,
     error_description: String,
 }
 
 pub(super) fn routes<S: Clone + Send + Sync + 'static>(cluster: Cluster) -> Router<S> {
     let routes = Router::new().route("/console/sso/start", get(start));
-    routes.route(CALLBACK, get(finish)).with_state(cluster)
+    routes.route(&format!("{CALLBACK}/{{provider}}"), get(finish)).with_state(cluster)
 }
 
 async fn start(
@@ -55,8 +57,8 @@ async fn start(
 ) -> Response {
     // The cookie returns only to this host. The provider checks that the URL is registered.
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let (attempt, next) =
-        (Attempt::new(provider, format!("https://{host}{CALLBACK}")), local(&next));
+    let callback = format!("https://{host}{CALLBACK}/{provider}");
+    let (attempt, next) = (Attempt::new(provider, callback), local(&next));
     match single_sign_on::begin(&cluster, &attempt).await {
         Ok(url) => {
             let kept = serde_json::to_string(&(attempt, next)).expect("it has only texts");
@@ -69,6 +71,7 @@ async fn start(
 async fn finish(
     State(cluster): State<Cluster>,
     Extension(peer): Extension<Peer>,
+    Path(provider): Path<String>,
     Query(callback): Query<Callback>,
     headers: HeaderMap,
 ) -> Response {
@@ -79,10 +82,13 @@ async fn finish(
         let text = "this sign-in has expired, or began in another browser or tab: try again";
         return redirect("/", vec![fail(&cluster, &peer, &headers, text)]);
     };
-    let Callback { code, error, error_description, .. } = callback;
-    let token = if error.is_empty() {
+    let Callback { code, iss, error, error_description, .. } = callback;
+    let token = if provider != attempt.provider {
+        Err("this sign-in began at another identity provider: tell an administrator".to_owned())
+    } else if error.is_empty() {
+        let origin = origin(&peer, &headers);
         let token =
-            single_sign_on::finish(&cluster, &attempt, &code, &origin(&peer, &headers)).await;
+            single_sign_on::finish(&cluster, &attempt, &code, iss.as_deref(), &origin).await;
         token.map_err(|problem| problem.text)
     } else {
         Err(format!("the identity provider refused the sign-in: {error} {error_description}"))

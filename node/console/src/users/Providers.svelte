@@ -61,7 +61,7 @@
   {@const { groups } = draft.document}
   <section class="panel" aria-label={isNew ? 'Add a provider' : `Edit ${draft.name}`}>
     <p>Register the hub at the provider as a web application, with this redirect URI:</p>
-    <Paste text="{location.origin}/console/sso/callback" />
+    <Paste text="{location.origin}/console/sso/callback/{draft.name || 'NAME'}" />
     <div class="fields">
       <label class="field"
         >Name <input

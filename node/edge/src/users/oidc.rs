@@ -15,13 +15,16 @@ use drover_cluster::error::with_causes;
 use drover_core::definitions::IdentityProvider;
 use futures::future::BoxFuture;
 use openidconnect::core::{
-    CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod, CoreGenderClaim, CoreProviderMetadata,
+    CoreAuthDisplay, CoreAuthenticationFlow, CoreClaimName, CoreClaimType, CoreClient,
+    CoreClientAuthMethod, CoreGenderClaim, CoreGrantType, CoreJsonWebKey,
+    CoreJweContentEncryptionAlgorithm, CoreJweKeyManagementAlgorithm, CoreResponseMode,
+    CoreResponseType, CoreSubjectIdentifierType,
 };
 use openidconnect::{
-    AdditionalClaims, AsyncHttpClient, AuthType, AuthorizationCode, ClientId, ClientSecret,
-    CsrfToken, EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IssuerUrl,
-    Nonce, OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
-    SubjectIdentifier, TokenResponse as _, UserInfoClaims,
+    AdditionalClaims, AdditionalProviderMetadata, AsyncHttpClient, AuthType, AuthorizationCode,
+    ClientId, ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest,
+    HttpResponse, IssuerUrl, Nonce, OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier,
+    ProviderMetadata, RedirectUrl, Scope, SubjectIdentifier, TokenResponse as _, UserInfoClaims,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -44,13 +47,36 @@ type Client = CoreClient<
     EndpointMaybeSet,
     EndpointMaybeSet,
 >;
+type Metadata = ProviderMetadata<
+    Extensions,
+    CoreAuthDisplay,
+    CoreClientAuthMethod,
+    CoreClaimName,
+    CoreClaimType,
+    CoreGrantType,
+    CoreJweContentEncryptionAlgorithm,
+    CoreJweKeyManagementAlgorithm,
+    CoreJsonWebKey,
+    CoreResponseMode,
+    CoreResponseType,
+    CoreSubjectIdentifierType,
+>;
 /// The result of a discovery with its time. Concurrent sign-ins wait for the same one.
-type Discovery = OnceCell<(Instant, Result<CoreProviderMetadata, String>)>;
+type Discovery = OnceCell<(Instant, Result<Metadata, String>)>;
 /// An issuer, and the certificates that are trusted for it.
 type Issuer = (String, Option<String>);
 
 static OUTBOUND: LazyLock<Outbound> = LazyLock::new(Outbound::default);
 static DISCOVERIES: Mutex<BTreeMap<Issuer, Arc<Discovery>>> = Mutex::new(BTreeMap::new());
+
+/// The metadata of a provider that the library does not know.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Extensions {
+    #[serde(rename = "authorization_response_iss_parameter_supported")]
+    sends_issuer: Option<bool>,
+}
+
+impl AdditionalProviderMetadata for Extensions {}
 
 /// A sign-in that has begun. Only the browser that began it may know this.
 #[derive(Serialize, Deserialize)]
@@ -101,8 +127,18 @@ impl Attempt {
         &self,
         provider: &IdentityProvider,
         code: &str,
+        issuer: Option<&str>,
     ) -> Result<Person, String> {
-        let client = self.client(provider, discover(provider).await?)?;
+        let metadata = discover(provider).await?;
+        // A provider must not get the code of another one (RFC 9207, section 2.4).
+        let sends_issuer = metadata.additional_metadata().sends_issuer == Some(true);
+        if issuer.map_or(sends_issuer, |issuer| issuer != provider.issuer) {
+            return Err(format!(
+                "the answer does not name the issuer {}: tell an administrator",
+                provider.issuer
+            ));
+        }
+        let client = self.client(provider, metadata)?;
         let http = Http { ca: provider.ca.clone() };
         let unredeemed = "the identity provider did not redeem the code";
         let request = client.exchange_code(AuthorizationCode::new(code.to_owned()));
@@ -132,11 +168,7 @@ impl Attempt {
         Ok(Person::new(provider, &subject, &claims))
     }
 
-    fn client(
-        &self,
-        provider: &IdentityProvider,
-        metadata: CoreProviderMetadata,
-    ) -> Result<Client, String> {
+    fn client(&self, provider: &IdentityProvider, metadata: Metadata) -> Result<Client, String> {
         let callback = RedirectUrl::new(self.callback.clone());
         let callback = callback.map_err(failure("the address of the console is not valid"))?;
         let methods = metadata.token_endpoint_auth_methods_supported();
@@ -196,7 +228,7 @@ struct OtherClaims {
 
 impl AdditionalClaims for OtherClaims {}
 
-async fn discover(provider: &IdentityProvider) -> Result<CoreProviderMetadata, String> {
+async fn discover(provider: &IdentityProvider) -> Result<Metadata, String> {
     let discovery = {
         let mut all = DISCOVERIES.lock();
         all.retain(|_, discovery| {
@@ -213,11 +245,11 @@ async fn discover(provider: &IdentityProvider) -> Result<CoreProviderMetadata, S
     fetched.await.1.clone()
 }
 
-async fn fetch(provider: &IdentityProvider) -> Result<CoreProviderMetadata, String> {
+async fn fetch(provider: &IdentityProvider) -> Result<Metadata, String> {
     let unusable = "the hub cannot use the identity provider";
     let issuer = IssuerUrl::new(provider.issuer.clone()).map_err(failure(unusable))?;
     let http = Http { ca: provider.ca.clone() };
-    CoreProviderMetadata::discover_async(issuer, &http).await.map_err(failure(unusable))
+    Metadata::discover_async(issuer, &http).await.map_err(failure(unusable))
 }
 
 fn failure<E: std::error::Error + 'static>(what: &'static str) -> impl Fn(E) -> String {

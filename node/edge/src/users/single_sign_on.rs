@@ -36,17 +36,18 @@ pub async fn begin(cluster: &Cluster, attempt: &Attempt) -> Result<String, Probl
     attempt.url(provider(&stored)).await.map_err(unauthenticated)
 }
 
-/// Redeems the provider's code, opens a session, and returns its token. The caller has checked the `state`.
+/// Redeems the provider's code, opens a session, and returns its token. The caller has checked the `state` and the redirect URI.
 pub async fn finish(
     cluster: &Cluster,
     attempt: &Attempt,
     code: &str,
+    issuer: Option<&str>,
     origin: &Origin,
 ) -> Result<String, Problem> {
     let stored = cluster.definition(Kind::IdentityProvider, &attempt.provider)?;
     let subnet = Subnet::of(origin.address);
     slow_down(subnet).await?;
-    let person = attempt.redeem(provider(&stored), code).await.map_err(|text| {
+    let person = attempt.redeem(provider(&stored), code, issuer).await.map_err(|text| {
         FAILURES.add(subnet);
         unauthenticated(text)
     })?;
