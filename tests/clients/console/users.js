@@ -33,7 +33,9 @@ async function refusesForgedTokens(page, provider) {
   for (const [reason, forge] of [
     [/Invalid audiences/, (claims, key) => token({ ...claims, aud: 'another' }, key)],
     [/No signature found/, (claims) => token(claims)],
-    [/Signature verification failed/, (claims) => token(claims, stranger)],
+    [/its signature is wrong/, (claims) => token(claims, stranger)],
+    [/not a trusted audience/, (claims, key) => token({ ...claims, aud: [claims.aud, 'another'] }, key)],
+    [/issued to another client/, (claims, key) => token({ ...claims, aud: [claims.aud, 'another'], azp: 'another' }, key)],
     [/Expired/, (claims, key) => token({ ...claims, exp: claims.iat - 60 }, key)],
     [/Invalid nonce/, (claims, key) => token({ ...claims, nonce: 'another' }, key)],
     [/Invalid issuer/, (claims, key) => token({ ...claims, iss: 'https://elsewhere.example' }, key)],
@@ -142,6 +144,10 @@ module.exports = {
 
     await grace.button('Sign out').click();
     await refusesForgedTokens(grace, provider);
+    // Providers send claims with other types than the standard's, and Zitadel adds its project as an audience.
+    const unusual = { updated_at: '2026-01-02T03:04:05.678Z', address: [], amr: 'pwd', email: ['a@plant', 'b@plant'], email_verified: 'true' };
+    provider.forge = (claims, key) => token({ ...claims, ...unusual, aud: ['project', claims.aud], azp: claims.aud }, key);
+    Object.assign(accounts.grace, unusual);
     await grace.at(`/console/sso/start?provider=company&next=${encodeURIComponent('/\\elsewhere.example')}`);
     await grace.link('Grace Hopper').waitFor();
     assert.equal(grace.url(), `${given.url}/`);

@@ -9,22 +9,22 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::STANDARD;
 use drover_base::credentials::session;
 use drover_cluster::error::with_causes;
 use drover_core::definitions::IdentityProvider;
 use futures::future::BoxFuture;
 use openidconnect::core::{
     CoreAuthDisplay, CoreAuthenticationFlow, CoreClaimName, CoreClaimType, CoreClient,
-    CoreClientAuthMethod, CoreGenderClaim, CoreGrantType, CoreJsonWebKey,
-    CoreJweContentEncryptionAlgorithm, CoreJweKeyManagementAlgorithm, CoreResponseMode,
-    CoreResponseType, CoreSubjectIdentifierType,
+    CoreClientAuthMethod, CoreGrantType, CoreJsonWebKey, CoreJweContentEncryptionAlgorithm,
+    CoreJweKeyManagementAlgorithm, CoreResponseMode, CoreResponseType, CoreSubjectIdentifierType,
 };
+use openidconnect::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use openidconnect::http::request::{Builder, Request};
+use openidconnect::url::form_urlencoded::{Serializer, byte_serialize};
 use openidconnect::{
-    AdditionalClaims, AdditionalProviderMetadata, AsyncHttpClient, AuthType, AuthorizationCode,
-    ClientId, ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest,
-    HttpResponse, IssuerUrl, Nonce, OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier,
-    ProviderMetadata, RedirectUrl, Scope, SubjectIdentifier, TokenResponse as _, UserInfoClaims,
+    AdditionalProviderMetadata, AsyncHttpClient, ClientId, CsrfToken, HttpRequest, HttpResponse,
+    IssuerUrl, Nonce, PkceCodeChallenge, PkceCodeVerifier, ProviderMetadata, RedirectUrl, Scope,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -32,21 +32,16 @@ use serde_json::{Map, Value};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
+use super::id_token;
 use crate::provisioning::outbound::{CA_OPTIONS, Outbound};
 
-/// How long a provider's endpoints and keys are cached. A new signing key is accepted after this time.
+/// How long a provider's endpoints and keys are cached.
 const DISCOVERY_LIFE: Duration = Duration::from_mins(1);
 /// How long a failure to fetch them is cached.
 const FAILURE_LIFE: Duration = Duration::from_secs(2);
+/// The claims that can name a user, the best first.
+const NAME_CLAIMS: [&str; 4] = ["preferred_username", "email", "upn", "cognito:username"];
 
-type Client = CoreClient<
-    EndpointSet,
-    EndpointNotSet,
-    EndpointNotSet,
-    EndpointNotSet,
-    EndpointMaybeSet,
-    EndpointMaybeSet,
->;
 type Metadata = ProviderMetadata<
     Extensions,
     CoreAuthDisplay,
@@ -115,7 +110,11 @@ impl Attempt {
         let (state, nonce) =
             (CsrfToken::new(self.derive("state")), Nonce::new(self.derive("nonce")));
         let verifier = PkceCodeVerifier::new(self.derive("verifier"));
-        let client = self.client(provider, metadata)?;
+        let callback = RedirectUrl::new(self.callback.clone());
+        let callback = callback.map_err(failure("the address of the console is not valid"))?;
+        let id = ClientId::new(provider.client_id.clone());
+        let client =
+            CoreClient::from_provider_metadata(metadata, id, None).set_redirect_uri(callback);
         let request = client
             .authorize_url(CoreAuthenticationFlow::AuthorizationCode, move || state, move || nonce)
             .set_pkce_challenge(PkceCodeChallenge::from_code_verifier_sha256(&verifier));
@@ -138,48 +137,107 @@ impl Attempt {
                 provider.issuer
             ));
         }
-        let client = self.client(provider, metadata)?;
-        let http = Http { ca: provider.ca.clone() };
-        let unredeemed = "the identity provider did not redeem the code";
-        let request = client.exchange_code(AuthorizationCode::new(code.to_owned()));
-        let request = request.map_err(failure(unredeemed))?;
-        let request = request.set_pkce_verifier(PkceCodeVerifier::new(self.derive("verifier")));
-        let tokens = request.request_async(&http).await.map_err(failure(unredeemed))?;
-        let token = tokens.id_token().ok_or("the identity provider sent no ID token")?;
-        let subject: SubjectIdentifier = token
-            .claims(&client.id_token_verifier(), &Nonce::new(self.derive("nonce")))
-            .map_err(failure("the ID token is not valid"))?
-            .subject()
-            .clone();
-        let mut claims = payload(&token.to_string()).unwrap_or_default();
-        // Providers may leave these claims to the endpoint for user information (section 5.4).
-        let is_complete = find(&claims, &provider.groups_claim).is_some()
-            && claims.contains_key("preferred_username");
-        if !is_complete && client.user_info_url().is_some() {
-            let unknown = "the identity provider did not describe the user";
-            let request = client.user_info(tokens.access_token().clone(), Some(subject.clone()));
-            let request = request.map_err(failure(unknown))?;
-            let described: UserInfoClaims<OtherClaims, CoreGenderClaim> =
-                request.request_async(&http).await.map_err(failure(unknown))?;
-            if let Ok(Value::Object(described)) = serde_json::to_value(described) {
-                claims = described.into_iter().chain(claims).collect();
-            }
+        let (request, form) = self.token_request(provider, &metadata, code)?;
+        let tokens = ask(provider, request, form)
+            .await
+            .map_err(|reason| format!("the identity provider did not redeem the code: {reason}"))?;
+        let token = text(&tokens, "id_token").ok_or("the identity provider sent no ID token")?;
+        let nonce = Nonce::new(self.derive("nonce"));
+        let verify = |metadata: &Metadata| {
+            let algorithms = metadata.id_token_signing_alg_values_supported();
+            id_token::verify(token, provider, metadata.jwks(), algorithms, &nonce)
+        };
+        let mut verified = verify(&metadata);
+        if verified.is_err() {
+            // Some providers use a new key as soon as they publish it.
+            verified = verify(&fetch(provider).await?);
         }
-        Ok(Person::new(provider, &subject, &claims))
+        let mut claims = verified?;
+        if let Some((url, token)) = metadata.userinfo_endpoint().zip(text(&tokens, "access_token"))
+        {
+            claims = complete(provider, claims, url.as_str(), token).await?;
+        }
+        let is_left_out =
+            find(&claims, &format!("_claim_names.{}", provider.groups_claim)).is_some();
+        let subject = text(&claims, "sub").ok_or("the ID token has no subject")?;
+        let person = Person::new(provider, subject, &claims);
+        if is_left_out && person.groups.is_empty() && provider.rights(&[]).is_none() {
+            return Err("the identity provider has left out your groups: ask an administrator to let it send only those that are assigned to the hub".to_owned());
+        }
+        Ok(person)
     }
 
-    fn client(&self, provider: &IdentityProvider, metadata: Metadata) -> Result<Client, String> {
-        let callback = RedirectUrl::new(self.callback.clone());
-        let callback = callback.map_err(failure("the address of the console is not valid"))?;
+    /// The request that redeems a code, and its body (RFC 6749, sections 2.3.1 and 4.1.3).
+    fn token_request(
+        &self,
+        provider: &IdentityProvider,
+        metadata: &Metadata,
+        code: &str,
+    ) -> Result<(Builder, String), String> {
+        let url = metadata.token_endpoint().ok_or("the identity provider has no token endpoint")?;
+        let mut request =
+            Request::post(url.as_str()).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let mut form = Serializer::new(String::new());
+        form.append_pair("grant_type", "authorization_code")
+            .append_pair("code", code)
+            .append_pair("code_verifier", &self.derive("verifier"))
+            .append_pair("redirect_uri", &self.callback);
         let methods = metadata.token_endpoint_auth_methods_supported();
         let is_basic =
             methods.is_none_or(|it| it.contains(&CoreClientAuthMethod::ClientSecretBasic));
-        let id = ClientId::new(provider.client_id.clone());
-        let secret = provider.client_secret.clone().map(ClientSecret::new);
-        let client = CoreClient::from_provider_metadata(metadata, id, secret);
-        let client = client.set_redirect_uri(callback);
-        Ok(if is_basic { client } else { client.set_auth_type(AuthType::RequestBody) })
+        let (id, secret) = (provider.client_id.as_str(), provider.client_secret.as_deref());
+        if let Some(secret) = secret.filter(|_| is_basic) {
+            let pair = [id, secret].map(|part| byte_serialize(part.as_bytes()).collect::<String>());
+            request =
+                request.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(pair.join(":"))));
+        } else {
+            form.append_pair("client_id", id).extend_pairs(secret.map(|it| ("client_secret", it)));
+        }
+        Ok((request, form.finish()))
     }
+}
+
+/// Adds the name and the groups, if the provider leaves them to its endpoint for user information (section 5.4).
+async fn complete(
+    provider: &IdentityProvider,
+    claims: Map<String, Value>,
+    url: &str,
+    access_token: &str,
+) -> Result<Map<String, Value>, String> {
+    let has_groups = find(&claims, &provider.groups_claim).is_some();
+    if has_groups && claims.contains_key("preferred_username") {
+        return Ok(claims);
+    }
+    let request = Request::get(url).header(AUTHORIZATION, format!("Bearer {access_token}"));
+    match ask(provider, request, String::new()).await {
+        Ok(more) if more.get("sub") == claims.get("sub") => {
+            Ok(more.into_iter().chain(claims).collect())
+        }
+        Ok(_) => Err("the identity provider has described another user".to_owned()),
+        // The endpoint of AD FS refuses most access tokens.
+        Err(_) if has_groups && user_name(&claims).is_some() => Ok(claims),
+        Err(reason) => Err(format!("the identity provider did not describe the user: {reason}")),
+    }
+}
+
+/// Returns the answer as plain JSON. The library's types would refuse it for a member that the hub does not even use.
+async fn ask(
+    provider: &IdentityProvider,
+    request: Builder,
+    body: String,
+) -> Result<Map<String, Value>, String> {
+    let request = request.header(ACCEPT, "application/json").body(body.into_bytes());
+    let request = request.map_err(|error| error.to_string())?;
+    let http = Http { ca: provider.ca.clone() };
+    let response = http.call(request).await.map_err(|error| error.to_string())?;
+    let status = response.status();
+    let answer: Map<String, Value> = serde_json::from_slice(response.body())
+        .map_err(|_| format!("it has answered {status} without a JSON object"))?;
+    if status.is_success() && text(&answer, "error").is_none() {
+        return Ok(answer);
+    }
+    let reason = ["error", "error_description"].map(|name| text(&answer, name).unwrap_or_default());
+    Err(format!("{status}: {}", reason.join(" ")))
 }
 
 /// A person, as a provider describes them.
@@ -194,15 +252,20 @@ pub(super) struct Person {
 
 impl Person {
     fn new(provider: &IdentityProvider, subject: &str, claims: &Map<String, Value>) -> Self {
-        let text = |claim| claims.get(claim).and_then(Value::as_str).filter(|it| !it.is_empty());
-        let groups = find(claims, &provider.groups_claim).map_or(&[][..], |groups| {
-            groups.as_array().map_or(std::slice::from_ref(groups), Vec::as_slice)
-        });
+        let groups: Vec<&str> = match find(claims, &provider.groups_claim) {
+            Some(Value::Array(groups)) => groups.iter().filter_map(Value::as_str).collect(),
+            Some(Value::Object(roles)) => {
+                // Zitadel maps each role to the organisations that have granted it.
+                let granted = roles.iter().filter(|(_, grant)| grant.is_object());
+                granted.map(|(role, _)| role.as_str()).collect()
+            }
+            other => other.and_then(Value::as_str).into_iter().collect(),
+        };
         Self {
             subject: format!("{} {subject}", provider.issuer),
-            name: text("preferred_username").or(text("email")).unwrap_or(subject).to_owned(),
-            full_name: text("name").unwrap_or_default().to_owned(),
-            groups: groups.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+            name: user_name(claims).unwrap_or(subject).to_owned(),
+            full_name: text(claims, "name").unwrap_or_default().to_owned(),
+            groups: groups.into_iter().map(str::to_owned).collect(),
         }
     }
 }
@@ -215,18 +278,14 @@ fn find<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
     })
 }
 
-/// All claims of a token that was verified. The library keeps only the standard ones.
-fn payload(token: &str) -> Option<Map<String, Value>> {
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()
+/// A member that is a string and not empty.
+fn text<'a>(members: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
+    members.get(name)?.as_str().filter(|it| !it.is_empty())
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct OtherClaims {
-    #[serde(flatten)]
-    all: Map<String, Value>,
+fn user_name(claims: &Map<String, Value>) -> Option<&str> {
+    NAME_CLAIMS.into_iter().find_map(|name| text(claims, name))
 }
-
-impl AdditionalClaims for OtherClaims {}
 
 async fn discover(provider: &IdentityProvider) -> Result<Metadata, String> {
     let discovery = {
@@ -308,6 +367,7 @@ mod tests {
         for (claim, claims) in [
             ("groups", json!({ "groups": ["it", 5] })),
             ("groups", json!({ "groups": "it" })),
+            ("urn:roles", json!({ "urn:roles": { "it": { "1": "plant" }, "admin": false } })),
             ("realm_access.roles", json!({ "realm_access": { "roles": ["it"] } })),
             ("https://plant.example/roles", json!({ "https://plant.example/roles": ["it"] })),
         ] {
@@ -316,6 +376,7 @@ mod tests {
         let unnamed = person("groups", &json!({ "preferred_username": "" }));
         assert_eq!((&*unnamed.name, &*unnamed.subject), ("7", "https://id 7"));
         assert_eq!(person("groups", &json!({ "email": "ada@plant" })).name, "ada@plant");
+        assert_eq!(person("groups", &json!({ "email": ["a", "b"], "upn": "ada" })).name, "ada");
     }
 
     #[test]
