@@ -13,15 +13,25 @@ pub const FROM_ROUTE: &str = "drover-route";
 /// certificate or session (S-28). Python's MQTT client sends an `Origin`, too: the host that it connects to.
 pub fn is_from_here(headers: &HeaderMap) -> bool {
     // Browsers send no `Origin` when they load an image or follow a link.
-    if headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site" || site == "same-site")
-    {
-        return false;
+    match headers.get("sec-fetch-site").and_then(|site| site.to_str().ok()) {
+        Some("cross-site" | "same-site") => return false,
+        // No script can set this header, and it stays true if a reverse proxy changes `Host`.
+        Some("same-origin") => return true,
+        _ => {}
     }
     let Some(origin) = headers.get(ORIGIN) else { return true };
     let origin = origin.as_bytes().strip_prefix(b"https://");
-    origin.zip(headers.get(HOST)).is_some_and(|(origin, host)| {
+    origin.zip(requested_host(headers)).is_some_and(|(origin, host)| {
         without_default_port(origin).eq_ignore_ascii_case(without_default_port(host.as_bytes()))
     })
+}
+
+/// The host and port that the client has called, even through a reverse proxy.
+///
+/// The client can choose it, so use it only in the answer to that client. A page of another origin cannot: the hub allows no CORS.
+pub fn requested_host(headers: &HeaderMap) -> Option<&str> {
+    let hosts = headers.get("x-forwarded-host").or_else(|| headers.get(HOST))?;
+    hosts.to_str().ok()?.split(',').next().map(str::trim)
 }
 
 /// The origin of an HTTPS port, as URLs begin with it.
@@ -43,6 +53,20 @@ mod tests {
         headers.insert(HOST, host.parse().expect("a value"));
         headers.extend(origin.map(|origin| (ORIGIN, origin.parse().expect("a value"))));
         headers
+    }
+
+    #[test]
+    fn a_reverse_proxy_may_change_the_host() {
+        for (name, value, is_allowed) in [
+            ("sec-fetch-site", "same-origin", true),
+            ("sec-fetch-site", "none", false),
+            ("x-forwarded-host", "hub, inner", true),
+            ("x-forwarded-host", "other", false),
+        ] {
+            let mut headers = headers("10.0.0.1:8443", Some("https://hub"));
+            headers.insert(name, value.parse().expect("a value"));
+            assert_eq!(is_from_here(&headers), is_allowed, "{name}: {value}");
+        }
     }
 
     #[test]

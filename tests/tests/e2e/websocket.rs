@@ -60,12 +60,14 @@ async fn an_upgrade_that_is_not_in_order_is_refused_with_the_reason() -> Result<
     let foreign = format!("{MQTT}Origin: https://evil.example\r\n");
     let own = format!("{MQTT}Origin: https://{HOST}:{}\r\n", nodes.https(0).port());
     let other_port = format!("{MQTT}Origin: https://{HOST}:443\r\n");
+    let proxied = format!("{MQTT}Origin: https://proxy\r\nX-Forwarded-Host: proxy\r\n");
     let other_scheme = own.replace("https:", "http:");
     for (path, headers, status) in [
         (PATH, MQTT, "101"),
         ("/%24iothub/websocket?iothub-no-client-cert=true", MQTT, "101"),
         (PATH, "Sec-WebSocket-Protocol: chat, mqtt\r\n", "101"),
         (PATH, own.as_str(), "101"),
+        (PATH, proxied.as_str(), "101"),
         (PATH, other_port.as_str(), "403"),
         (PATH, other_scheme.as_str(), "403"),
         (PATH, "Sec-Fetch-Site: same-site\r\nSec-WebSocket-Protocol: mqtt\r\n", "403"),

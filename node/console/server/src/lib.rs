@@ -53,6 +53,8 @@ async fn answer(State(console): State<Console>, mut request: Request) -> Respons
     }
     let mut response = console.api.oneshot(request).await.into_response();
     response.headers_mut().insert(NODE, console.node);
+    // Otherwise nginx holds back the messages of a stream until its buffer is full.
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     response
 }
 

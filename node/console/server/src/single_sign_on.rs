@@ -4,13 +4,14 @@
 
 use axum::Router;
 use axum::extract::{Extension, Path, Query, State};
-use axum::http::header::{CACHE_CONTROL, HOST, LOCATION, REFERRER_POLICY};
+use axum::http::header::{CACHE_CONTROL, LOCATION, REFERRER_POLICY};
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
 use axum::routing::get;
 use drover_base::client_log::{self, Who};
 use drover_base::credentials::session::SCHEME;
 use drover_cluster::Cluster;
+use drover_edge::origin::requested_host;
 use drover_edge::peer::Peer;
 use drover_edge::users::oidc::Attempt;
 use drover_edge::users::single_sign_on;
@@ -56,7 +57,7 @@ async fn start(
     headers: HeaderMap,
 ) -> Response {
     // The cookie returns only to this host. The provider checks that the URL is registered.
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let host = requested_host(&headers).unwrap_or_default();
     let callback = format!("https://{host}{CALLBACK}/{provider}");
     let (attempt, next) = (Attempt::new(provider, callback), local(&next));
     match single_sign_on::begin(&cluster, &attempt).await {

@@ -7,7 +7,6 @@
 use axum::Json;
 use axum::body::Body;
 use axum::extract::Path;
-use axum::http::header::HOST;
 use axum::http::{HeaderMap, StatusCode};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,6 +16,7 @@ use drover_core::definitions::Trust;
 use drover_core::documents::iso_time;
 use drover_core::operations::UploadedFile;
 use drover_core::upload::UploadId;
+use drover_edge::origin::requested_host;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -210,7 +210,7 @@ fn checked(name: String) -> Result<String, Problem> {
 
 /// The name under which the device has reached the hub, with the port: the file will go the same way.
 fn host(headers: &HeaderMap) -> Result<String, Problem> {
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let host = requested_host(headers).unwrap_or_default();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || ".-:[]".contains(c);
     if host.is_empty() || !host.chars().all(is_plain) {
         return Err(Problem::new(ARGUMENT_INVALID, "the header Host is not the name of a host"));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Extension, FromRequestParts, Path};
-use axum::http::header::{AUTHORIZATION, HOST};
+use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
@@ -19,7 +19,7 @@ use drover_core::document::Object;
 use drover_core::firmware::action::{ActionState, Offer};
 use drover_core::ids::DeviceId;
 use drover_core::twin::Twin;
-use drover_edge::origin::is_from_here;
+use drover_edge::origin::{is_from_here, requested_host};
 use drover_edge::peer::Peer;
 use metrics::counter;
 use serde::Deserialize;
@@ -85,7 +85,7 @@ impl FromRequestParts<Arc<Server>> for Client {
         let illegal = || invalid("the controller id is not a valid device id");
         let Path(names) = parts.extract::<Path<Names>>().await.map_err(|_| illegal())?;
         let device: DeviceId = names.device.parse().map_err(|_| illegal())?;
-        let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
+        let host = requested_host(&parts.headers);
         let host = host.ok_or_else(|| invalid("send the header Host"))?;
         let of_listener = parts.extensions.get::<Peer>().zip(parts.extensions.get::<Connection>());
         let (peer, connection) = of_listener.expect("the listener adds them to every request");
