@@ -54,7 +54,7 @@ test-extended: ## run the other tests of CI: third-party servers, the browser, f
 	@.ci/stages clients build extended-suite
 
 test-all: test test-extended ## both, then large clients, long runs, the book and the packages
-	@.ci/stages large-clients long-runs fuzz book dist-test
+	@.ci/stages large-clients long-runs fuzz book dist-test newest-clients
 
 quick-suite:
 	$(NEXTEST) --profile quick $(ARGS)
@@ -77,6 +77,10 @@ large-clients: build clients ## install and run the clients that are too large f
 	@.ci/setup large
 	@.ci/clients large
 	$(NEXTEST) --test e2e --ignore-default-filter ::large::
+
+newest-clients: build clients ## run the tests of the Python and Node clients with the newest version of each
+	@.ci/clients newest
+	TEST_CLIENTS=.env/newest $(NEXTEST) --test e2e -E 'test(/::needs_.*(python|npm)/) and not test(chromium)' $(ARGS)
 
 upgrade-test: build ## upgrade a loaded cluster from a real earlier build: make upgrade-test FROM=v0.1.0
 	earlier=$$(.ci/earlier $(or $(FROM),$(error name a revision: make upgrade-test FROM=v0.1.0))) && \

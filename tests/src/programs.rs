@@ -39,9 +39,9 @@ pub async fn output(command: &mut Command) -> Result<Output> {
         .with_context(|| format!("{command:?} cannot be run: declare it with #[needs]"))
 }
 
-/// The folder with the clients' Python and Node packages.
+/// The folder with the clients' Python and Node packages. `make newest-clients` names another one.
 pub fn clients() -> PathBuf {
-    checkout().join(".env")
+    checkout().join(std::env::var("TEST_CLIENTS").as_deref().unwrap_or(".env"))
 }
 
 /// One of the scripts in `tests/clients`, run with the Python environment of `.ci/clients`.
