@@ -87,7 +87,7 @@ def a_device_with_common_topics_gets_no_login():
     same(publish("n-esp", "homeassistant/x", KEY), 401)
     north.call("Twins/ReplaceTwin", device_id="n-esp", tags=json.dumps({**typed("esphome"), "floor": 1}))
     owner.call("Devices/UpdateDevice", id="n-esp", authentication=PASSWORD)
-    same(publish("n-esp", "homeassistant/x"), 204)
+    same(publish("n-esp", "homeassistant/sensor/n-esp/x/config"), 204)
     north.call("Devices/DeleteDevice", id="n-esp")
 
 

@@ -1,5 +1,7 @@
 //! Tests gateways, their children and the dialects: with the real clients, and with scripts for what those never send.
 
+mod home;
+
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
