@@ -26,3 +26,6 @@ pub(crate) fn all() -> &'static [(String, Arc<Object>)] {
     });
     &ALL
 }
+
+#[cfg(test)]
+mod tests;

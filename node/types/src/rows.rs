@@ -21,6 +21,8 @@ pub struct UpRow {
     pub(crate) when: Option<Condition>,
     pub(crate) pick: Option<Member>,
     pub(crate) omit: Vec<Member>,
+    /// Replacements for texts in the value.
+    pub(crate) map: Object,
     /// Makes one key of the levels of `{name...}`.
     pub(crate) join: Option<String>,
     pub(crate) to: Vec<Target>,
@@ -75,6 +77,7 @@ impl UpRow {
             when: parsed(&mut members, "when", condition)?,
             pick: parsed(&mut members, "pick", Member::parse)?,
             omit: all_parsed(&mut members, "omit", Member::parse)?,
+            map: members.object("map")?.cloned().unwrap_or_default(),
             join: members.text("join")?.map(str::to_owned),
             to: if document.contains_key("to") { to } else { vec![Target::Readings] },
             report: all_parsed(&mut members, "report", Member::parse)?,
@@ -82,6 +85,14 @@ impl UpRow {
             error: parsed(&mut members, "error", condition)?,
         };
         members.end()?;
+        // Larger replacements would multiply the size of a message.
+        if !row
+            .map
+            .values()
+            .all(|it| matches!(it, Value::Null | Value::Bool(_) | Value::Integer(_)))
+        {
+            return Err(violation("map", "replace each text with a boolean, an integer or null"));
+        }
         if !row.report.is_empty() && !row.goes_to(Target::Reported) {
             return Err(violation("report", "add reported to the list in to"));
         }

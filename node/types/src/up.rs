@@ -151,11 +151,12 @@ impl Fit<'_> {
 
     fn apply(&self, mut body: Body) -> Result<Up, String> {
         let (row, mut up) = (self.row, Up::default());
-        let reshapes = row.pick.is_some() || !row.omit.is_empty();
+        let reshapes = row.pick.is_some() || !row.omit.is_empty() || !row.map.is_empty();
         if reshapes || row.to != [Target::Readings] {
             let whole = body.parse()?;
             up.reply = row.goes_to(Target::Reply).then(|| self.reply(whole));
             let value = whole.take().and_then(|whole| self.picked(whole));
+            let value = value.map(|value| mapped(value, &row.map));
             up.presence =
                 value.as_ref().filter(|_| row.goes_to(Target::Presence)).and_then(presence);
             if reshapes {
@@ -230,6 +231,21 @@ impl Fit<'_> {
             }
         }
         state.into_iter().map(|(key, value)| (keys::twin_key(&key), keys::escaped(value))).collect()
+    }
+}
+
+/// Replaces the texts that `map` lists, at any depth.
+fn mapped(value: Value, map: &Object) -> Value {
+    if map.is_empty() {
+        return value;
+    }
+    match value {
+        Value::Text(text) => map.get(&text).cloned().unwrap_or(Value::Text(text)),
+        Value::Array(items) => Value::Array(items.into_iter().map(|it| mapped(it, map)).collect()),
+        Value::Object(members) => {
+            Value::Object(members.into_iter().map(|(key, it)| (key, mapped(it, map))).collect())
+        }
+        Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) => value,
     }
 }
 

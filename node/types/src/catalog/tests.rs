@@ -129,6 +129,7 @@ fn a_mistake_or_a_conflict_is_refused_with_its_place() {
         (r#"{"own": ["+/{device}"]}"#, "own[0]", "begin with"),
         (r#"{"own": ["$drover/{device}"]}"#, "own[0]", "reserved"),
         (r#"{"up": [{}, {"decode": "js:gone"}]}"#, "up[1].decode", "no codec gone"),
+        (r#"{"up": [{"map": {"a": []}}]}"#, "up[0].map", "a boolean"),
         (r#"{"up": [{"topics": "a"}]}"#, "up[0].topics", "unknown key"),
         (r#"{"down": {"a": {"topic": "x/+"}}}"#, "down.a.topic", "use only"),
         (r#"{"down": {"a": {"reply": true}}}"#, "down.a.reply", "add an up row"),

@@ -65,6 +65,7 @@ impl Decoders {
         let json = match format {
             Format::Json => text::json(payload)?,
             Format::Text => text::decode(payload)?,
+            Format::String => Some(text::string(payload)?),
             // An empty payload deletes a retained message.
             Format::Cbor | Format::Senml if payload.is_empty() => None,
             Format::Cbor => Some(cbor::decode(payload)?.into()),
@@ -87,7 +88,7 @@ impl Decoders {
     ) -> Result<Encoded, String> {
         let (payload, port) = match format {
             Format::Json => (render_value(value).into_bytes(), None),
-            Format::Text => (text::encode(value).into_bytes(), None),
+            Format::Text | Format::String => (text::encode(value).into_bytes(), None),
             Format::Cbor => (cbor::encode(value), None),
             Format::Senml => return Err("SenML is only decoded".to_owned()),
             Format::Protobuf(schema) => (protobuf::encode(schema, value)?, None),

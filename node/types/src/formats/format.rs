@@ -11,6 +11,8 @@ use crate::javascript::Script;
 pub enum Format {
     Json,
     Text,
+    /// Text that is never read as a number or a boolean.
+    String,
     Cbor,
     Senml,
     Protobuf(MessageDescriptor),
@@ -25,6 +27,7 @@ impl Format {
         match text.split(':').collect::<Vec<_>>()[..] {
             ["json"] => Ok(Self::Json),
             ["text"] => Ok(Self::Text),
+            ["string"] => Ok(Self::String),
             ["cbor"] => Ok(Self::Cbor),
             ["senml"] => Ok(Self::Senml),
             ["js", name] => match find(name)? {
@@ -35,7 +38,7 @@ impl Format {
                 schema @ Codec::Schema(_) => Self::of(schema, message.first().copied()),
                 Codec::Script(_) => Err(format!("{name} is JavaScript: write js:{name}")),
             },
-            _ => Err("use json, text, cbor, senml, protobuf:CODEC or js:CODEC".to_owned()),
+            _ => Err("use json, text, string, cbor, senml, protobuf:CODEC or js:CODEC".to_owned()),
         }
     }
 

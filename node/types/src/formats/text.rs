@@ -6,9 +6,17 @@ use drover_core::document::Value;
 use drover_core::json::{is_json, render_value};
 use drover_core::readings::lenient;
 
-pub(super) fn decode(payload: &Bytes) -> Result<Option<Bytes>, String> {
+fn trimmed(payload: &[u8]) -> Result<&str, String> {
     let text = str::from_utf8(payload).map_err(|_| "the payload is not UTF-8".to_owned())?;
-    let text = text.trim_end_matches('\0').trim();
+    Ok(text.trim_end_matches('\0').trim())
+}
+
+pub(super) fn string(payload: &[u8]) -> Result<Bytes, String> {
+    Ok(render_value(&Value::Text(trimmed(payload)?.to_owned())).into())
+}
+
+pub(super) fn decode(payload: &Bytes) -> Result<Option<Bytes>, String> {
+    let text = trimmed(payload)?;
     let is_one_of = |words: &[&str]| words.iter().any(|word| text.eq_ignore_ascii_case(word));
     let is_number = || Decimal::new(text).is_some_and(|number| number.is_within_doubles());
     Ok(Some(if is_one_of(&["", "nan", "none"]) {

@@ -2,8 +2,10 @@
 
 use anyhow::Result;
 use drover_tests::clients::broker::{self, Client, Publish};
-use drover_tests::needs;
 use drover_tests::nodes::Nodes;
+use drover_tests::{needs, until};
+
+use crate::queries::lines;
 
 #[needs("time")]
 #[tokio::test]
@@ -14,6 +16,27 @@ async fn an_esphome_device_announces_only_itself() -> Result<()> {
     for (device, code) in [("lamp", 0), ("door", 0x87)] {
         let topic = format!("homeassistant/switch/{device}/relay/config");
         assert_eq!(lamp.send(Publish::new(&topic, "{}").retained()).await?, code, "{topic}");
+    }
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn the_mode_off_of_esphome_clears_an_alarm_about_heat() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let when = "climate_hall_mode = 'heat'";
+    nodes
+        .drover(0, &["rules", "put", "heats", "--when", when, "--alarm", "high", "--enable"])
+        .await?;
+    let login = broker::create_device(&nodes, "stove", "esphome").await?;
+    let mut stove = Client::connect(nodes.mqtt(0), &login).await?;
+    for (mode, open) in [("heat", 1), ("off", 0)] {
+        // The shard may get the rule after the first message.
+        let alarms = async || {
+            stove.publish("stove/climate/hall/mode/state", mode).await.ok()?;
+            lines(&nodes, 0, &["alarms", "list"]).await.ok().map(|all| all.len())
+        };
+        until(mode, alarms, |count| *count == Some(open)).await;
     }
     Ok(())
 }

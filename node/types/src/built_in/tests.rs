@@ -1,0 +1,109 @@
+//! The messages of each program, and what the rows of its built-in type make of them.
+
+use bytes::Bytes;
+use drover_core::ids::{DeviceId, LogTime};
+use drover_core::json::parse_object;
+
+use crate::catalog::Catalog;
+use crate::formats::{Context, Decoders, Input};
+
+/// Each line is `TOPIC | PAYLOAD | READINGS | REPORTED`, for the device `d`. `=` repeats the column before it.
+/// A line without the last two columns is a message that gives neither, on purpose.
+async fn check(name: &str, table: &str) {
+    let (catalog, decoders) = (Catalog::built_in(), Decoders::default());
+    let kind = catalog.get(name).expect(name);
+    let device: DeviceId = "d".parse().expect("a legal id");
+    let context = Context { device: &device, now: LogTime::new(1), variables: None };
+    for line in table.trim().lines() {
+        let mut columns: Vec<&str> = Vec::new();
+        for column in line.split('|').map(str::trim) {
+            columns.push(if column == "=" { columns[columns.len() - 1] } else { column });
+        }
+        let expected = |index: usize| {
+            let json = columns.get(index).filter(|it| !it.is_empty());
+            json.map(|it| parse_object(it.as_bytes()).expect(line))
+        };
+        let (topic, payload) = (columns[0], Bytes::from(columns[1].to_owned()));
+        assert!(catalog.may_publish(&kind, &device, topic), "{line}");
+        let input = Input { topic, payload: &payload, port: None };
+        let up = decoders.interpret(&kind, context, input).await;
+        let json = up.meaning.decoded.as_ref().unwrap_or(&payload);
+        let readings = up.meaning.has_readings.then(|| parse_object(json).expect(line));
+        assert_eq!(up.meaning.error, None, "{line}");
+        assert_eq!((readings, up.reported), (expected(2), expected(3)), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn the_messages_of_esphome_have_their_meanings() {
+    let table = r#"
+        d/status | online
+        d/status | offline
+        d/debug | [W][dht:060]: Invalid readings
+        esphome/discover/d | {"ip":"10.0.0.7","name":"d"}
+        homeassistant/sensor/d/t/config | {"name":"t"}
+        homeassistant/sensor/d/t/config |
+        d/sensor/t/state | 21.5 | {"t":21.5}
+        d/sensor/t/state | nan
+        d/sensor/t/state | None
+        d/sensor/mode/state | heat | {"mode":"heat"}
+        d/sensor/mode/state | Off | {"mode":"Off"}
+        d/sensor/fault/state | none | {"fault":"none"}
+        d/sensor/fault/state | | {"fault":""}
+        d/binary_sensor/door/state | OFF | {"door":false}
+        d/switch/eco_mode/state | ON | {"switch_eco_mode":true} | =
+        d/climate/a/mode/state | heat | {"climate_a_mode":"heat"} | =
+        d/climate/a/mode/state | off | {"climate_a_mode":"off"} | =
+        d/climate/a/action/state | off | {"climate_a_action":"off"} | =
+        d/climate/a/fan_mode/state | on | {"climate_a_fan_mode":"on"} | =
+        d/climate/a/swing_mode/state | off | {"climate_a_swing_mode":"off"} | =
+        d/climate/a/preset/state | none | {"climate_a_preset":"none"} | =
+        d/climate/a/away/state | ON | {"climate_a_away":true} | =
+        d/climate/a/target_temperature/state | 20.5 | {"climate_a_target_temperature":20.5} | =
+        d/climate/a/target_temperature/state | nan
+        d/select/a/state | None | {"select_a":"None"} | =
+        d/text/a/state | {x | {"text_a":"{x"} | =
+        d/number/a/state | 2.5 | {"number_a":2.5} | =
+        d/fan/a/state | OFF | {"fan_a":false} | =
+        d/fan/a/speed_level/state | 2 | {"fan_a_speed_level":2} | =
+        d/fan/a/direction/state | reverse | {"fan_a_direction":"reverse"} | =
+        d/fan/a/oscillation/state | oscillate_off | {"fan_a_oscillation":"oscillate_off"} | =
+        d/light/a/state | {"state":"ON"} | {"light_a":{"state":"ON"}} | =
+        d/cover/a/state | opening | {"cover_a":"opening"} | =
+        d/valve/a/position/state | 40 | {"valve_a_position":40} | =
+        d/lock/a/state | JAMMED | {"lock_a":"JAMMED"} | =
+        d/alarm_control_panel/a/state | disarmed | {"alarm_control_panel_a":"disarmed"} | =
+        d/event/a/state | {"event_type":"press"} | {"event_a":{"event_type":"press"}} | =
+        d/time/a/state | {"hour":6} | {"time_a":{"hour":6}} | =
+        d/update/a/state | {"latest_version":"2"} | {"update_a":{"latest_version":"2"}} | =
+    "#;
+    check("esphome", table).await;
+}
+
+#[tokio::test]
+async fn the_messages_of_shelly_have_their_meanings() {
+    let first = r#"
+        shellies/announce | {"id":"d"}
+        shellies/d/online | false
+        shellies/d/announce | {"id":"d"} | | {"id":"d"}
+        shellies/d/relay/0 | on | {"relay_0":true} | =
+        shellies/d/relay/0 | overpower | {"relay_0":false} | =
+        shellies/d/relay/0/overpower_value | 3600 | {"relay_0_overpower_value":3600}
+        shellies/d/roller/0 | stop | {"roller_0":"stop"}
+        shellies/d/input_event/0 | {"event":"S"} | {"input_event_0":{"event":"S"}}
+        shellies/d/sensor/flood | false | {"sensor_flood":false}
+        shellies/d/sensor/gas | heavy | {"sensor_gas":"heavy"}
+        shellies/d/sensor/gas | none | {"sensor_gas":"none"}
+    "#;
+    check("shelly-gen1", first).await;
+    let later = r#"
+        d/online | false
+        d/status/switch:0 | {"id":0,"output":true}
+        d/debug/log | shelly_notification:163 Status change
+        d/drover/rpc | {"id":1,"error":{"code":404}}
+        d/events/rpc | {"method":"NotifyFullStatus","params":{"switch:0":{"output":false}}} | {"switch:0":{"output":false}} | =
+        d/events/rpc | {"method":"NotifyStatus","params":{"temperature:0":{"tC":null}}} | {"temperature:0":{"tC":null}}
+        d/events/rpc | {"method":"NotifyEvent","params":{"events":[{"event":"sleep"}]}} | {"events":[{"event":"sleep"}]}
+    "#;
+    check("shelly", later).await;
+}
