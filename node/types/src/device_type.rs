@@ -65,6 +65,7 @@ pub enum DialectName {
     Aws,
     Chirpstack,
     Sparkplug,
+    Tasmota,
     Thingsboard,
     Ttn,
     Zigbee2mqtt,
@@ -200,10 +201,11 @@ impl Children {
 }
 
 impl DialectName {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Aws,
         Self::Chirpstack,
         Self::Sparkplug,
+        Self::Tasmota,
         Self::Thingsboard,
         Self::Ttn,
         Self::Zigbee2mqtt,
@@ -214,6 +216,7 @@ impl DialectName {
             Self::Aws => "aws",
             Self::Chirpstack => "chirpstack",
             Self::Sparkplug => "sparkplug",
+            Self::Tasmota => "tasmota",
             Self::Thingsboard => "thingsboard",
             Self::Ttn => "ttn",
             Self::Zigbee2mqtt => "zigbee2mqtt",

@@ -32,7 +32,7 @@ impl Member {
         }
     }
 
-    /// The object with only this member. Here `*` stands for any key.
+    /// The object with only this member. Here `*` stands for any key, and `a*` for those that begin with `a`.
     pub(crate) fn select(&self, object: &Object) -> Object {
         select(object, &self.0)
     }
@@ -58,5 +58,6 @@ fn select(object: &Object, keys: &[String]) -> Object {
         let inner = select(members, rest);
         (!inner.is_empty()).then(|| (key.clone(), Value::Object(inner)))
     };
-    object.iter().filter(|(key, _)| wanted == "*" || wanted == *key).filter_map(selected).collect()
+    let fits = |key: &str| wanted.strip_suffix('*').map_or(wanted == key, |it| key.starts_with(it));
+    object.iter().filter(|(key, _)| fits(key.as_str())).filter_map(selected).collect()
 }

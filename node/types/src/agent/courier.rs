@@ -201,7 +201,8 @@ impl Courier<'_> {
     fn queue(&mut self, origin: Origin, outgoing: &Outgoing) -> bool {
         let command_of = matches!(origin, Origin::Command(_)).then_some(self.link.serial);
         let Some(token) = self.hub.queues.send(outgoing, command_of) else { return false };
-        self.link.orders.sent(origin, token, outgoing.completion, self.hub.cluster.now());
+        let subject = self.dialect.as_deref().and_then(|dialect| dialect.subject(outgoing));
+        self.link.orders.sent(origin, token, outgoing.completion, subject, self.hub.cluster.now());
         true
     }
 

@@ -43,6 +43,8 @@ struct Open {
     origin: Origin,
     token: Token,
     completion: Completion,
+    /// What a reply without an id must be about, if the dialect can tell.
+    subject: Option<String>,
     sent: LogTime,
 }
 
@@ -90,6 +92,7 @@ impl Orders {
         origin: Origin,
         token: Token,
         completion: Completion,
+        subject: Option<String>,
         now: LogTime,
     ) {
         if origin == Origin::Desired && completion != Completion::NextReply {
@@ -98,7 +101,7 @@ impl Orders {
         if self.open.len() >= OPEN_MAX {
             self.open.pop_front();
         }
-        self.open.push_back(Open { origin, token, completion, sent: now });
+        self.open.push_back(Open { origin, token, completion, subject, sent: now });
     }
 
     /// Ends the order whose downlink was written or acknowledged.
@@ -112,6 +115,7 @@ impl Orders {
         id: Option<&str>,
         untaken: u64,
         now: LogTime,
+        is_about: impl Fn(&str) -> bool,
     ) -> Option<Origin> {
         let id = id.and_then(|id| id.parse::<u32>().ok());
         let is_taken = |open: &Open| open.token.number < untaken;
@@ -119,8 +123,11 @@ impl Orders {
             matches!(open.completion, Completion::Reply | Completion::LateReply)
                 && id == Some(open.origin.id())
         };
+        let is_next = |open: &Open| {
+            open.awaits_ms(now).is_some() && open.subject.as_deref().is_none_or(&is_about)
+        };
         self.take(|open| is_taken(open) && is_named(open))
-            .or_else(|| self.take(|open| is_taken(open) && open.awaits_ms(now).is_some()))
+            .or_else(|| self.take(|open| is_taken(open) && is_next(open)))
     }
 
     /// Keeps as many as the cluster may have in delivery to one session.
@@ -161,16 +168,23 @@ mod tests {
     #[test]
     fn each_order_ends_only_in_its_own_way_and_is_not_sent_twice() {
         let (mut orders, call) = (Orders::default(), Origin::Call(CallId::new(2)));
-        orders.sent(command(1), token(1), Completion::Receipt, NOW);
-        orders.sent(command(2), token(2), Completion::Reply, NOW);
-        orders.sent(call, token(3), Completion::Reply, NOW);
+        orders.sent(command(1), token(1), Completion::Receipt, None, NOW);
+        orders.sent(command(2), token(2), Completion::Reply, None, NOW);
+        orders.sent(call, token(3), Completion::Reply, None, NOW);
         assert_eq!(orders.blocked_for(NOW), None);
         assert_eq!(orders.received(token(2)), None, "it needs a reply");
-        assert_eq!(orders.replied(Some("1"), 9, NOW), None, "it needs a receipt");
-        assert_eq!(orders.replied(None, 9, NOW), None);
-        assert_eq!(orders.replied(Some("2"), 2, NOW), None, "the device does not have it yet");
-        assert_eq!(orders.replied(Some("1000000002"), 9, NOW), Some(call));
-        assert_eq!(orders.replied(Some("2"), 9, NOW.plus_ms(3_600_000)), Some(command(2)));
+        assert_eq!(orders.replied(Some("1"), 9, NOW, |_| true), None, "it needs a receipt");
+        assert_eq!(orders.replied(None, 9, NOW, |_| true), None);
+        assert_eq!(
+            orders.replied(Some("2"), 2, NOW, |_| true),
+            None,
+            "the device does not have it yet"
+        );
+        assert_eq!(orders.replied(Some("1000000002"), 9, NOW, |_| true), Some(call));
+        assert_eq!(
+            orders.replied(Some("2"), 9, NOW.plus_ms(3_600_000), |_| true),
+            Some(command(2))
+        );
         assert_eq!(orders.received(token(1)), Some(command(1)));
         assert_eq!(orders.received(token(1)), None);
         let seen = [1, 2, 3].map(|number| orders.has_seen(CommandSequence::new(number)));
@@ -191,14 +205,14 @@ mod tests {
     #[test]
     fn replies_without_ids_answer_in_order_until_their_time_is_over() {
         let mut orders = Orders::default();
-        orders.sent(Origin::Desired, token(1), Completion::NextReply, NOW);
-        orders.sent(command(1), token(2), Completion::NextReply, NOW);
-        assert_eq!(orders.replied(None, 9, NOW), Some(Origin::Desired));
+        orders.sent(Origin::Desired, token(1), Completion::NextReply, None, NOW);
+        orders.sent(command(1), token(2), Completion::NextReply, None, NOW);
+        assert_eq!(orders.replied(None, 9, NOW, |_| true), Some(Origin::Desired));
         assert_eq!(orders.blocked_for(NOW.plus_ms(4_000)), Some(Duration::from_secs(6)));
         let later = NOW.plus_ms(NEXT_REPLY_MS);
         assert_eq!(orders.blocked_for(later), None);
-        orders.sent(command(2), token(3), Completion::NextReply, later);
-        assert_eq!(orders.replied(None, 9, later), Some(command(2)));
+        orders.sent(command(2), token(3), Completion::NextReply, None, later);
+        assert_eq!(orders.replied(None, 9, later, |_| true), Some(command(2)));
         assert!(orders.has_seen(CommandSequence::new(1)), "only a new connection repeats it");
     }
 }

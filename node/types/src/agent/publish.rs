@@ -224,7 +224,11 @@ async fn act(courier: Courier<'_>, share: &Share, request: &Publication) -> Resu
     let (cluster, session) = (&hub.cluster, &link.session);
     if let Some(reply) = &share.reply {
         let untaken = hub.queues.first_untaken();
-        if let Some(origin) = link.orders.replied(reply.id.as_deref(), untaken, cluster.now()) {
+        let answered =
+            link.orders.replied(reply.id.as_deref(), untaken, cluster.now(), |subject| {
+                dialect.as_deref().is_none_or(|it| it.is_about(subject, &request.topic, reply))
+            });
+        if let Some(origin) = answered {
             link.finish(cluster, origin, reply).await?;
         }
     }

@@ -107,3 +107,34 @@ async fn the_messages_of_shelly_have_their_meanings() {
     "#;
     check("shelly", later).await;
 }
+
+#[tokio::test]
+async fn the_messages_of_tasmota_have_their_meanings() {
+    let table = r#"
+        tele/d/LWT | Offline
+        cmnd/d/POWER |
+        tasmota/discovery/A4CF12/config | {"t":"d"}
+        tele/d/INFO3 | {"Info3":{"BootCount":7}} | | {"Info3":{"BootCount":7}}
+        tele/d/STATE | {"Time":"1970-01-01T00:00:09","POWER":"OFF"} | {"POWER":false} | =
+        tele/d/STATE | {"Heap":26,"POWER12":"ON"} | {"Heap":26,"POWER12":true} | {"POWER12":true}
+        tele/d/STATE | {"Heap":26} | =
+        tele/d/SENSOR | {"Switch1":"ON","AM2301":{"Temperature":null}} | =
+        tele/d/MARGINS | {"MARGINS":{"PowerHigh":"ON"}} | =
+        tele/d/RESULT | {"RfReceived":{"Data":"E5D80E"}} | =
+        tele/d/HASS_STATE | {"Version":"9.1.0"}
+        stat/d/POWER | ON | {"POWER":true} | =
+        stat/d/POWER |
+        stat/d/POWER | {"POWER":"ON"} | {"POWER":true} | =
+        stat/d/RESULT | {"POWER2":"OFF"} | {"POWER2":false} | =
+        stat/d/RESULT | {"POWER":"ON","Dimmer":40} | {"POWER":true,"Dimmer":40} | {"POWER":true}
+        stat/d/RESULT | {"POWER":"Blink ON"} | {"POWER":null} | =
+        stat/d/RESULT | {"Command":"Unknown"}
+        stat/d/RESULT | {"Button1":{"Action":"SINGLE"}}
+        stat/d/POWERONSTATE | {"PowerOnState":3}
+        stat/d/STATUS | {"Status":{"Power":1}}
+        stat/d/STATUS10 | {"StatusSNS":{"ENERGY":{"Power":42}}}
+        stat/d/UPGRADE | {"Upgrade":"Failed"}
+        stat/d/LOGGING | 00:00:09.120 MQT: Connected
+    "#;
+    check("tasmota", table).await;
+}

@@ -28,6 +28,16 @@ pub(crate) trait Dialect: Send + Sync {
         Err("the type has no row for this command".to_owned())
     }
 
+    /// What the reply to a command without an id must be about. `None`: any reply counts.
+    fn subject(&self, _command: &Outgoing) -> Option<String> {
+        None
+    }
+
+    /// Whether a reply on this topic is about a [`Dialect::subject`].
+    fn is_about(&self, _subject: &str, _topic: &str, _reply: &Reply) -> bool {
+        true
+    }
+
     /// Encodes a change of desired properties.
     fn desired(&mut self, _change: &Change<'_>) -> Vec<Outgoing> {
         Vec::new()

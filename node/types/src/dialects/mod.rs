@@ -6,6 +6,7 @@ mod dialect;
 mod lorawan;
 mod sparkplug;
 mod sparkplug_payload;
+mod tasmota;
 #[cfg(test)]
 mod tests;
 mod thingsboard;
@@ -23,6 +24,7 @@ use crate::device_type::{DialectName, Type};
 /// The state machine for a new connection of a device, if its type has a dialect.
 pub(crate) fn start(device_type: &Type, device: &DeviceId) -> Option<Box<dyn Dialect>> {
     Some(match device_type.dialect? {
+        DialectName::Tasmota => Box::new(tasmota::Tasmota),
         DialectName::Thingsboard => Box::new(thingsboard::Thingsboard),
         DialectName::Sparkplug => Box::<sparkplug::Sparkplug>::default(),
         DialectName::Aws => Box::new(aws::Aws::new(device)),

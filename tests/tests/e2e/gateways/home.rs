@@ -1,10 +1,13 @@
 //! The built-in types of home automation, with scripts that send what the programs send.
 
 use anyhow::Result;
+use drover_proto::admin::CommandState;
 use drover_tests::clients::broker::{self, Client, Publish};
 use drover_tests::nodes::Nodes;
 use drover_tests::{needs, until};
+use serde_json::json;
 
+use super::{next, reported, send, until_state};
 use crate::queries::lines;
 
 #[needs("time")]
@@ -38,5 +41,30 @@ async fn the_mode_off_of_esphome_clears_an_alarm_about_heat() -> Result<()> {
         };
         until(mode, alarms, |count| *count == Some(open)).await;
     }
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn tasmota_reports_its_state_and_each_command_gets_its_own_reply() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let admin = nodes.admin(0)?;
+    let login = broker::create_device(&nodes, "plug", "tasmota").await?;
+    let mut plug = Client::connect(nodes.mqtt(0), &login).await?;
+    plug.publish("stat/plug/POWER", "ON").await?;
+    plug.publish("tele/plug/STATE", r#"{"POWER":"OFF"}"#).await?;
+    assert_eq!(reported(&admin, "plug").await, json!({"POWER": false}));
+
+    send(&admin, "plug", "Status", "0").await?;
+    send(&admin, "plug", "Dimmer", "40").await?;
+    plug.subscribe("cmnd/plug/#", 0).await?;
+    assert_eq!(next(&mut plug).await?, "cmnd/plug/Status 0");
+    plug.publish("stat/plug/STATUS", r#"{"Status":{}}"#).await?;
+    assert_eq!(next(&mut plug).await?, "cmnd/plug/Dimmer 40");
+    plug.publish("stat/plug/STATUS1", r#"{"StatusPRM":{}}"#).await?;
+    plug.publish("stat/plug/RESULT", r#"{"POWER":"ON"}"#).await?;
+    plug.publish("stat/plug/RESULT", r#"{"Command":"Unknown"}"#).await?;
+    until_state(&admin, "plug", "0", CommandState::Completed).await;
+    until_state(&admin, "plug", "40", CommandState::Rejected).await;
     Ok(())
 }
