@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use drover_cluster::Error;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;
+use drover_cluster::{Cluster, Error};
 use drover_core::change::{Refusal, Sender};
-use drover_core::ids::ShardId;
+use drover_core::ids::{DeviceId, ShardId};
 use drover_core::operations::PatchShadow;
 use drover_core::twin::check_reported;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ use super::roster::{self, Refused};
 use super::uplink::{Reader, Share, Uplink, Verdict, Writes};
 use super::worker::Worker;
 use crate::catalog::Catalog;
-use crate::dialects::Response;
+use crate::dialects::{Dialect, Response};
 
 /// Decoded messages can be much larger than their packets. A batch is committed in parts of about this size.
 const PART_BYTES: usize = 512 * 1024;
@@ -82,8 +82,11 @@ impl Worker {
                     Reader { catalog: &catalog, decoders: &hub.decoders, now: cluster.now() };
                 let publication = Publication { sender: device.clone(), ..stored };
                 let uplink = reader.read(kind, &own.tags, dialect, publication).await;
-                let names = roster::wanted(&[uplink], |_| false).into_keys();
-                children = names.filter_map(|name| device.child(&name).ok()).collect();
+                let mut wanted = roster::wanted(&[uplink], |_| false);
+                for name in offline_children(cluster, shard, device, dialect).await? {
+                    wanted.remove(&name);
+                }
+                children = wanted.into_keys().filter_map(|name| device.child(&name).ok()).collect();
             }
         }
         let wakes_all = dialect.as_ref().is_some_and(|dialect| dialect.wakes_children());
@@ -215,6 +218,33 @@ impl Worker {
         }
         together(closing).await;
         self.serve(online).await
+    }
+}
+
+/// Shows a dialect the retained messages of its device. Returns the children that they declare offline.
+async fn offline_children(
+    cluster: &Cluster,
+    shard: ShardId,
+    device: &DeviceId,
+    dialect: &mut Option<Box<dyn Dialect>>,
+) -> Result<Vec<String>, Error> {
+    let (filter, mut after, mut offline) = (format!("{device}/#"), None::<String>, Vec::new());
+    let Some(dialect) = dialect else { return Ok(offline) };
+    // The quotas of retained messages limit the pages.
+    loop {
+        let page = patiently(|| cluster.retained(shard, &filter, after.as_deref())).await?;
+        for retained in page.messages {
+            let content = Content::decode(retained.message).ok();
+            let Some(stored) = content.and_then(|it| Publication::read(&it, device)) else {
+                continue;
+            };
+            offline
+                .extend(dialect.recall_retained(&stored.topic, &stored.payload).map(str::to_owned));
+        }
+        after = page.next;
+        if after.is_none() {
+            return Ok(offline);
+        }
     }
 }
 

@@ -69,6 +69,11 @@ pub(crate) trait Dialect: Send + Sync {
         None
     }
 
+    /// After that message, learns each retained message below the device's id. Returns the child that it declares offline.
+    fn recall_retained(&mut self, _topic: &str, _payload: &[u8]) -> Option<&str> {
+        None
+    }
+
     /// Whether all children connect with their gateway, before their first messages.
     fn wakes_children(&self) -> bool {
         false

@@ -166,6 +166,38 @@ fn a_shadow_is_the_twin_with_a_delta_and_one_version() {
 }
 
 #[test]
+fn the_messages_of_zigbee2mqtt_have_their_meanings() {
+    let dialect = &mut *start("zigbee2mqtt", "z");
+    hear(dialect, "z/bridge/devices", json!([{"ieee_address": "0x1", "friendly_name": "a"}]));
+    assert_eq!(dialect.recall_retained("z/a/availability", b"online"), None);
+    assert_eq!(dialect.recall_retained("z/a/availability", b"offline"), Some("0x1"));
+    let online = |json: Json| (false, Some(json));
+    let seen = |at: Json| online(json!({"last_seen": at, "ts": 1_799_996_400_000_u64}));
+    for (second, topic, payload, expected) in [
+        (0, "z/a", r#"{"t":1}"#, online(json!({"t": 1}))),
+        (0, "z/a", r#"{"last_seen":1799996400000}"#, seen(json!(1_799_996_400_000_u64))),
+        (0, "z/a", r#"{"last_seen":"2027-01-15T07:00:00Z"}"#, seen(json!("2027-01-15T07:00:00Z"))),
+        (0, "z/a/availability", r#"{"state":"offline"}"#, (true, None)),
+        (0, "z/a", r#"{"t":1}"#, (true, None)),
+        (9, "z/a/availability", "online", (false, None)),
+        (9, "z/a/availability", "offline", (true, None)),
+        (20, "z/a", r#"{"t":2}"#, (true, None)),
+        (20, "z/a/availability", r#"{"state":"online"}"#, online(json!({"t": 2}))),
+    ] {
+        let heard = dialect.hear(topic, &payload.into(), NOW.plus_ms(second * 1_000));
+        let part = heard.unwrap().unwrap().parts.remove(0);
+        assert_eq!((part.is_offline, part.readings), expected, "{second}: {topic} {payload}");
+    }
+    dialect.hear("z/a", &r#"{"last_seen":"2020-01-01T00:00:00Z"}"#.into(), NOW).unwrap_err();
+    let only_stored = "bridge/state bridge/info bridge/health bridge/logging bridge/event \
+        bridge/groups bridge/definitions bridge/extensions bridge/converters \
+        bridge/response/restart a/action a/temperature group group/availability";
+    for path in only_stored.split(' ') {
+        assert_eq!(dialect.hear(&format!("z/{path}"), &"{}".into(), NOW), Ok(None), "{path}");
+    }
+}
+
+#[test]
 fn a_zigbee_device_keeps_its_address_when_it_is_renamed() {
     let dialect = &mut *start("zigbee2mqtt", "z");
     let list = |name: &str| {
@@ -183,6 +215,7 @@ fn a_zigbee_device_keeps_its_address_when_it_is_renamed() {
     assert!(hear(dialect, "z/bridge/devices", list("hall/my plug")).parts[0].is_offline);
     assert_eq!(dialect.hear("z/old", &"{}".into(), NOW), Ok(None));
 
+    hear(dialect, "z/hall/my plug/availability", json!({"state": "online"}));
     let state = json!({"state": "ON", "power": 3});
     let reported = json!({"state": "ON"}).as_object().cloned();
     let readings = Some(json!({"state": "ON", "power": 3, "power_unit": "W"}));

@@ -1,16 +1,21 @@
 //! Zigbee2MQTT. Its topics have friendly names. Children are named by their IEEE addresses, so that a rename keeps the history.
+//!
+//! The bridge repeats cached states when it or Home Assistant starts. So a state does not show that its device is online.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use drover_core::device::Channel;
 use drover_core::ids::{DeviceId, LogTime};
+use drover_core::readings::clock::{self, BEHIND_MS_MAX};
 
 use super::dialect::{Change, Dialect, Heard, Order, Outgoing, Part};
 use super::values::{self, Json, Members};
 
 /// The bit of `access` that says that a property can be set.
 const SETTABLE: u64 = 2;
+/// The first state of a device that is back may precede its `online` by this long.
+const EARLY_MS_MAX: u64 = 2_000;
 
 pub(super) struct Zigbee2mqtt {
     /// Its base topic.
@@ -19,6 +24,16 @@ pub(super) struct Zigbee2mqtt {
     nodes: BTreeMap<String, Node>,
     /// Friendly names by address.
     names: BTreeMap<String, String>,
+    /// The last state of an offline device, and when it came.
+    withheld: Option<(LogTime, Part)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Availability {
+    Online,
+    Offline,
+    /// From an earlier connection. A state ends it, because an `online` may have been lost since.
+    WasOffline,
 }
 
 struct Node {
@@ -26,11 +41,11 @@ struct Node {
     settable: BTreeSet<String>,
     /// By property.
     units: BTreeMap<String, String>,
-    is_offline: bool,
+    availability: Availability,
 }
 
 impl Node {
-    fn new(address: &str, exposes: &Json, is_offline: bool) -> Self {
+    fn new(address: &str, exposes: &Json, availability: Availability) -> Self {
         let (mut settable, mut units) = (BTreeSet::new(), BTreeMap::new());
         for (property, exposed) in properties(exposes) {
             if exposed["access"].as_u64().is_some_and(|bits| bits & SETTABLE != 0) {
@@ -40,13 +55,44 @@ impl Node {
                 units.insert(property.to_owned(), unit.to_owned());
             }
         }
-        Self { address: address.to_owned(), settable, units, is_offline }
+        Self { address: address.to_owned(), settable, units, availability }
+    }
+
+    fn presence(&self) -> Part {
+        Part { is_offline: self.availability != Availability::Online, ..Part::of(&self.address) }
+    }
+
+    fn state(&self, payload: &[u8], now: LogTime) -> Result<Part, String> {
+        let mut state = values::parse(payload)?;
+        let settable = state.iter().filter(|(key, _)| self.settable.contains(*key));
+        let reported: Members = settable.map(|(key, it)| (key.clone(), it.clone())).collect();
+        // As for SenML, a unit is a reading beside its value.
+        for (property, unit) in &self.units {
+            if state.get(property).is_some_and(Json::is_number) {
+                state.entry(format!("{property}_unit")).or_insert_with(|| unit.as_str().into());
+            }
+        }
+        let last_seen = state.get("last_seen").cloned().map(values::value);
+        if let Some(time) = last_seen.and_then(|it| clock::time_of(&it, None)) {
+            // Such a sample would get the time of its arrival.
+            if now.since_ms(time) > BEHIND_MS_MAX {
+                return Err("last_seen is too old: check the device and the bridge's clock".into());
+            }
+            state.insert("ts".to_owned(), time.get().into());
+        }
+        let (readings, reported) = (Some(state.into()), Some(reported));
+        Ok(Part { readings, reported, ..Part::of(&self.address) })
     }
 }
 
 impl Zigbee2mqtt {
     pub(super) fn new(bridge: &DeviceId) -> Self {
-        Self { bridge: bridge.clone(), nodes: BTreeMap::new(), names: BTreeMap::new() }
+        Self {
+            bridge: bridge.clone(),
+            nodes: BTreeMap::new(),
+            names: BTreeMap::new(),
+            withheld: None,
+        }
     }
 
     /// Replaces the list of devices. Those that have left the network go offline.
@@ -54,15 +100,16 @@ impl Zigbee2mqtt {
         let listed: Vec<Json> =
             serde_json::from_slice(payload).map_err(|_| "the list of devices is no JSON array")?;
         let former = std::mem::take(&mut self.nodes).into_values();
-        let mut former: BTreeMap<_, _> = former.map(|it| (it.address, it.is_offline)).collect();
+        let mut former: BTreeMap<_, _> = former.map(|it| (it.address, it.availability)).collect();
         self.names.clear();
         let mut parts = Vec::new();
         for device in listed.iter().filter(|device| device["type"] != "Coordinator") {
             let texts = ["ieee_address", "friendly_name"].map(|key| device[key].as_str());
             let [Some(address), Some(name)] = texts else { continue };
-            let (definition, is_offline) = (&device["definition"], former.remove(address));
-            let is_offline = is_offline.unwrap_or(false);
-            let node = Node::new(address, &definition["exposes"], is_offline);
+            let availability = former.remove(address).unwrap_or(Availability::Online);
+            let (definition, is_offline) =
+                (&device["definition"], availability != Availability::Online);
+            let node = Node::new(address, &definition["exposes"], availability);
             self.nodes.insert(name.to_owned(), node);
             self.names.insert(address.to_owned(), name.to_owned());
             let [vendor, model] = ["vendor", "model"].map(|key| definition[key].clone());
@@ -81,7 +128,12 @@ impl Zigbee2mqtt {
 }
 
 impl Dialect for Zigbee2mqtt {
-    fn hear(&mut self, topic: &str, payload: &Bytes, _: LogTime) -> Result<Option<Heard>, String> {
+    fn hear(
+        &mut self,
+        topic: &str,
+        payload: &Bytes,
+        now: LogTime,
+    ) -> Result<Option<Heard>, String> {
         let path = topic.split_once('/').filter(|(base, _)| *base == self.bridge.as_str());
         // An empty payload deletes a retained message.
         let Some((_, path)) = path.filter(|_| !payload.is_empty()) else { return Ok(None) };
@@ -89,23 +141,23 @@ impl Dialect for Zigbee2mqtt {
             return Ok(Some(Heard::of(self.list(payload)?)));
         }
         if let Some(node) = self.nodes.get_mut(path) {
-            let mut state = values::parse(payload)?;
-            let settable = state.iter().filter(|(key, _)| node.settable.contains(*key));
-            let reported: Members = settable.map(|(key, it)| (key.clone(), it.clone())).collect();
-            // As for SenML, a unit is a reading beside its value.
-            for (property, unit) in &node.units {
-                if state.get(property).is_some_and(Json::is_number) {
-                    state.entry(format!("{property}_unit")).or_insert_with(|| unit.as_str().into());
-                }
+            let state = node.state(payload, now);
+            if node.availability == Availability::Offline {
+                self.withheld = state.ok().map(|state| (now, state));
+                return Ok(Some(Heard::of([node.presence()])));
             }
-            let (readings, reported) = (Some(state.into()), Some(reported));
-            node.is_offline = false;
-            return Ok(Some(Heard::of([Part { readings, reported, ..Part::of(&node.address) }])));
+            let heard = Heard::of([state?]);
+            node.availability = Availability::Online;
+            return Ok(Some(heard));
         }
         let node = path.strip_suffix("/availability").and_then(|name| self.nodes.get_mut(name));
         let Some(node) = node else { return Ok(None) };
-        node.is_offline = values::parse(payload)?.get("state").is_some_and(|it| it == "offline");
-        Ok(Some(Heard::of([Part { is_offline: node.is_offline, ..Part::of(&node.address) }])))
+        let is_offline = says_offline(payload)?;
+        node.availability = if is_offline { Availability::Offline } else { Availability::Online };
+        let presence = node.presence();
+        let early = self.withheld.take_if(|(_, state)| state.child == presence.child);
+        let early = early.filter(|(came, _)| !is_offline && now.since_ms(*came) <= EARLY_MS_MAX);
+        Ok(Some(Heard::of([early.map_or(presence, |(_, state)| state)])))
     }
 
     fn topics(&self, child: Option<&str>, channel: Channel) -> Vec<String> {
@@ -132,6 +184,22 @@ impl Dialect for Zigbee2mqtt {
     fn retained_topic(&self) -> Option<String> {
         Some(format!("{}/bridge/devices", self.bridge))
     }
+
+    fn recall_retained(&mut self, topic: &str, payload: &[u8]) -> Option<&str> {
+        let name = topic.split_once('/')?.1.strip_suffix("/availability")?;
+        let node = self.nodes.get_mut(name).filter(|_| says_offline(payload) == Ok(true))?;
+        node.availability = Availability::WasOffline;
+        Some(node.address.as_str())
+    }
+}
+
+/// Version 1 sends a bare word by default.
+fn says_offline(payload: &[u8]) -> Result<bool, String> {
+    Ok(match payload {
+        b"offline" => true,
+        b"online" => false,
+        _ => values::parse(payload)?.get("state").is_some_and(|it| it == "offline"),
+    })
 }
 
 /// Each property with its description. A light or a switch has no property of its own, only features.

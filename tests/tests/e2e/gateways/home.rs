@@ -7,7 +7,7 @@ use drover_tests::nodes::Nodes;
 use drover_tests::{needs, until};
 use serde_json::json;
 
-use super::{next, reported, send, until_state};
+use super::{is_connected, next, reported, send, telemetry, until_state};
 use crate::queries::lines;
 
 #[needs("time")]
@@ -66,5 +66,29 @@ async fn tasmota_reports_its_state_and_each_command_gets_its_own_reply() -> Resu
     plug.publish("stat/plug/RESULT", r#"{"Command":"Unknown"}"#).await?;
     until_state(&admin, "plug", "0", CommandState::Completed).await;
     until_state(&admin, "plug", "40", CommandState::Rejected).await;
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn an_offline_zigbee_sensor_stays_offline_when_its_bridge_restarts() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let admin = nodes.admin(0)?;
+    let login = broker::create_device(&nodes, "z", "zigbee2mqtt").await?;
+    let list = r#"[{"ieee_address":"0x1","friendly_name":"cellar/probe"}]"#;
+    let list = || Publish::new("z/bridge/devices", list).retained();
+    let offline =
+        || Publish::new("z/cellar/probe/availability", r#"{"state":"offline"}"#).retained();
+    let state = || Publish::new("z/cellar/probe", r#"{"temperature":4}"#);
+    let mut bridge = Client::connect(nodes.mqtt(0), &login).await?;
+    for message in [list(), state(), offline()] {
+        assert_eq!(bridge.send(message).await?, 0);
+    }
+    let mut restarted = Client::connect(nodes.mqtt(0), &login).await?;
+    for message in [list(), offline(), state()] {
+        assert_eq!(restarted.send(message).await?, 0);
+        assert_eq!(is_connected(&admin, "z~0x1").await, Some(false));
+    }
+    assert_eq!(telemetry(&admin, "z~0x1").await?.len(), 1);
     Ok(())
 }
