@@ -148,6 +148,22 @@ async fn the_clients_of_thingsboard_aws_and_sparkplug_get_readings_twins_and_com
     whole_way(&nodes, tahu.args([&port, PASSWORD]), "plant:tahu").await
 }
 
+#[needs("time")]
+#[tokio::test]
+async fn a_sparkplug_value_of_bad_quality_does_not_replace_the_last_good_one() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let login = broker::create_device(&nodes, "g:n", "sparkplug").await?;
+    let mut node = Client::connect(nodes.mqtt(0), &login).await?;
+    // The `Int32` with the name `p` is 9, and then 0 with the `Quality` 0.
+    node.publish("spBv1.0/g/DBIRTH/n/d", b"\x12\x07\x0a\x01p\x20\x03\x50\x09").await?;
+    let bad = b"\x12\x16\x0a\x01p\x4a\x0f\x0a\x07Quality\x12\x04\x08\x03\x18\x00\x50\x00";
+    node.publish("spBv1.0/g/DDATA/n/d", bad).await?;
+    let admin = nodes.admin(0)?;
+    assert_eq!(last_error(&admin, "g:n").await?, "");
+    assert_eq!(last_body(&admin, "g:n~d").await?, json!({"p": 9}));
+    Ok(())
+}
+
 /// A gateway without a dialect: `{child}` in its rows names the children.
 fn bus() -> Value {
     json!({

@@ -63,6 +63,8 @@ struct Reader<'a> {
     count: usize,
     /// A metric is not in the birth.
     has_unknown: bool,
+    /// The current metric, or a template around it, has a bad quality.
+    is_bad: bool,
     samples: Vec<(Option<u64>, Members)>,
     /// The metrics under `Properties/`.
     properties: Members,
@@ -83,6 +85,7 @@ impl Sparkplug {
             is_birth,
             count: 0,
             has_unknown: false,
+            is_bad: false,
             samples: Vec::new(),
             properties: Members::new(),
         };
@@ -229,6 +232,7 @@ impl Reader<'_> {
                 "use at most {METRICS_MAX} metrics, and {DEPTH_MAX} nested templates"
             ));
         }
+        let is_parent_bad = self.is_bad;
         for bytes in metrics {
             if self.count > METRICS_MAX {
                 return Err("the message has too many samples with nested names".to_owned());
@@ -236,11 +240,14 @@ impl Reader<'_> {
             let mut metric = Metric::read(bytes)?;
             let Some((name, datatype)) = self.identify(&metric, parent)? else { continue };
             let time = metric.timestamp.or(time);
+            self.is_bad = is_parent_bad || metric.is_bad()?;
             match metric.template.take() {
                 Some(template) if template.is_definition == Some(true) => {}
                 Some(template) => self.read(template.metrics, &name, time, depth + 1)?,
                 None => {
-                    if let Some(value) = metric.value(datatype, self.habits) {
+                    if let Some(value) = metric.value(datatype, self.habits)
+                        && !self.is_bad
+                    {
                         self.add(&name, time, value);
                     }
                 }

@@ -3,6 +3,7 @@
 //! Metrics stay bytes until they are counted, because a decoded one is a hundred times larger than the smallest encoded one.
 
 use std::io::Read;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use flate2::read::{GzDecoder, ZlibDecoder};
@@ -14,6 +15,9 @@ use super::values::Json;
 const INFLATED_BYTES_MAX: usize = 1024 * 1024;
 const COMPRESSED: &str = "SPBV1.0_COMPRESSED";
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+/// Sparkplug has 192 for good, 0 for bad and 500 for stale. Gateways also forward the other good codes of OPC.
+const GOOD: RangeInclusive<u64> = 192..=255;
 
 const FLOAT: u32 = 9;
 const DOUBLE: u32 = 10;
@@ -45,6 +49,8 @@ pub(super) struct Metric {
     pub(super) datatype: Option<u32>,
     #[prost(bool, optional, tag = "7")]
     pub(super) is_null: Option<bool>,
+    #[prost(bytes = "bytes", optional, tag = "9")]
+    pub(super) properties: Option<Bytes>,
     #[prost(uint32, optional, tag = "10")]
     pub(super) int: Option<u32>,
     #[prost(uint64, optional, tag = "11")]
@@ -67,6 +73,22 @@ pub(super) struct Template {
     pub(super) metrics: Vec<Bytes>,
     #[prost(bool, optional, tag = "5")]
     pub(super) is_definition: Option<bool>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct PropertySet {
+    #[prost(string, repeated, tag = "1")]
+    keys: Vec<String>,
+    #[prost(message, repeated, tag = "2")]
+    values: Vec<PropertyValue>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct PropertyValue {
+    #[prost(uint32, optional, tag = "3")]
+    int: Option<u32>,
+    #[prost(uint64, optional, tag = "4")]
+    long: Option<u64>,
 }
 
 /// Libraries differ in how they write some integers. Commands imitate what the node has sent.
@@ -103,6 +125,15 @@ impl Payload {
 impl Metric {
     pub(super) fn read(bytes: Bytes) -> Result<Self, String> {
         Self::decode(bytes).map_err(malformed)
+    }
+
+    /// Whether its property `Quality` says that the value is bad or stale.
+    pub(super) fn is_bad(&self) -> Result<bool, String> {
+        let Some(bytes) = self.properties.clone() else { return Ok(false) };
+        let PropertySet { keys, values } = PropertySet::decode(bytes).map_err(malformed)?;
+        let found = keys.iter().zip(values).find(|(key, _)| key.eq_ignore_ascii_case("Quality"));
+        let code = found.and_then(|(_, value)| value.long.or(value.int.map(u64::from)));
+        Ok(code.is_some_and(|code| !GOOD.contains(&code)))
     }
 
     /// `None`: it is null, or of a type that stays raw.

@@ -370,6 +370,35 @@ fn sparkplug_asks_for_a_rebirth_after_a_gap_or_an_unknown_alias_but_not_too_ofte
 }
 
 #[test]
+fn a_sparkplug_metric_that_is_bad_or_stale_gives_no_reading() {
+    let with_quality = |varint: &[u8], metric: Metric| {
+        let value = [0x12, 3 + varint.len() as u8, 0x08, 3, 0x18];
+        let set = [&b"\x0a\x07Quality"[..], &value[..], varint].concat();
+        Metric { properties: Some(set.into()), ..metric }
+    };
+    // 0, 192, 500, and the negative code that Ignition has for bad.
+    let codes: [(&[u8], bool); 4] = [
+        (&[0], false),
+        (&[0xc0, 1], true),
+        (&[0xf4, 3], false),
+        (&[0x80, 0x84, 0x80, 0x80, 8], false),
+    ];
+    for (code, is_good) in codes {
+        let mut dialect = start("sparkplug", "g:n");
+        let one = |name, alias| Metric { int: Some(1), ..born(name, alias, 3) };
+        let template = Some(Template { metrics: encoded(vec![one("t", 4)]), is_definition: None });
+        let motor = Metric { template, ..born("m", 3, 19) };
+        let birth = vec![with_quality(code, one("p", 1)), with_quality(code, motor), one("q", 2)];
+        let heard = dialect.hear("spBv1.0/g/NBIRTH/n", &payload(0, birth), NOW).unwrap().unwrap();
+        let values = if is_good { json!({"p": 1, "m": {"t": 1}, "q": 1}) } else { json!({"q": 1}) };
+        assert_eq!(heard.parts[0].readings, Some(json!({"ts": 5, "values": values})));
+        let data = payload(1, vec![aliased(1, 2)]);
+        let heard = dialect.hear("spBv1.0/g/NDATA/n", &data, NOW).unwrap().unwrap();
+        assert_eq!(heard.parts[0].readings, Some(json!({"ts": 5, "values": {"p": 2}})));
+    }
+}
+
+#[test]
 fn sparkplug_limits_inflation_metrics_and_births() {
     let mut dialect = start("sparkplug", "g:n");
     let compressed = |body: Vec<u8>| {
