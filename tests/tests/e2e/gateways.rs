@@ -314,6 +314,8 @@ async fn lorawan_sensors_use_the_codecs_of_their_own_types() -> Result<()> {
     assert_eq!((&down["data"], &down["fPort"]), (&json!("Bw=="), &json!(9)));
     let lock = async || admin.command(sensor, "7").await.map(|it| (it.locked_until, it.expires));
     until("a lock until the expiry", lock, |it| it.as_ref().is_ok_and(|it| it.0 == it.1)).await?;
+    let expires = admin.command(sensor, "7").await?.expires.context("no expiry")?;
+    assert_eq!(down["expiresAt"].as_str().and_then(|time| time.parse().ok()), Some(expires));
     let sent = json!({"queueItemId": down["id"]});
     server.publish(&format!("{topic}/event/txack"), sent.to_string()).await?;
     assert_eq!(admin.command(sensor, "7").await?.state(), CommandState::Completed);

@@ -10,7 +10,7 @@ use drover_cluster::sessions::commands::is_settled;
 use drover_cluster::wire::message::Content;
 use drover_core::delivery::SentCommand;
 use drover_core::document::{Object, Value};
-use drover_core::ids::{CommandSequence, DeviceId};
+use drover_core::ids::{CommandSequence, DeviceId, LogTime};
 use drover_core::method::{Call, CallReport};
 use drover_core::operations::HoldCommand;
 use drover_core::twin::Twin;
@@ -84,7 +84,7 @@ impl Courier<'_> {
             let Some(wanted) = wanted.filter(|_| is_due).cloned().map(keys::restored) else {
                 continue;
             };
-            let encoded = self.encoder().encode(Origin::Desired, Some(name), &wanted).await;
+            let encoded = self.encoder().encode(Origin::Desired, Some(name), &wanted, None).await;
             match encoded {
                 Ok(outgoing) => self.link.owed.push((name.clone(), outgoing)),
                 Err(error) => {
@@ -120,7 +120,8 @@ impl Courier<'_> {
         loop {
             let now = self.hub.cluster.now();
             let command = self.link.commands.next(now.get());
-            let command = command.map(|sent| (sent.command.sequence, sent.message.clone()));
+            let command = command
+                .map(|sent| (sent.command.sequence, sent.command.expires, sent.message.clone()));
             if command.is_none() && self.link.calls.is_empty() {
                 self.remind(self.link.commands.held_for(now.get()));
                 return Ok(());
@@ -134,9 +135,9 @@ impl Courier<'_> {
             }
             if let Some(call) = self.link.calls.pop_front() {
                 self.send_call(call).await;
-            } else if let Some((sequence, message)) = command {
+            } else if let Some((sequence, expires, message)) = command {
                 let content = Content::decode(message).unwrap_or_default();
-                if !self.send_command(sequence, content).await? {
+                if !self.send_command(sequence, expires, content).await? {
                     return Ok(());
                 }
             }
@@ -145,7 +146,7 @@ impl Courier<'_> {
 
     async fn send_call(&mut self, call: Call) {
         let (origin, value) = (Origin::Call(call.id), command_value(&call.payload));
-        let encoded = self.encoder().encode(origin, Some(call.name.as_str()), &value).await;
+        let encoded = self.encoder().encode(origin, Some(call.name.as_str()), &value, None).await;
         let refusal = |status, error: String| {
             link::answer(status, &Value::Object([("error".to_owned(), Value::Text(error))].into()))
         };
@@ -164,12 +165,13 @@ impl Courier<'_> {
     async fn send_command(
         &mut self,
         sequence: CommandSequence,
+        expires: LogTime,
         content: Content,
     ) -> Result<bool, Error> {
         let (origin, cluster) = (Origin::Command(sequence), &self.hub.cluster);
         let name = content.application.iter().find(|(key, _)| key == NAME);
         let (name, value) = (name.and_then(|(_, it)| it.as_deref()), command_value(&content.body));
-        let mut encoded = self.encoder().encode(origin, name, &value).await;
+        let mut encoded = self.encoder().encode(origin, name, &value, Some(expires)).await;
         if let Some(unheard) = encoded.as_ref().ok().filter(|it| !self.queue(origin, it)) {
             if let Some(wait) = self.link.orders.unheard(sequence, cluster.now()) {
                 self.remind(Some(wait));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drover_core::device::Channel;
 use drover_core::document::Value;
-use drover_core::ids::DeviceId;
+use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json::render_value;
 
 use super::hub::Hub;
@@ -72,6 +72,7 @@ impl<'a> Encoder<'a> {
         origin: Origin,
         name: Option<&str>,
         value: &Value,
+        expires: Option<LogTime>,
     ) -> Result<Outgoing, String> {
         let (child, now) = (self.link.child.as_deref(), self.hub.cluster.now());
         let (row_name, row_value) = self.named(name, value);
@@ -90,7 +91,7 @@ impl<'a> Encoder<'a> {
         }
         let unknown = || format!("the type {} has no down row for {row_name}", self.kind.name);
         let value = values::json(value.clone());
-        let order = Order { child, name, id: origin.id(), value, encoded, now };
+        let order = Order { child, name, id: origin.id(), value, encoded, expires, now };
         self.dialect.ok_or_else(unknown)?.command(&order)
     }
 

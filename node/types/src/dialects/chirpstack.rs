@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use drover_core::device::Channel;
 use drover_core::document::{Object, Value};
+use drover_core::documents::iso_time;
 use drover_core::ids::LogTime;
 
 use super::dialect::{Completion, Dialect, Heard, Order, Outgoing, Part};
@@ -73,6 +74,9 @@ impl Dialect for Chirpstack {
         body["devEui"] = eui.into();
         body["confirmed"] = is_confirmed.into();
         body["id"] = uuid(eui, is_confirmed, order.id).into();
+        if let Some(expires) = order.expires {
+            body["expiresAt"] = iso_time(expires).into();
+        }
         Ok(Outgoing { completion: Completion::LateReply, ..Outgoing::json(topic, &body) })
     }
 

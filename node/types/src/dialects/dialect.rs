@@ -126,6 +126,8 @@ pub(crate) struct Order<'a> {
     pub(crate) value: Json,
     /// The result of the codec of the child's type, if that has one.
     pub(crate) encoded: Option<Encoded>,
+    /// When a command expires. A gateway with a queue of its own must drop it then.
+    pub(crate) expires: Option<LogTime>,
     pub(crate) now: LogTime,
 }
 

@@ -55,7 +55,7 @@ fn twin(desired: Json, reported: Json) -> Twin {
 }
 
 fn order<'a>(child: Option<&'a str>, name: Option<&'a str>, value: Json) -> Order<'a> {
-    Order { child, name, id: 7, value, encoded: None, now: NOW }
+    Order { child, name, id: 7, value, encoded: None, expires: None, now: NOW }
 }
 
 fn change<'a>(child: Option<&'a str>, changed: Json, twin: &'a Twin) -> Change<'a> {
