@@ -274,6 +274,24 @@ async fn replies(admin: &Admin, gateway: &mut Client) -> Result<()> {
     Ok(())
 }
 
+#[needs("time")]
+#[tokio::test]
+async fn the_good_tags_of_a_list_become_readings() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let kind = json!({"time": "t", "tagList": {"name": "id", "value": "v", "quality": "q"}});
+    put(&nodes.admin(0)?, "device-type", "tags", kind).await?;
+    let login = broker::create_device(&nodes, "plc", "tags").await?;
+    let mut gateway = Client::connect(nodes.mqtt(0), &login).await?;
+    let tag = |id: &str, is_good: bool| json!({"id": id, "v": 3, "q": is_good, "t": 1});
+    let body = json!({"values": [tag("flow", true), tag("level", false), tag("p", true)]});
+    gateway.publish("plc/telemetry", body.to_string()).await?;
+    let lines = nodes.drover(0, &["readings", "plc", "--json"]).await?;
+    let readings = lines.lines().map(str::parse).collect::<Result<Vec<Value>, _>>()?;
+    let names: Vec<_> = readings.iter().filter_map(|reading| reading["name"].as_str()).collect();
+    assert_eq!(names, ["flow", "p"]);
+    Ok(())
+}
+
 const CODEC: &str = "
 function decodeUplink(input) { return { data: { level: input.bytes[0], port: input.fPort } }; }
 function encodeDownlink(input) { return { bytes: [input.data], fPort: 9 }; }";

@@ -20,6 +20,7 @@ use crate::meta::MetaRefusal;
 use crate::query::{Path, Segment};
 use crate::readings::clock::Unit;
 use crate::readings::layout::{Layout, TimeField};
+use crate::readings::tag_list::{self, TagList};
 use crate::readings::written;
 
 const DEVICE_TYPES_MAX: usize = 1_000;
@@ -132,13 +133,42 @@ impl Define for DeviceType {
         let readings = members.object("readings")?.into_iter().flatten();
         let readings = readings.map(|(name, value)| reading(name, value));
         let readings = readings.collect::<Result<_, _>>()?;
+        let tag_list = members.object("tagList")?.map(read_tag_list).transpose();
+        let tag_list = tag_list.map_err(|wrong| wrong.under("tagList"))?.map(Box::new);
         members.end()?;
-        Ok(Self { layout: Layout { array, time, unit, ..Layout::default() }, zone, readings })
+        Ok(Self {
+            layout: Layout { array, time, unit, tag_list, ..Layout::default() },
+            zone,
+            readings,
+        })
     }
 
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
         check_room(all, Kind::DeviceType, name, DEVICE_TYPES_MAX)
     }
+}
+
+fn read_tag_list(document: &Object) -> Result<TagList, Violation> {
+    let mut members = Members::given(document);
+    let mut member = |key: &str| -> Result<_, Violation> {
+        members.text(key)?.map(|text| path(key, text)).transpose()
+    };
+    let missing = |key: &str| violation(key, "give the member of an element that has it");
+    let name = member("name")?.ok_or_else(|| missing("name"))?;
+    let value = member("value")?.ok_or_else(|| missing("value"))?;
+    let quality = member("quality")?;
+    let good = members.take("good").map(|given| {
+        let text = tag_list::text(given).filter(|text| text.len() <= TYPE_PATH_BYTES_MAX);
+        text.ok_or_else(|| violation("good", "use an integer, a boolean or a short string"))
+    });
+    if good.is_some() && quality.is_none() {
+        return Err(missing("quality"));
+    }
+    if members.take("time").is_some() {
+        return Err(violation("time", "put this key beside tagList"));
+    }
+    members.end()?;
+    Ok(TagList { name, value, quality, good: good.transpose()? })
 }
 
 fn path(key: &str, text: &str) -> Result<Vec<Segment>, Violation> {
@@ -205,6 +235,8 @@ mod tests {
             (r#"{"timeUnit":"min"}"#, "timeUnit"),
             (r#"{"readings":{"t":{"decimals":16}}}"#, "readings.t.decimals"),
             (r#"{"readings":{"t":{"units":"K"}}}"#, "readings.t.units"),
+            (r#"{"tagList":{"name":"id"}}"#, "tagList.value"),
+            (r#"{"tagList":{"name":"id","value":"v","good":0}}"#, "tagList.quality"),
             (r#"{"zone":"UTC"}"#, "zone"),
         ] {
             assert_eq!(read(json).expect_err(json).path, key);

@@ -7,6 +7,7 @@ use serde_json::json;
 use time::UtcOffset;
 
 use super::clock::{Unit, Zone};
+use super::tag_list::{Encoded, TagList};
 use super::written;
 use crate::ids::LogTime;
 use crate::query::{Path, Segment};
@@ -21,6 +22,7 @@ pub struct Layout {
     pub unit: Option<Unit>,
     /// For times without a zone. Without offsets, such times are ordinary texts.
     pub zone: Zone,
+    pub tag_list: Option<Box<TagList>>,
 }
 
 /// Where a sample has its time.
@@ -47,14 +49,16 @@ impl Layout {
         let offsets = self.zone.offsets.iter();
         let offsets: Vec<_> =
             offsets.map(|(from, offset)| (from.get() / 60_000, offset.whole_minutes())).collect();
-        json!([self.array.as_deref().map(written), time, self.unit.map(Unit::name), offsets])
-            .to_string()
+        let tag_list = self.tag_list.as_deref().map(TagList::encode);
+        let array = self.array.as_deref().map(written);
+        json!([array, time, self.unit.map(Unit::name), offsets, tag_list]).to_string()
     }
 
     /// `None`: the text does not come from [`Self::encode`].
     pub fn decode(text: &str) -> Option<Self> {
-        type Stored = (Option<String>, serde_json::Value, Option<String>, Vec<(u32, i16)>);
-        let (array, time, unit, offsets) = serde_json::from_str::<Stored>(text).ok()?;
+        type Stored =
+            (Option<String>, serde_json::Value, Option<String>, Vec<(u32, i16)>, Option<Encoded>);
+        let (array, time, unit, offsets, tag_list) = serde_json::from_str::<Stored>(text).ok()?;
         let path = |name: &str| Path::parse(name).ok().map(|path| path.segments);
         let time = match time.as_bool() {
             Some(true) => TimeField::Usual,
@@ -70,6 +74,7 @@ impl Layout {
             time,
             unit: unit.as_deref().and_then(Unit::from_name),
             zone: Zone { offsets: offsets.into_iter().map(offset).collect::<Option<_>>()? },
+            tag_list: tag_list.and_then(TagList::decode).map(Box::new),
         })
     }
 }

@@ -7,6 +7,7 @@ pub mod lenient;
 pub mod position;
 pub mod rollup;
 pub mod samples;
+pub mod tag_list;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

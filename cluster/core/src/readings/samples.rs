@@ -132,6 +132,10 @@ impl Reader<'_> {
                 .extract_if(.., |key, value| key.len() <= NAME_BYTES_MAX && self.is_batch(value))
                 .collect(),
         };
+        if arrays.is_empty() && self.is_tag(&object) {
+            self.push_tag(&object, timed);
+            return;
+        }
         // The elements of several arrays may have the same members, so their names keep the array's name.
         let is_one = arrays.len() == 1;
         for (key, array) in arrays {
@@ -146,6 +150,10 @@ impl Reader<'_> {
         for item in items {
             let Value::Object(mut object) = item else { continue };
             let timed = self.take_time(&mut object, outer, Place::InArray);
+            if self.is_tag(&object) {
+                self.push_tag(&object, timed);
+                continue;
+            }
             if let Some(prefix) = prefix {
                 object = [(prefix.to_owned(), Value::Object(object))].into();
             }
@@ -153,11 +161,32 @@ impl Reader<'_> {
         }
     }
 
-    /// Whether all elements have a time. It need not be plausible, so that a wrong clock changes no name.
+    fn is_tag(&self, object: &Object) -> bool {
+        self.layout.tag_list.as_ref().is_some_and(|list| list.is_element(object))
+    }
+
+    /// Consecutive tags of one time share a sample, so that a condition can compare them.
+    fn push_tag(&mut self, element: &Object, timed: Timed) {
+        let reading = self.layout.tag_list.as_ref().and_then(|list| list.reading(element));
+        let Some((name, value)) = reading else { return };
+        if let Some(last) = self.samples.last_mut()
+            && (last.time, last.source) == (timed.time, timed.source)
+            && let Value::Object(values) = &mut last.values
+            && !values.contains_key(&name)
+        {
+            values.insert(name, value);
+        } else {
+            self.push([(name, value)].into(), timed);
+        }
+    }
+
+    /// Whether all elements are tags or have a time. It need not be plausible, so that a wrong clock changes no name.
     fn is_batch(&self, value: &Value) -> bool {
         let has_time = |item: &Value| {
             let Value::Object(object) = item else { return false };
-            self.typed(object).is_some() || time_members(object).next().is_some()
+            self.is_tag(object)
+                || self.typed(object).is_some()
+                || time_members(object).next().is_some()
         };
         matches!(value, Value::Array(items) if !items.is_empty() && items.iter().all(has_time))
     }
@@ -213,6 +242,10 @@ impl Reader<'_> {
             let (earlier, later) = (times.next()?, times.next());
             let is_meant = |later: &LogTime| match place {
                 Place::Alone => self.is_trusted(*later),
+                // Tags repeat their time.
+                Place::InArray if self.layout.tag_list.is_some() => {
+                    self.samples.last().is_some_and(|last| last.time > earlier)
+                }
                 Place::InArray => self.samples.last().is_some_and(|last| last.time >= earlier),
             };
             Some(later.filter(is_meant).unwrap_or(earlier))

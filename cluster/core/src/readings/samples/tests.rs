@@ -9,6 +9,7 @@ use super::*;
 use crate::json::render_value;
 use crate::query::Path;
 use crate::readings::clock::{Zone, candidates, late_since};
+use crate::readings::tag_list::TagList;
 use crate::readings::{number, visit};
 
 /// 2026-10-25T03:00:00Z. Summer time ended in Europe two hours before.
@@ -118,6 +119,32 @@ fn a_value_that_is_not_json_costs_only_itself() {
 }
 
 #[test]
+fn each_good_element_of_a_tag_list_is_a_reading_of_its_own_name() {
+    let path = |name| Path::parse(name).expect("a legal name").segments;
+    let read = |good: Option<&str>, body: &str| {
+        let good = good.map(str::to_owned);
+        let list = TagList { name: path("id"), value: path("v"), quality: Some(path("q")), good };
+        let (time, tag_list) = (TimeField::At(path("t")), Some(Box::new(list)));
+        let layout = Layout { time, tag_list, ..Layout::default() }.encode();
+        shown(body, &Envelope { layout: Some(&layout), ..envelope() })
+    };
+    for (body, expected) in [
+        (r#"{"values":[{"id":"p","v":3,"q":true,"t":1792897100}]}"#, "100s p=3"),
+        (r#"{"ts":1792897100,"d":[{"id":"a","v":1},{"id":"b","v":2}]}"#, "100s a=1 b=2"),
+        (r#"[{"id":"a","v":1,"t":1792897100},{"id":"b","v":2}]"#, "100s a=1; 0s b=2"),
+        (r#"[{"id":"a","v":1},{"id":"a","v":2}]"#, "0s a=1; 0s a=2"),
+        (r#"[{"id":"a.b","v":1,"q":"Good"},{"id":7,"v":2,"q":192}]"#, "0s [[7]]=2 [[a.b]]=1"),
+        (r#"[{"id":"a","v":0,"q":false},{"id":"b","q":0},{"id":"c","v":null}]"#, ""),
+        (r#"{"id":"a","v":1,"q":"Uncertain"}"#, ""),
+        (r#"{"id":"a","v":1}"#, "0s a=1"),
+        (r#"{"id":9,"v":2,"d":[{"id":"a","v":1}]}"#, "0s a=1; 0s id=9 v=2"),
+    ] {
+        assert_eq!(read(None, body), expected, "{body}");
+    }
+    assert_eq!(read(Some("0"), r#"[{"id":"a","v":1,"q":0},{"id":"b","v":2,"q":192}]"#), "0s a=1");
+}
+
+#[test]
 fn a_type_names_the_array_and_the_time_and_the_zone_of_the_night_when_summer_time_ends() {
     let path = |name| Path::parse(name).expect("a legal name").segments;
     let offset = |from, hours| (LogTime::new(from), UtcOffset::from_hms(hours, 0, 0).unwrap());
@@ -125,6 +152,7 @@ fn a_type_names_the_array_and_the_time_and_the_zone_of_the_night_when_summer_tim
         array: Some(path("log.rows")),
         time: TimeField::At(path("meta.at")),
         unit: None,
+        tag_list: None,
         zone: Zone { offsets: vec![offset(0, 2), offset(NOW - 7_200_000, 1)] },
     };
     let encoded = layout.encode();
