@@ -147,6 +147,11 @@ impl Cluster {
         self.shared.groups.definitions_version()
     }
 
+    /// Changes after each change of a definition at this node.
+    pub fn watch_definitions(&self) -> watch::Receiver<Etag> {
+        self.shared.groups.definitions().newest()
+    }
+
     /// How far the consumer of a definition is in each shard.
     pub async fn progress(
         &self,

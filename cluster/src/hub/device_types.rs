@@ -30,14 +30,14 @@ impl Cluster {
         device: &DeviceId,
         messages: Vec<Message>,
     ) -> Result<Vec<Message>, Error> {
-        let layouts = &self.shared.layouts;
-        let layout = if let Some(known) = layouts.get(device, Instant::now()) {
+        let (layouts, version) = (&self.shared.layouts, self.definitions_version());
+        let layout = if let Some(known) = layouts.get(device, version, Instant::now()) {
             known.layout
         } else {
             let read = || self.read(shard, GetDeviceType(device.clone()));
             let name = self.with_permit(shard, read).await?;
             let layout = name.and_then(|name| self.layout(&name)).map(Into::into);
-            layouts.put(device, layout.clone(), Instant::now());
+            layouts.put(device, layout.clone(), version, Instant::now());
             layout
         };
         let Some(layout) = layout else { return Ok(messages) };

@@ -8,7 +8,7 @@ use drover_core::ids::DeviceId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A changed tag or type takes effect after this time at the latest.
+/// A changed tag takes effect after this time at the latest.
 const VALID_FOR: Duration = Duration::from_secs(3);
 
 /// It holds only the devices of the last seconds, so the rate of messages limits its size.
@@ -25,20 +25,33 @@ struct State {
 pub(crate) struct Known {
     /// Encoded. `None`: the device has no type with a layout.
     pub(crate) layout: Option<Arc<str>>,
+    /// Of the definitions from which it was read.
+    version: u64,
     until: Instant,
 }
 
 impl Layouts {
-    pub(crate) fn get(&self, device: &DeviceId, now: Instant) -> Option<Known> {
-        self.0.lock().known.get(device).filter(|known| now < known.until).cloned()
+    pub(crate) fn get(&self, device: &DeviceId, version: u64, now: Instant) -> Option<Known> {
+        self.0
+            .lock()
+            .known
+            .get(device)
+            .filter(|known| now < known.until && known.version == version)
+            .cloned()
     }
 
-    pub(crate) fn put(&self, device: &DeviceId, layout: Option<Arc<str>>, now: Instant) {
+    pub(crate) fn put(
+        &self,
+        device: &DeviceId,
+        layout: Option<Arc<str>>,
+        version: u64,
+        now: Instant,
+    ) {
         let mut state = self.0.lock();
         if state.swept.is_none_or(|swept| swept + VALID_FOR <= now) {
             state.known.retain(|_, known| now < known.until);
             state.swept = Some(now);
         }
-        state.known.insert(device.clone(), Known { layout, until: now + VALID_FOR });
+        state.known.insert(device.clone(), Known { layout, version, until: now + VALID_FOR });
     }
 }

@@ -124,7 +124,8 @@ impl Pusher {
         let catalogs = Arc::clone(authenticator.catalogs());
         let decoders = Arc::clone(authenticator.decoders());
         let (session, kind) = (Arc::clone(session), Arc::clone(kind));
-        let mut agent = Agent::start(cluster.clone(), catalogs, decoders, session, delivered, kind);
+        let mut agent =
+            Agent::start(cluster.clone(), catalogs, decoders, session, delivered, kind, None);
         agent.subscribed(&format!("{}/down/+/+", target.device), 0);
         agent
     }

@@ -120,6 +120,14 @@ impl Catalog {
         self.types.get(name).cloned()
     }
 
+    /// `None` also for a type that only describes readings.
+    pub fn get_with_topics(&self, name: &str) -> Option<Arc<Type>> {
+        self.get(name).filter(|found| {
+            found.topics().next().is_some()
+                || self.document(name).is_some_and(|it| it.contains_key("common"))
+        })
+    }
+
     /// In the order of their names.
     pub fn types(&self) -> impl Iterator<Item = &Arc<Type>> {
         self.types.values()

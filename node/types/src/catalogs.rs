@@ -47,6 +47,17 @@ impl Catalogs {
         *known = Some(Built { version, etags, catalog: Arc::clone(&catalog) });
         catalog
     }
+
+    /// Completes when the catalog meets a condition.
+    pub async fn until(&self, cluster: &Cluster, is_met: impl Fn(&Catalog) -> bool) {
+        let mut definitions = cluster.watch_definitions();
+        while !is_met(&self.current(cluster)) {
+            if definitions.changed().await.is_err() {
+                // The node is stopping.
+                std::future::pending::<()>().await;
+            }
+        }
+    }
 }
 
 fn key(definition: &Definition) -> (Kind, String) {

@@ -406,6 +406,34 @@ async fn answer_push(server: &TcpListener, status: &str) -> Result<String> {
     Ok(String::from_utf8(request)?)
 }
 
+#[needs("time")]
+#[tokio::test]
+async fn a_new_type_applies_to_the_devices_that_are_connected() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let admin = nodes.admin(0)?;
+    let login = broker::create_device(&nodes, "early", "late").await?;
+    let mut early = Client::connect(nodes.mqtt(0), &login).await?;
+    assert_eq!(early.subscribe("early/do", 1).await?, 1);
+    let login = broker::create_device(&nodes, "denied", "late").await?;
+    let mut denied = Client::connect(nodes.mqtt(0), &login).await?;
+    assert_eq!(denied.subscribe("late/denied/do", 1).await?, 0x87);
+    let kind = json!({
+        "own": ["{device}/#", "late/{device}/#"],
+        "up": [{"topic": "late/{device}/up", "pick": "data"}],
+        "down": {"*": {"topic": "{device}/do", "encode": "text"}},
+    });
+    put(&admin, "device-type", "late", kind).await?;
+
+    send(&admin, "early", "beep", "b").await?;
+    assert_eq!(next(&mut early).await?, "early/do b");
+    early.publish("late/early/up", r#"{"data":{"t":1}}"#).await?;
+    assert_eq!(last_body(&admin, "early").await?, json!({"t": 1}));
+    denied.until_closed().await?;
+    let mut again = Client::connect(nodes.mqtt(0), &login).await?;
+    assert_eq!(again.subscribe("late/denied/do", 1).await?, 1);
+    Ok(())
+}
+
 /// These clients are large. `make large-clients` installs and runs them.
 mod large {
     use super::*;

@@ -31,6 +31,10 @@ use crate::session::Now;
 use crate::socket::{OUTPUT_BYTES_MAX, Socket, Stream, advance, poll_deadline};
 use crate::status;
 
+/// A connection remembers this many denied filters, each of at most this size.
+const DENIED_MAX: usize = 16;
+const DENIED_BYTES_MAX: usize = 256;
+
 /// A client that has logged in.
 pub(super) struct Client {
     pub(super) session: Session,
@@ -49,6 +53,8 @@ pub(super) struct Connection {
     client: Client,
     shared: Arc<ServerContext>,
     in_flight: Option<BoxFuture<'static, Done>>,
+    /// Each completes when a denied filter is granted. Firmware subscribes only after its login, so the connection then ends.
+    denied: Vec<BoxFuture<'static, ()>>,
     timer: Pin<Box<Sleep>>,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
 }
@@ -75,7 +81,17 @@ impl Connection {
     ) -> Self {
         let timer = Box::pin(sleep_until(client.session.deadline()));
         let stop = Box::pin(shared.stop.clone().cancelled_owned());
-        Self { socket, peer, encoder, client, shared, in_flight: None, timer, stop }
+        Self {
+            socket,
+            peer,
+            encoder,
+            client,
+            shared,
+            in_flight: None,
+            denied: Vec::new(),
+            timer,
+            stop,
+        }
     }
 
     /// Runs until the session has ended.
@@ -126,6 +142,12 @@ impl Connection {
         }
         if session.is_open() && self.stop.as_mut().poll(context).is_ready() {
             return Poll::Ready(Event::Ending(CloseReason::Stopping));
+        }
+        if session.is_open()
+            && self.denied.iter_mut().any(|it| it.as_mut().poll(context).is_ready())
+        {
+            self.denied.clear();
+            return Poll::Ready(Event::Ending(CloseReason::Gap));
         }
         // Both directions get their turn: a client that receives without a pause must still be able to ping.
         let has_written = self.socket.poll_write(context).is_ready();
@@ -208,6 +230,16 @@ impl Connection {
                             Change::Unsubscribe => agent.unsubscribed(plain_filter(filter)),
                         }
                     }
+                }
+                if change == Change::Subscribe {
+                    let denied = filters
+                        .iter()
+                        .zip(outcome.iter().flatten())
+                        .filter(|(_, reason)| reason.code == Reason::PUBLISH_DENIED.code)
+                        .filter(|(it, _)| it.len() <= DENIED_BYTES_MAX)
+                        .filter_map(|(it, _)| self.client.rights.until_granted(it));
+                    let room = DENIED_MAX - self.denied.len();
+                    self.denied.extend(denied.take(room));
                 }
                 outcome
             }

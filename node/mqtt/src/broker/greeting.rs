@@ -130,7 +130,9 @@ async fn open(
         let (cluster, node) = (shared.cluster.clone(), &shared.authenticator);
         let (catalogs, decoders) = (Arc::clone(node.catalogs()), Arc::clone(node.decoders()));
         let session = Arc::clone(&in_cluster);
-        let mut agent = Agent::start(cluster, catalogs, decoders, session, deliveries, device_type);
+        let awaited = rights.type_tag().filter(|tag| !tag.is_empty() && *tag != device_type.name);
+        let mut agent =
+            Agent::start(cluster, catalogs, decoders, session, deliveries, device_type, awaited);
         subscriber.filters().for_each(|(filter, qos)| agent.subscribed(plain_filter(filter), qos));
         Role::Device { agent: Box::new(agent), open: BTreeMap::new() }
     } else {

@@ -21,6 +21,7 @@ use super::marks::Marks;
 use super::queues::{Deliveries, Downlink, End, Event, OWN, Queues, Token};
 use super::uplink::Verdict;
 use super::worker::Worker;
+use crate::catalog::Catalog;
 use crate::catalogs::Catalogs;
 use crate::device_type::Type;
 use crate::formats::Decoders;
@@ -42,6 +43,8 @@ pub enum Next {
 
 impl Agent {
     /// Makes no request. The session must have no subscriptions to channels yet.
+    ///
+    /// `awaited` is the type in the device's tag, if that has no topics yet. It replaces `device_type` once it has.
     pub fn start(
         cluster: Cluster,
         catalogs: Arc<Catalogs>,
@@ -49,10 +52,16 @@ impl Agent {
         session: Arc<Session>,
         deliveries: mpsc::Receiver<Box<Delivery>>,
         device_type: Arc<Type>,
+        awaited: Option<String>,
     ) -> Self {
         let queues = Arc::<Queues>::default();
+        if let Some(name) = awaited.clone() {
+            let (cluster, catalogs) = (cluster.clone(), Arc::clone(&catalogs));
+            let exists = move |catalog: &Catalog| catalog.get_with_topics(&name).is_some();
+            queues.review_after(Box::pin(async move { catalogs.until(&cluster, exists).await }));
+        }
         let hub = Hub { cluster, catalogs, decoders, queues: Arc::clone(&queues) };
-        let worker = Arc::new(Mutex::new(Some(Worker::new(hub, session, device_type))));
+        let worker = Arc::new(Mutex::new(Some(Worker::new(hub, session, device_type, awaited))));
         Self { worker, queues, deliveries }
     }
 

@@ -9,6 +9,7 @@ use drover_cluster::Error;
 use drover_core::broker::topic;
 use drover_core::delivery::{Delivery, EndReason};
 use drover_core::mailbox::Remark;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, SelectAll, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -96,9 +97,7 @@ impl Queues {
         let Some(qos) = qos else { return };
         state.filters.reserve_exact(1);
         state.filters.push((filter.into(), qos));
-        if !std::mem::replace(&mut state.has_new_filters, true) {
-            state.events.push_back(Event::Subscribed);
-        }
+        state.review_filters();
     }
 
     /// At most one [`Event::Wake`] waits: it can take longer than its period, and would crowd out the deliveries.
@@ -174,6 +173,16 @@ impl Queues {
         event
     }
 
+    /// Has the filters compared with the rows again.
+    pub(super) fn review_filters(&self) {
+        self.0.lock().review_filters();
+    }
+
+    /// Wakes the worker after a change of its type, even if the device is silent.
+    pub(super) fn review_after(&self, change: BoxFuture<'static, ()>) {
+        self.add_source(stream::once(change).map(|()| Event::Subscribed).boxed());
+    }
+
     pub(super) fn take_new_filters(&self) -> bool {
         std::mem::take(&mut self.0.lock().has_new_filters)
     }
@@ -240,6 +249,12 @@ impl Queues {
 }
 
 impl State {
+    fn review_filters(&mut self) {
+        if !std::mem::replace(&mut self.has_new_filters, true) {
+            self.events.push_back(Event::Subscribed);
+        }
+    }
+
     fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();

@@ -23,7 +23,9 @@ const CHANNELS: [Channel; 3] = [Channel::Commands, Channel::Methods, Channel::De
 pub(super) struct Worker {
     pub(super) hub: Hub,
     pub(super) kind: Arc<Type>,
-    /// It stays for the whole connection, even if the type changes.
+    /// The type in the device's tag, if it had no topics at login.
+    awaited: Option<String>,
+    /// It keeps its state until the type names another dialect.
     pub(super) dialect: Option<Box<dyn Dialect>>,
     pub(super) own: Link,
     /// `None` until the device names a child.
@@ -33,16 +35,29 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(hub: Hub, session: Arc<Session>, kind: Arc<Type>) -> Self {
+    pub(super) fn new(
+        hub: Hub,
+        session: Arc<Session>,
+        kind: Arc<Type>,
+        awaited: Option<String>,
+    ) -> Self {
         let dialect = dialects::start(&kind, session.device());
         let is_new = dialect.is_some();
-        Self { hub, kind, dialect, own: Link::new(OWN, session), family: None, is_new }
+        Self { hub, kind, awaited, dialect, own: Link::new(OWN, session), family: None, is_new }
     }
 
-    /// Takes up a changed type. A deleted one stays in effect until the connection ends.
+    /// Takes up a new or changed type. A deleted one stays in effect until the connection ends.
     pub(super) fn catalog(&mut self) -> Arc<Catalog> {
         let catalog = self.hub.catalogs.current(&self.hub.cluster);
-        if let Some(kind) = catalog.get(&self.kind.name) {
+        let awaited = self.awaited.as_deref().and_then(|name| catalog.get_with_topics(name));
+        if let Some(kind) = awaited.or_else(|| catalog.get(&self.kind.name)) {
+            if kind.dialect != self.kind.dialect {
+                self.dialect = dialects::start(&kind, self.own.session.device());
+                self.is_new = self.dialect.is_some();
+            }
+            if kind.name != self.kind.name || kind.etags != self.kind.etags {
+                self.hub.queues.review_filters();
+            }
             self.kind = kind;
         }
         catalog

@@ -12,6 +12,7 @@ use drover_core::broker::topic::has_wildcard;
 use drover_core::definitions::{Access, Definition, DeviceType, Role, TopicGrants, Trust};
 use drover_core::ids::DeviceId;
 use drover_types::{Catalog, Catalogs, Class, Type};
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 const GENERIC: &str = DeviceType::GENERIC;
@@ -106,7 +107,7 @@ impl Rights {
     }
 
     /// The tag that a device's rights rest on, or empty for no tag. `None` for a back end.
-    pub(super) fn type_tag(&self) -> Option<String> {
+    pub fn type_tag(&self) -> Option<String> {
         match &self.0.holder {
             Holder::Device(name) => Some(name.clone().unwrap_or_default()),
             Holder::BackEnd { .. } => None,
@@ -125,6 +126,20 @@ impl Rights {
     /// Notes a denial. The filter may begin with `$share/GROUP/`.
     pub fn may_subscribe(&self, filter: &str) -> bool {
         self.check(Action::Subscribe, unshared(filter), "a subscription to")
+    }
+
+    /// Completes when a change of types grants a filter to this device. `None`: it is granted now, or this is a back end.
+    pub fn until_granted(&self, filter: &str) -> Option<BoxFuture<'static, ()>> {
+        let (rights, filter) = (self.clone(), unshared(filter).to_owned());
+        let is_granted = move || {
+            rights.decide(|grants, catalog| grants.allow(catalog, Action::Subscribe, &filter))
+        };
+        if !self.is_device() || is_granted() {
+            return None;
+        }
+        let client = Arc::clone(&self.0);
+        let is_met = move |_: &Catalog| is_granted();
+        Some(Box::pin(async move { client.catalogs.until(&client.cluster, is_met).await }))
     }
 
     /// Every delivery asks this. A back end needs no catalog, because a private message is never delivered.
@@ -285,11 +300,7 @@ pub async fn explain(
 
 /// The tag of a device may name a type that only labels readings, or none that exists.
 pub(super) fn type_in_effect(catalog: &Catalog, name: Option<&str>) -> Option<Arc<Type>> {
-    let has_topics = |found: &Arc<Type>| {
-        found.topics().next().is_some()
-            || catalog.document(&found.name).is_some_and(|it| it.contains_key("common"))
-    };
-    name.and_then(|name| catalog.get(name)).filter(has_topics).or_else(|| catalog.get(GENERIC))
+    name.and_then(|name| catalog.get_with_topics(name)).or_else(|| catalog.get(GENERIC))
 }
 
 pub(super) fn is_of_hub(topic: &str) -> bool {
