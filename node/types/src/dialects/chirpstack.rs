@@ -56,6 +56,8 @@ impl Dialect for Chirpstack {
         let part = match event {
             "up" => uplink(&body).add_to(sensor)?,
             "txack" | "ack" => Part { reply: reply(event, eui, &body), ..sensor },
+            "log" => Part { reply: discarded(eui, &body), ..sensor },
+            "status" => Part { readings: Some(status(&body)), ..sensor },
             _ => sensor,
         };
         Ok(Some(Heard::of([part])))
@@ -98,9 +100,28 @@ fn uplink(body: &Json) -> Uplink<'_> {
         time: &body["time"],
         port: &body["fPort"],
         data: &body["data"],
+        is_encrypted: body["joinServerContext"].as_object().is_some_and(|it| !it.is_empty()),
         decoded: &body["object"],
         receptions: &body["rxInfo"],
     }
+}
+
+/// The level of a battery is 0 if the sensor has none, or cannot measure it.
+fn status(body: &Json) -> Json {
+    let has_level = body["externalPowerSource"] != true && body["batteryLevelUnavailable"] != true;
+    let level = if has_level { body["batteryLevel"].clone() } else { Json::Null };
+    let status = values::given([("margin", body["margin"].clone()), ("batteryLevel", level)]);
+    values::given([("time", body["time"].clone()), ("deviceStatus", status.into())]).into()
+}
+
+/// The log names a downlink that the server has removed from its queue. An expired command ends by itself.
+fn discarded(eui: &str, body: &Json) -> Option<Reply> {
+    let item = body["context"]["queue_item_id"].as_str().filter(|_| body["code"] != "EXPIRED")?;
+    let id = u32::from_str_radix(item.rsplit_once('-')?.1, 16).ok()?;
+    let is_own = [false, true].into_iter().any(|it| item.eq_ignore_ascii_case(&uuid(eui, it, id)));
+    let error = body["description"].as_str().unwrap_or("ChirpStack has discarded the downlink");
+    let reply = Reply { id: Some(id.to_string()), value: Value::Null, error: Some(error.into()) };
+    is_own.then_some(reply)
 }
 
 /// `eui` has 16 hexadecimal digits.

@@ -15,6 +15,8 @@ pub(super) struct Uplink<'a> {
     pub(super) port: &'a Json,
     /// In base64.
     pub(super) data: &'a Json,
+    /// The server lacks the key, so a codec would decode noise.
+    pub(super) is_encrypted: bool,
     /// The result of the server's own codec.
     pub(super) decoded: &'a Json,
     /// An object with `rssi` and `snr` for each gateway that has received the uplink.
@@ -53,7 +55,11 @@ impl Uplink<'_> {
         let payload = payload.map_err(|_| "the payload of the uplink is not base64")?;
         // Port 0 carries only commands of the network.
         let port = self.port.as_u64().and_then(|port| u8::try_from(port).ok()).filter(|it| *it > 0);
-        let radio = port.map(|port| Radio { payload: payload.into(), port, reception });
+        let radio = port.filter(|_| !self.is_encrypted).map(|port| Radio {
+            payload: payload.into(),
+            port,
+            reception,
+        });
         Ok(Part { readings: Some(readings.into()), radio, ..sensor })
     }
 

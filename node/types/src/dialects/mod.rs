@@ -3,6 +3,8 @@
 mod aws;
 mod chirpstack;
 mod dialect;
+#[cfg(test)]
+mod inventory;
 mod lorawan;
 mod sparkplug;
 mod sparkplug_payload;

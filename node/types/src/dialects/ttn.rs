@@ -46,6 +46,7 @@ impl Dialect for Ttn {
             time: &body["received_at"],
             port: &message["f_port"],
             data: &message["frm_payload"],
+            is_encrypted: message["app_s_key"].is_object(),
             decoded: &message["decoded_payload"],
             receptions: &message["rx_metadata"],
         };
