@@ -87,6 +87,7 @@ mod sql;
 mod sql_answers;
 mod sql_clients;
 mod sql_readings;
+mod sql_recipes;
 mod stop;
 mod takeover;
 mod telemetry;
