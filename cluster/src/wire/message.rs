@@ -58,6 +58,7 @@ impl Content {
         let envelope = Envelope {
             received,
             created: self.system_property("iothub-creation-time-utc"),
+            component: self.system_property("dt-subject"),
             layout: self.system_property(Layout::PROPERTY),
             is_import: source == Source::Imports,
         };

@@ -24,6 +24,7 @@ mod certificates;
 mod cli;
 mod clock;
 mod commands;
+mod components;
 mod console;
 mod console_boards;
 mod console_firmware;

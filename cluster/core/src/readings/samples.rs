@@ -61,6 +61,8 @@ pub struct Envelope<'a> {
     pub received: LogTime,
     /// The property `iothub-creation-time-utc`.
     pub created: Option<&'a str>,
+    /// The property `dt-subject`: the component of IoT Plug and Play. The names of its readings begin with it.
+    pub component: Option<&'a str>,
     /// The system property [`Layout::PROPERTY`].
     pub layout: Option<&'a str>,
     /// An import is an array of `{"ts": milliseconds, "values": {…}}`. Its times may have any age.
@@ -79,6 +81,13 @@ pub fn of(body: &[u8], envelope: &Envelope<'_>) -> Vec<Sample> {
         Some(Value::Array(items)) => reader.array(items, outer, None),
         Some(value) if is_reading(&value) => reader.push([(VALUE.to_owned(), value)].into(), outer),
         Some(_) | None => {}
+    }
+    let is_name = |name: &&str| (1..NAME_BYTES_MAX).contains(&name.len());
+    if let Some(component) = envelope.component.filter(is_name) {
+        for sample in &mut reader.samples {
+            let values = std::mem::replace(&mut sample.values, Value::Null);
+            sample.values = Value::Object([(component.to_owned(), values)].into());
+        }
     }
     reader.samples
 }

@@ -163,6 +163,7 @@ fn add_message(number: u64, row: &[(String, Field)], batches: &mut Batches) -> R
     let envelope = Envelope {
         received: LogTime::new(received.unsigned_abs()),
         created: property("iothub-creation-time-utc"),
+        component: property("dt-subject"),
         layout: property(Layout::PROPERTY),
         is_import: source == Some(Source::Imports),
     };

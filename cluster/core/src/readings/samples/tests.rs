@@ -34,6 +34,17 @@ fn shown(body: impl AsRef<[u8]>, envelope: &Envelope<'_>) -> String {
 }
 
 #[test]
+fn the_names_of_a_component_begin_with_it() {
+    for (component, body, expected) in [
+        ("left", r#"[{"ts":1792897100,"t":1},{"t":2}]"#, "100s left.t=1; 0s left.t=2"),
+        ("left side", "3", "0s [[left side]].value=3"),
+        ("", r#"{"t":4}"#, "0s t=4"),
+    ] {
+        assert_eq!(shown(body, &Envelope { component: Some(component), ..envelope() }), expected);
+    }
+}
+
+#[test]
 fn each_shape_of_a_body_gives_its_samples() {
     for (body, expected) in [
         (r#"{"t":4.1}"#, "0s t=4.1"),
