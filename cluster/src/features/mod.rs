@@ -93,6 +93,7 @@ reads! {
     23 => event_hubs::reads::ReleaseLease,
     24 => readings::MeasuredOffsets,
     25 => readings::ReadMeasured [device],
+    195 => crate::reads::repeats::FindSent [device],
     26 => positions::ListPositions,
     30 => summaries::ReadSummary,
     35 => history::FindStored,

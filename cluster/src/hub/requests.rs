@@ -61,7 +61,7 @@ impl Requests {
     pub async fn append(&self, messages: Vec<Message>) -> Result<Offset, Error> {
         let sender = Sender::Request(self.proven.credentials);
         let (shard, device) = (self.shard, &self.proven.device);
-        self.cluster.append(shard, device, sender, self.rate_limit.as_deref(), messages).await
+        self.cluster.append(shard, device, sender, self.rate_limit.as_deref(), None, messages).await
     }
 
     /// The device's twin, linearizable. It does not check whether the credential still counts.

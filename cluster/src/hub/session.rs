@@ -22,8 +22,10 @@ use drover_core::operations::{
     Answer as _, Appended, Connect, Connected, Disconnect, Interrupt, Join, JoinChild, Leave,
     Operation, PatchReported, SettleCommand, Subscribe, Telemetry, Unsubscribe,
 };
+use drover_core::readings::repeats::HighWaterMark;
 use drover_core::twin::{Twin, check_reported};
 use futures::StreamExt;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
@@ -77,6 +79,7 @@ pub struct Session {
     subscriptions: Subscriptions,
     /// `None`: no rate limit is configured.
     pub(crate) rate_limit: Option<Arc<RateLimit>>,
+    pub(crate) mark: Mutex<HighWaterMark>,
     /// The end needs no further report.
     is_closed: AtomicBool,
     /// A gateway shares it with its children.
@@ -155,6 +158,7 @@ impl Session {
             is_gateway: false,
             subscriptions,
             rate_limit,
+            mark: Mutex::default(),
             is_closed: AtomicBool::new(false),
             is_interrupted: Arc::default(),
         };
@@ -200,7 +204,8 @@ impl Session {
     /// majority.
     pub async fn append(&self, messages: Vec<Message>) -> Result<Offset, Error> {
         let (sender, rate_limit) = (Sender::Session(self.epoch), self.rate_limit.as_deref());
-        self.cluster.append(self.shard, &self.device, sender, rate_limit, messages).await
+        let mark = Some(&self.mark);
+        self.cluster.append(self.shard, &self.device, sender, rate_limit, mark, messages).await
     }
 
     /// The device's twin, linearizable.
@@ -370,11 +375,16 @@ impl Cluster {
         device: &DeviceId,
         sender: Sender,
         rate_limit: Option<&RateLimit>,
+        mark: Option<&Mutex<HighWaterMark>>,
         mut messages: Vec<Message>,
     ) -> Result<Offset, Error> {
         check_rate(rate_limit, |it, now| it.take(&messages, now))?;
         if self.shared.groups.has_layouts() {
             messages = Box::pin(self.with_layout(shard, device, messages)).await?;
+        }
+        if self.may_repeat(mark, messages.iter()) {
+            let all = messages.iter_mut().collect();
+            Box::pin(self.mark_repeats(shard, device, mark, all)).await?;
         }
         let change = || Change::Device(device.clone(), Telemetry { sender, messages }.into());
         let done = self.with_permit(shard, || self.change(shard, change())).await?;

@@ -48,6 +48,7 @@ pub mod occupancy;
 pub mod positions;
 pub mod readings;
 pub mod registrations;
+pub(crate) mod repeats;
 pub mod rollups;
 pub mod rules;
 pub(crate) mod scan;

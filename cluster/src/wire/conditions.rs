@@ -33,7 +33,8 @@ pub(crate) fn with_item<T>(
 ) -> Option<T> {
     let content = notifications::content(stored).ok()?;
     let is_read = body != Body::Unread && content.has_readings();
-    let mut samples = if is_read { content.samples(stored.at, stored.source) } else { Vec::new() };
+    let mut samples =
+        if is_read { content.samples_with_repeats(stored.at, stored.source) } else { Vec::new() };
     samples.sort_by_key(|sample| sample.time);
     let whole = (is_read && samples.is_empty()).then(|| utf8_body(&content)).flatten();
     Some(with_content(stored, &content, whole, twin, |message| {

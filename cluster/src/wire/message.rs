@@ -8,7 +8,8 @@ use drover_core::change::Message;
 use drover_core::ids::LogTime;
 use drover_core::message::{Source, StoredMessage};
 use drover_core::readings::layout::Layout;
-use drover_core::readings::samples::{self, Envelope, Sample};
+use drover_core::readings::repeats;
+use drover_core::readings::samples::{self, Envelope, Sample, TimeSource};
 use drover_proto::record;
 use prost::Message as _;
 
@@ -53,8 +54,14 @@ impl Content {
         })
     }
 
-    /// The samples of a message that was received at this time, in the order of its body.
+    /// The samples of a message that was received at this time, in the order of its body and without repeats.
     pub fn samples(&self, received: LogTime, source: Source) -> Vec<Sample> {
+        let mut all = self.samples_with_repeats(received, source);
+        all.retain(|sample| !sample.is_repeat);
+        all
+    }
+
+    pub(crate) fn samples_with_repeats(&self, received: LogTime, source: Source) -> Vec<Sample> {
         let envelope = Envelope {
             received,
             created: self.system_property("iothub-creation-time-utc"),
@@ -63,7 +70,12 @@ impl Content {
             is_import: source == Source::Imports,
         };
         let body = self.json().filter(|_| source.has_samples() && self.has_readings());
-        body.map(|body| samples::of(body, &envelope)).unwrap_or_default()
+        let mut all = body.map(|body| samples::of(body, &envelope)).unwrap_or_default();
+        let marks = self.system_property(repeats::PROPERTY).unwrap_or_default();
+        for (sample, mark) in all.iter_mut().zip(marks.bytes()) {
+            sample.is_repeat = mark == b'1' && sample.source != TimeSource::Received;
+        }
+        all
     }
 
     /// False if the device's type gives the body no meaning, or if the message was denied.
@@ -126,6 +138,16 @@ pub fn samples(stored: &StoredMessage) -> Vec<Sample> {
     let content = stored.source.has_samples().then(|| Content::decode(stored.message.clone()));
     let content = content.and_then(Result::ok);
     content.map(|content| content.samples(stored.at, stored.source)).unwrap_or_default()
+}
+
+/// The body of an encoded message, without decoding its properties.
+pub(crate) fn body_of(message: &Message) -> Bytes {
+    #[derive(prost::Message)]
+    struct Outline {
+        #[prost(bytes = "bytes", tag = "1")]
+        body: Bytes,
+    }
+    Outline::decode(message.0.clone()).unwrap_or_default().body
 }
 
 /// Counts the properties of an encoded message without copying them.

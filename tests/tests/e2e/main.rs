@@ -74,6 +74,7 @@ mod provisioning;
 mod queries;
 mod receivers;
 mod recover;
+mod repeats;
 mod restored;
 mod revocation;
 mod rights;

@@ -8,8 +8,9 @@ use super::fleet::Row;
 use super::routing::{Message, Part};
 use super::{Datum, Name, Scope, Segment};
 use crate::document::Value;
-use crate::ids::stable_hash;
+use crate::ids::{LogTime, stable_hash};
 use crate::readings;
+use crate::readings::samples::Sample;
 
 /// Values of one sample that are kept for the next rule.
 const CACHED: usize = 8;
@@ -96,17 +97,20 @@ enum Found {
 pub struct Cached<'a, 'm> {
     message: &'a Message<'m>,
     values: Option<&'a Value>,
+    pub(crate) is_repeat: bool,
     found: [Cell<Option<(Key, Found)>>; CACHED],
 }
 
 impl<'a, 'm> Cached<'a, 'm> {
     /// The body of the message takes the place of a sample.
     pub fn new(message: &'a Message<'m>) -> Self {
-        Self { message, values: message.body.as_ref(), found: Default::default() }
+        Self { message, values: message.body.as_ref(), is_repeat: false, found: Default::default() }
     }
 
-    pub fn of_sample(message: &'a Message<'m>, values: &'a Value) -> Self {
-        Self { message, values: Some(values), found: Default::default() }
+    /// A sample with its time.
+    pub(crate) fn timed(message: &'a Message<'m>, sample: &'a Sample) -> (LogTime, Self) {
+        let (values, is_repeat) = (Some(&sample.values), sample.is_repeat);
+        (sample.time, Self { message, values, is_repeat, found: Default::default() })
     }
 
     fn look_up<'s>(&'s self, signal: &'s Signal) -> Datum<'s> {

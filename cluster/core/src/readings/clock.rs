@@ -105,6 +105,17 @@ pub fn late_since(message: &[u8], received: LogTime) -> Option<LogTime> {
     (received.since_ms(earliest) > LATE_MS).then_some(earliest)
 }
 
+/// The words of an encoded message that look like plausible times, without parsing JSON. A time that needs a zone is `None`.
+pub fn times_in(message: &[u8], now: LogTime) -> impl Iterator<Item = Option<LogTime>> {
+    let earliest = now.minus_ms(BEHIND_MS_MAX + 24 * HOUR_MS + ZONE_MS_MAX);
+    let plausible = earliest..=now.plus_ms(AHEAD_MS_MAX);
+    candidates(message).filter_map(move |word| {
+        let text = str::from_utf8(word).ok()?;
+        let time = earliest_meaning(text).filter(|time| plausible.contains(time))?;
+        Some(if word.get(4) == Some(&b'-') { rfc_3339(text) } else { Some(time) })
+    })
+}
+
 /// 1 for each byte that a time may have, and 0 for the others.
 const OF_TIME: [u8; 256] = {
     let (mut table, mut left) = ([0; 256], b"0123456789.:+-TZeE".as_slice());

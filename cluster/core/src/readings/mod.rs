@@ -5,6 +5,7 @@ pub mod import;
 pub mod layout;
 pub mod lenient;
 pub mod position;
+pub mod repeats;
 pub mod rollup;
 pub mod samples;
 pub mod tag_list;

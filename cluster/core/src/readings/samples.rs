@@ -25,6 +25,8 @@ pub struct Sample {
     pub claimed: Option<LogTime>,
     /// An object with at least one member. The member that gave the time is not in it.
     pub values: Value,
+    /// The device has sent it before. Only rules see such samples.
+    pub is_repeat: bool,
 }
 
 /// Where the time of a sample comes from.
@@ -263,7 +265,8 @@ impl Reader<'_> {
 
     fn push(&mut self, values: Object, Timed { time, source, claimed }: Timed) {
         if !values.is_empty() {
-            self.samples.push(Sample { time, source, claimed, values: Value::Object(values) });
+            let values = Value::Object(values);
+            self.samples.push(Sample { time, source, claimed, values, is_repeat: false });
         }
     }
 }

@@ -103,11 +103,11 @@ pub struct Item<'a, 'm> {
 }
 
 impl<'a, 'm> Item<'a, 'm> {
-    /// Its samples with their times. An item without any counts as one, at the time when it was received.
+    /// Its samples with their times, without repeats. An item without any counts as one, at the time when it was received.
     pub fn samples(self, received: LogTime) -> impl Iterator<Item = (LogTime, Cached<'a, 'm>)> {
         let whole = self.samples.is_empty().then(|| (received, Cached::new(self.message)));
-        let timed = move |it: &'a Sample| (it.time, Cached::of_sample(self.message, &it.values));
-        self.samples.iter().map(timed).chain(whole)
+        let timed = move |it: &'a Sample| Cached::timed(self.message, it);
+        self.samples.iter().filter(|it| !it.is_repeat).map(timed).chain(whole)
     }
 }
 
@@ -444,11 +444,11 @@ impl Engine {
         let samples: &[_] = match item.samples {
             [] => &whole,
             [only] => {
-                one = [(only.time, Cached::of_sample(item.message, &only.values))];
+                one = [Cached::timed(item.message, only)];
                 &one
             }
             _ => {
-                many = item.samples(at).collect();
+                many = item.samples.iter().map(|it| Cached::timed(item.message, it)).collect();
                 &many
             }
         };

@@ -11,9 +11,11 @@ use drover_core::document::{Object, json_size};
 use drover_core::ids::{DeviceId, GenerationId, LogTime, NodeId, Offset, ShardId};
 use drover_core::operations::{Create, CreateChild, Publish, Published};
 use drover_core::outages::Outages;
+use drover_core::readings::repeats::HighWaterMark;
 use drover_core::shard_operations::PutHint;
 use drover_core::twin::check_reported;
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::reads::{
@@ -69,6 +71,7 @@ pub(super) struct Publisher<'a> {
     pub(super) sender: Sender,
     pub(super) is_gateway: bool,
     pub(super) rate_limit: Option<&'a RateLimit>,
+    pub(super) mark: Option<&'a Mutex<HighWaterMark>>,
 }
 
 impl Session {
@@ -88,6 +91,7 @@ impl Session {
             sender: Sender::Session(self.epoch()),
             is_gateway: self.is_gateway,
             rate_limit: self.rate_limit.as_deref(),
+            mark: Some(&self.mark),
         };
         Box::pin(self.cluster.publish_as(publisher, posts, reported, entries)).await
     }
@@ -123,13 +127,13 @@ impl Cluster {
         let (device, sender) = (&proven.device, Sender::Request(proven.credentials));
         let rate_limit = self.shared.rate_limits.of(device, Instant::now());
         let rate_limit = rate_limit.as_deref();
-        let publisher = Publisher { device, sender, is_gateway: false, rate_limit };
+        let publisher = Publisher { device, sender, is_gateway: false, rate_limit, mark: None };
         Box::pin(self.publish_as(publisher, posts, reported, Vec::new())).await
     }
 
     pub(super) async fn publish_as(
         &self,
-        Publisher { device, sender, is_gateway, rate_limit }: Publisher<'_>,
+        Publisher { device, sender, is_gateway, rate_limit, mark }: Publisher<'_>,
         mut posts: Vec<Post>,
         mut reported: Vec<Object>,
         entries: Vec<(Box<str>, Option<Bytes>)>,
@@ -140,6 +144,11 @@ impl Cluster {
         pay(rate_limit, &posts, &reported)?;
         if self.shared.groups.has_layouts() && !device.is_client() {
             self.add_layout(shard, device, &mut posts).await?;
+        }
+        if self.may_repeat(mark, posts.iter().filter(|it| it.key.is_none()).map(|it| &it.message)) {
+            let own: Vec<_> =
+                posts.iter_mut().filter(|it| it.key.is_none()).map(|it| &mut it.message).collect();
+            Box::pin(self.mark_repeats(shard, device, mark, own)).await?;
         }
         let entries = entries.into_iter().map(|(name, value)| Entry::new(name, value)).collect();
         let publish = Publish { sender, shards, posts, reported, entries };

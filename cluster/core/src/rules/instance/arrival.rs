@@ -52,7 +52,10 @@ impl Instance {
         let is_trusted = newest.is_none_or(|(newest, _)| self.judge(version, *newest, received));
         for timed @ (time, sample) in touching {
             let is_recent = || self.pause_ms(received) <= version.rule.stale_ms;
-            if is_aside(timed) && self.lag_s != 0 && is_recent() {
+            // With a clock that stands still, a steady value looks like repeats. It counts once the clock is distrusted.
+            if sample.is_repeat && is_trusted && *time <= self.latest {
+                self.note_arrival(version, sample, arrival, steps);
+            } else if is_aside(timed) && self.lag_s != 0 && is_recent() {
                 self.step(version, Some(sample), self.moment(version, received), is_replay, steps);
             } else {
                 let time = if is_trusted { *time } else { received };
@@ -213,9 +216,21 @@ impl Instance {
         arrival: &Arrival<'_, '_>,
         steps: &mut Steps,
     ) {
-        let Arrival { received, offset, is_replay, .. } = *arrival;
-        let (latest, moment) = (self.latest, self.moment(version, received));
-        self.rare().disorder.defer(latest, measured, (offset, received));
+        let latest = self.latest;
+        self.rare().disorder.defer(latest, measured, (arrival.offset, arrival.received));
+        self.note_arrival(version, sample, arrival, steps);
+    }
+
+    /// Shows a sample to `missing` alone.
+    fn note_arrival(
+        &mut self,
+        version: &Version,
+        sample: &dyn Scope<Signal>,
+        arrival: &Arrival<'_, '_>,
+        steps: &mut Steps,
+    ) {
+        let Arrival { received, is_replay, .. } = *arrival;
+        let moment = self.moment(version, received);
         if version.rule.conditions().any(Condition::notices_silence) {
             self.change(&version.rule, |condition, states| {
                 steps.is_over_budget |= condition.note_arrival(states, sample, moment).is_err();

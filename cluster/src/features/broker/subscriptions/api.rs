@@ -140,7 +140,8 @@ impl Cluster {
         posts: Vec<Post>,
     ) -> Result<(), Error> {
         let sender = Sender::Session(epoch);
-        let publisher = Publisher { device: client, sender, is_gateway: false, rate_limit: None };
+        let publisher =
+            Publisher { device: client, sender, is_gateway: false, rate_limit: None, mark: None };
         Box::pin(self.publish_as(publisher, posts, Vec::new(), Vec::new())).await.map(drop)
     }
 

@@ -419,7 +419,7 @@ impl History for Device {
             let (properties, system) = ([].into(), &|_| Datum::Undefined);
             let message = &Message { properties, system, body: None, twin: None };
             let (source, values) = (TimeSource::Received, body.clone());
-            let samples = &[Sample { time: *at, source, claimed: None, values }];
+            let samples = &[Sample { time: *at, source, claimed: None, values, is_repeat: false }];
             look(*at, crate::rules::Item { source: Source::Telemetry, message, samples });
         }
         Ok(messages.next().is_some())

@@ -1,0 +1,88 @@
+//! Searches the last messages of a device for the samples that it may be sending again.
+
+use std::ops::RangeInclusive;
+
+use drover_core::ids::LogTime;
+use drover_core::message::{Source, Sources};
+use drover_core::readings::clock::AHEAD_MS_MAX;
+use drover_core::readings::repeats::{self, Fingerprint, SentSamples};
+
+use super::readings::Subject;
+use super::stream::{self, PageLimit};
+use super::{Error, at_length};
+use crate::wire::message::Content;
+use crate::wire::publication;
+
+/// More than clients keep in flight.
+const MESSAGES_MAX: usize = 256;
+const BYTES_MAX: usize = 1024 * 1024;
+
+/// One for each sample of a message, including its repeats.
+pub(crate) fn fingerprints(content: &Content, received: LogTime) -> Vec<Option<Fingerprint>> {
+    let topic = publication::topic(content).unwrap_or_default();
+    let samples = content.samples_with_repeats(received, Source::Telemetry);
+    samples.iter().map(|sample| Fingerprint::of(sample, topic)).collect()
+}
+
+#[derive(Default)]
+struct Search {
+    /// The samples from the period. The newest message comes first.
+    messages: Vec<Vec<Option<Fingerprint>>>,
+    newest: LogTime,
+    is_done: bool,
+}
+
+impl Subject<'_> {
+    /// The samples from a period in the last messages, and the newest time of any sample there.
+    pub(crate) fn sent_samples(
+        &self,
+        times: &RangeInclusive<LogTime>,
+    ) -> Result<(SentSamples, LogTime), Error> {
+        // A device that wakes up after a long sleep opens no file.
+        let last = stream::newest_at(self.storage, self.shard, self.device)?;
+        let bound = last.unwrap_or_default().plus_ms(AHEAD_MS_MAX);
+        let (mut sent, mut search) = (SentSamples::default(), Search::default());
+        if bound < *times.start() {
+            return Ok((sent, bound));
+        }
+        for count in [1, 16, MESSAGES_MAX] {
+            let run = || self.search_last(count, times);
+            let found = if count == MESSAGES_MAX { at_length(run) } else { run() };
+            search = match found {
+                // A missing file must not keep the device from sending.
+                Err(Error::Missing(_)) => break,
+                found => found?,
+            };
+            if search.is_done {
+                break;
+            }
+        }
+        for samples in search.messages.iter().rev() {
+            sent.add(samples);
+        }
+        Ok((sent, search.newest))
+    }
+
+    fn search_last(&self, count: usize, times: &RangeInclusive<LogTime>) -> Result<Search, Error> {
+        let limit = PageLimit { messages: count, bytes: BYTES_MAX, sources: Sources::TELEMETRY };
+        let page = stream::newest(self.storage, self.shard, self.device, limit)?;
+        let mut search = Search { is_done: page.len() < count, ..Search::default() };
+        let start = *times.start();
+        for stored in page.into_iter().filter(|stored| self.has(stored.generation)) {
+            let Ok(content) = Content::decode(stored.message) else { continue };
+            let mut samples = fingerprints(&content, stored.at);
+            let newest = samples.iter().flatten().map(|sample| sample.time).max();
+            search.newest = search.newest.max(newest.unwrap_or_default());
+            // Neither the hub's clock nor the device's had reached the period. Repeats say nothing about the latter.
+            let is_before = newest.is_some_and(|newest| newest.max(stored.at) < start)
+                && content.system_property(repeats::PROPERTY).is_none();
+            if is_before || stored.at.plus_ms(AHEAD_MS_MAX) < start {
+                search.is_done = true;
+                break;
+            }
+            samples.retain(|sample| sample.is_some_and(|sample| times.contains(&sample.time)));
+            search.messages.push(samples);
+        }
+        Ok(search)
+    }
+}
