@@ -2,6 +2,8 @@
 //!
 //! It is the only way to create a definition of the kind `firmware`. So each one names stored bytes and verified signatures.
 
+use std::sync::Arc;
+
 use drover_base::firmware::{device_update, signature};
 use drover_cluster::{Cluster, Error};
 use drover_core::change::Condition;
@@ -83,7 +85,8 @@ impl FirmwareImages for Service {
         &self,
         request: Request<AddFirmwareDeltaRequest>,
     ) -> Reply<admin::Firmware> {
-        let AddFirmwareDeltaRequest { id, from_version, sha256 } = request.into_inner();
+        let AddFirmwareDeltaRequest { id, from_version, sha256, signature: given } =
+            request.into_inner();
         let sha256 = digest(&sha256).map_err(status::of)?;
         if id.split_once(':').is_some_and(|(_, version)| version == from_version) {
             return Err(status::of(invalid(
@@ -92,13 +95,20 @@ impl FirmwareImages for Service {
             )));
         }
         let artifact = self.cluster.keep_artifact(sha256).await.map_err(status::of)?;
-        let delta = Delta { from: from_version, artifact };
+        let keys = self.cluster.definitions(Kind::SigningKey, None, SIGNING_KEYS_MAX);
+        let keys = keys.map_err(status::of)?;
         let document = |known: Option<&Definition>| {
             let (kind, name) = (Kind::Firmware.name().to_owned(), id.clone());
             let known = known.and_then(Definition::firmware).cloned();
             let mut firmware = known.ok_or(MetaRefusal::DefinitionNotFound { kind, name })?;
-            firmware.deltas.retain(|other| other.from != delta.from);
-            firmware.deltas.push(delta.clone());
+            let (image, from) = (&firmware.artifact.sha256, from_version.clone());
+            let statement = signature::delta_statement(&id, image, &from, &artifact.sha256);
+            let signature = verified(&keys, &statement, &given)?;
+            if signature.is_none() && (firmware.signature.is_some() || !keys.is_empty()) {
+                return Err(invalid("signature", "the delta must be signed: add it with --key"));
+            }
+            firmware.deltas.retain(|other| other.from != from);
+            firmware.deltas.push(Delta { from, artifact: artifact.clone(), signature });
             Ok(firmware.document())
         };
         let defined = self.cluster.redefine(Kind::Firmware, &id, document).await;
@@ -169,21 +179,9 @@ impl Draft {
     fn verify(cluster: &Cluster, request: CreateFirmwareRequest) -> Result<Self, Error> {
         let sha256 = hex::decode(&request.sha256).map_err(|error| invalid("sha256", error))?;
         let keys = cluster.definitions(Kind::SigningKey, None, SIGNING_KEYS_MAX)?;
-        let signature = match request.signature {
-            value if value.is_empty() => None,
-            _ if keys.is_empty() => return Err(invalid("signature", NO_KEY)),
-            value => {
-                let verifies = |key: &Definition| {
-                    key.signing_key()
-                        .is_some_and(|key| signature::verifies(&key.public, &sha256, &value))
-                };
-                let key = keys.iter().find(|key| verifies(key));
-                Some(Signature {
-                    key: key.ok_or_else(|| invalid("signature", WRONG))?.name.clone(),
-                    value,
-                })
-            }
-        };
+        let id = format!("{}:{}", request.name, request.version);
+        let statement = signature::image_statement(&id, &hex::encode(&sha256));
+        let signature = verified(&keys, &statement, &request.signature)?;
         if let Some(update) = &request.device_update {
             let file = device_update::File {
                 name: &request.file_name,
@@ -205,7 +203,6 @@ impl Draft {
             deltas: Vec::new(),
             device_update: request.device_update.map(manifest),
         };
-        let id = format!("{}:{}", request.name, request.version);
         let (name, document) = (id.clone(), Some(firmware.document()));
         Change { kind: Kind::Firmware, name, if_match: Condition::Any, document }.validate()?;
         let draft = Self { id, firmware, needs_signature: !keys.is_empty() };
@@ -232,12 +229,34 @@ impl Draft {
         if self.needs_signature && new.signature.is_none() {
             return Err(MetaRefusal::FirmwareIsUnsigned.into());
         }
+        if new.signature.is_some() {
+            new.deltas.retain(|delta| delta.signature.is_some());
+        }
         Ok(new)
     }
 }
 
 const NO_KEY: &str = "the hub has no signing key to check it with: add the public key with drover firmware keys create";
-const WRONG: &str = "none of the hub's keys has signed this file: sign its SHA-256 with a key in drover firmware keys list";
+
+/// Finds the key that has signed `statement`. `None`: the signature is empty.
+fn verified(
+    keys: &[Arc<Definition>],
+    statement: &str,
+    value: &str,
+) -> Result<Option<Signature>, Error> {
+    if value.is_empty() {
+        return Ok(None);
+    }
+    if keys.is_empty() {
+        return Err(invalid("signature", NO_KEY));
+    }
+    let signer = keys.iter().find(|key| {
+        key.signing_key().is_some_and(|key| signature::verifies(&key.public, statement, value))
+    });
+    let problem = "none of the hub's keys has signed this file for this name and version: use a key in drover firmware keys list";
+    let key = signer.ok_or_else(|| invalid("signature", problem))?.name.clone();
+    Ok(Some(Signature { key, value: value.to_owned() }))
+}
 
 fn invalid(field: &str, problem: impl ToString) -> Error {
     Error::Invalid { field: field.to_owned(), problem: problem.to_string() }

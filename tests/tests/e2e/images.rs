@@ -248,8 +248,15 @@ async fn a_hub_with_a_key_takes_only_signed_images() -> Result<()> {
     hub.refuses(&upload("1"), "only signed images").await?;
     hub.refuses(&upload("1 --key vault.key"), "none of the hub's keys").await?;
     hub.write("other", "another image")?;
-    hub.write("other.sig", hub.run("drover firmware sign other --key release.key").await?)?;
-    hub.refuses(&upload("1 --signature other.sig"), "none of the hub's keys").await?;
+    for other in [
+        "other --name pump --version 1",
+        "image --name fan --version 1",
+        "image --name pump --version 0",
+    ] {
+        let sign = format!("drover firmware sign {other} --key release.key");
+        hub.write("other.sig", hub.run(&sign).await?)?;
+        hub.refuses(&upload("1 --signature other.sig"), "none of the hub's keys").await?;
+    }
     let unsigned = describe("pump", "1", "image", &image);
     let begin = BeginUploadRequest { sha256: unsigned.sha256.clone(), parts: parts(&image) };
     let mut client = hub.0.admin(0)?.firmware;
@@ -260,16 +267,31 @@ async fn a_hub_with_a_key_takes_only_signed_images() -> Result<()> {
 
     assert_eq!(hub.json(&upload("1 --key release.key")).await?["signingKey"], "release");
     hub.run("drover firmware keys create vault vault.pub").await?;
-    hub.run("openssl dgst -sha256 -binary -out image.sha256 image").await?;
-    hub.run("openssl pkeyutl -sign -rawin -inkey vault.key -in image.sha256 -out image.sig")
-        .await?;
+    hub.write("statement", format!("drover-firmware pump:2 {}", unsigned.sha256))?;
+    hub.run("openssl pkeyutl -sign -rawin -inkey vault.key -in statement -out image.sig").await?;
     let stored = hub.json(&upload("2 --signature image.sig")).await?;
     assert_eq!(stored["signingKey"], "vault");
     // Ed25519 is deterministic, so both programs make the same signature.
-    assert_eq!(
-        stored["signature"],
-        hub.run("drover firmware sign image --key vault.key").await?.trim()
-    );
+    let sign = "drover firmware sign image --name pump --version 2 --key vault.key";
+    assert_eq!(stored["signature"], hub.run(sign).await?.trim());
+    deltas_need_their_own_signatures(&hub).await
+}
+
+/// The hub has `pump:1` and `pump:2`, and trusts `release.key`.
+async fn deltas_need_their_own_signatures(hub: &Hub) -> Result<()> {
+    hub.refuses("drover firmware delta pump:2 --from 1", "must be signed").await?;
+    let stored = hub.json("drover firmware delta pump:2 --from 1 --key release.key").await?;
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let (delta, mut client) = (&stored["deltas"][0], hub.0.admin(0)?.firmware);
+    for (from, file, signature, reason) in [
+        ("1", delta, String::new(), "must be signed"),
+        ("0", delta, text(&delta["signature"]), "none of the hub's keys"),
+        ("1", &stored, text(&delta["signature"]), "none of the hub's keys"),
+    ] {
+        let (id, from_version, sha256) = ("pump:2".into(), from.into(), text(&file["sha256"]));
+        let request = AddFirmwareDeltaRequest { id, from_version, sha256, signature };
+        assert_refused(client.add_firmware_delta(request).await, Code::InvalidArgument, reason);
+    }
     Ok(())
 }
 

@@ -36,7 +36,7 @@ pub struct Firmware {
     pub device_update: Option<Manifest>,
 }
 
-/// An Ed25519 signature of the 32 bytes of the image's SHA-256.
+/// An Ed25519 signature that covers the product, the version and the SHA-256.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Signature {
     /// The name of the signing key.
@@ -50,6 +50,7 @@ pub struct Signature {
 pub struct Delta {
     pub from: String,
     pub artifact: Artifact,
+    pub signature: Option<Signature>,
 }
 
 /// An update manifest of Azure Device Update. It names the image as the file `f1`.
@@ -71,27 +72,30 @@ impl Firmware {
 
     /// The document of its definition.
     pub fn document(&self) -> Object {
-        let with = |artifact: &Artifact, key, value: &str| {
-            members([
+        let with = |artifact: &Artifact, key, value: &str, signature: Option<&Signature>| {
+            let mut file = members([
                 (key, text(value)),
                 ("size", Value::Integer(artifact.size.try_into().unwrap_or(i64::MAX))),
                 ("sha256", text(&artifact.sha256)),
                 ("sha1", text(&artifact.sha1)),
                 ("md5", text(&artifact.md5)),
-            ])
+            ]);
+            if let Some(Signature { key, value }) = signature {
+                let signature = members([("key", text(key)), ("value", text(value))]);
+                file.insert("signature".to_owned(), Value::Object(signature));
+            }
+            file
         };
-        let deltas =
-            self.deltas.iter().map(|it| Value::Object(with(&it.artifact, "from", &it.from)));
-        let mut document = with(&self.artifact, "file", &self.file);
+        let deltas = self
+            .deltas
+            .iter()
+            .map(|it| Value::Object(with(&it.artifact, "from", &it.from, it.signature.as_ref())));
+        let mut document = with(&self.artifact, "file", &self.file, self.signature.as_ref());
         document.extend(members([
             ("hardware", Value::Array(self.hardware.iter().map(text).collect())),
             ("from", Value::Array(self.from.iter().map(text).collect())),
             ("deltas", Value::Array(deltas.collect())),
         ]));
-        if let Some(Signature { key, value }) = &self.signature {
-            let signature = members([("key", text(key)), ("value", text(value))]);
-            document.insert("signature".to_owned(), Value::Object(signature));
-        }
         if let Some(Manifest { manifest, signature, root_key_package }) = &self.device_update {
             let update = members([
                 ("manifest", text(manifest)),
@@ -164,13 +168,14 @@ impl Firmware {
         };
         let version = name.split_once(':').map_or(name, |(_, version)| version);
         let mut offer = file(&self.artifact, "", ("version", version));
-        if let Some(Signature { key, value }) = &self.signature {
-            offer.extend(members([("signature", text(value)), ("key", text(key))]));
-        }
+        let signed =
+            |it: &Signature| members([("signature", text(&it.value)), ("key", text(&it.key))]);
+        offer.extend(self.signature.iter().flat_map(signed));
         if let Some(delta) = self.deltas.iter().find(|it| Some(&it.from) == device.version.as_ref())
         {
-            let delta = file(&delta.artifact, ".zst", ("from", &delta.from));
-            offer.insert("delta".to_owned(), Value::Object(delta));
+            let mut patch = file(&delta.artifact, ".zst", ("from", &delta.from));
+            patch.extend(delta.signature.iter().flat_map(signed));
+            offer.insert("delta".to_owned(), Value::Object(patch));
         }
         offer
     }
@@ -223,7 +228,13 @@ fn whole<T>(
 
 fn delta(value: &Value) -> Result<Delta, Violation> {
     let Value::Object(object) = value else { return Err(violation("deltas", "use objects")) };
-    whole(object, |it| Ok(Delta { from: required(it, "from")?, artifact: artifact(it)? }))
+    whole(object, |it| {
+        Ok(Delta {
+            from: required(it, "from")?,
+            artifact: artifact(it)?,
+            signature: it.object("signature")?.map(signature).transpose()?,
+        })
+    })
 }
 
 fn signature(object: &Object) -> Result<Signature, Violation> {

@@ -1,6 +1,6 @@
-//! The signature of an image: Ed25519 (RFC 8032) over the 32 bytes of its SHA-256.
+//! The signature of an image or a delta: Ed25519 (RFC 8032) over a line of text that names it and has its SHA-256.
 //!
-//! Because only the hash is signed, the hub can check a signature before it receives the image. Keys are PEM files as in
+//! The hub can therefore check a signature before it receives the image. Keys are PEM files as in
 //! RFC 8410, which OpenSSL reads and writes.
 
 use std::path::Path;
@@ -17,6 +17,16 @@ pub const SIGNATURE_BYTES: usize = 64;
 /// The DER before the seed of a private key. This is version 1 of PKCS #8: ring writes version 2, which OpenSSL 3.0 cannot read.
 const PRIVATE_KEY_PREFIX: &[u8] =
     b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+/// The text that is signed for an image. `id` is `name:version`, and `sha256` is lower-case hex.
+pub fn image_statement(id: &str, sha256: &str) -> String {
+    format!("drover-firmware {id} {sha256}")
+}
+
+/// The text that is signed for a delta from the version `from`.
+pub fn delta_statement(id: &str, image_sha256: &str, from: &str, sha256: &str) -> String {
+    format!("drover-delta {id} {image_sha256} {from} {sha256}")
+}
 
 #[derive(Debug)]
 pub struct PrivateKey(Ed25519KeyPair);
@@ -40,15 +50,17 @@ impl PrivateKey {
     }
 
     /// The signature as base64.
-    pub fn sign(&self, sha256: &[u8]) -> String {
-        STANDARD.encode(self.0.sign(sha256))
+    pub fn sign(&self, statement: &str) -> String {
+        STANDARD.encode(self.0.sign(statement.as_bytes()))
     }
 }
 
 /// Whether `signature`, which is base64, was made with the private half of this key.
-pub fn verifies(public_key: &[u8], sha256: &[u8], signature: &str) -> bool {
+pub fn verifies(public_key: &[u8], statement: &str, signature: &str) -> bool {
     let key = UnparsedPublicKey::new(&ED25519, public_key);
-    STANDARD.decode(signature).is_ok_and(|signature| key.verify(sha256, &signature).is_ok())
+    STANDARD
+        .decode(signature)
+        .is_ok_and(|signature| key.verify(statement.as_bytes(), &signature).is_ok())
 }
 
 /// The signature in a file as base64. The file has its bytes, as OpenSSL writes them, or their base64.
@@ -70,13 +82,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_signature_holds_for_one_key_and_one_hash() {
+    fn a_signature_holds_for_one_key_product_version_and_hash() {
         let [(key, _), (other, _)] = [(); 2].map(|()| PrivateKey::generate());
-        let signature = key.sign(&[1; 32]);
-        assert!(verifies(key.0.public_key().as_ref(), &[1; 32], &signature));
-        assert!(!verifies(key.0.public_key().as_ref(), &[2; 32], &signature));
-        assert!(!verifies(other.0.public_key().as_ref(), &[1; 32], &signature));
-        assert!(!verifies(key.0.public_key().as_ref(), &[1; 32], ""));
+        let (public, signed) = (key.0.public_key().as_ref(), image_statement("pump:1", "aa"));
+        let signature = key.sign(&signed);
+        assert!(verifies(public, &signed, &signature));
+        for (id, sha256) in [("fan:1", "aa"), ("pump:2", "aa"), ("pump:1", "bb")] {
+            assert!(!verifies(public, &image_statement(id, sha256), &signature));
+        }
+        assert!(!verifies(other.0.public_key().as_ref(), &signed, &signature));
+        assert!(!verifies(public, &signed, ""));
     }
 
     #[test]

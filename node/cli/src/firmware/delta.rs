@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
+use drover_base::firmware::signature::{PrivateKey, delta_statement};
 use drover_core::definitions::Firmware as Stored;
 use drover_proto::admin::{
     AddFirmwareDeltaRequest, Firmware, GetFirmwareRequest, QueryDevicesRequest,
@@ -34,6 +35,7 @@ pub(super) async fn add_for_fleet(
     client: &Client,
     firmware: &mut Firmware,
     file: Option<&Path>,
+    key: Option<&Path>,
 ) -> Result<(), Failure> {
     let mut stored = super::list(client, firmware.name.clone()).await?;
     stored.retain(|old| {
@@ -52,7 +54,7 @@ pub(super) async fn add_for_fleet(
     let is_missing =
         |old: &&Firmware| firmware.deltas.iter().all(|delta| delta.from_version != old.version);
     let bases: Vec<_> = running.take(FLEET_VERSIONS_MAX).filter(is_missing).cloned().collect();
-    add(client, firmware, &bases, file).await
+    add(client, firmware, &bases, file, key).await
 }
 
 /// Adds or replaces the deltas from these versions.
@@ -60,13 +62,14 @@ pub(super) async fn add_from(
     client: &Client,
     firmware: &mut Firmware,
     versions: &[String],
+    key: Option<&Path>,
 ) -> Result<(), Failure> {
     let mut bases = Vec::new();
     for version in versions {
         let id = format!("{}:{version}", firmware.name);
         bases.push(client.call(GetFirmwareRequest { id }).await?);
     }
-    add(client, firmware, &bases, None).await
+    add(client, firmware, &bases, None, key).await
 }
 
 async fn add(
@@ -74,6 +77,7 @@ async fn add(
     firmware: &mut Firmware,
     bases: &[Firmware],
     file: Option<&Path>,
+    key: Option<&Path>,
 ) -> Result<(), Failure> {
     if bases.is_empty() {
         return Ok(());
@@ -81,6 +85,12 @@ async fn add(
     if bases.iter().chain([&*firmware]).any(|one| artifact(one).size >= 1 << WINDOW_LOG_MAX) {
         return Err(Failure::Usage("deltas need images that are smaller than 1 GiB".to_owned()));
     }
+    if key.is_none() && !firmware.signature.is_empty() {
+        let problem =
+            "the deltas of a signed image must be signed: use drover firmware delta with --key";
+        return Err(Failure::Usage(problem.to_owned()));
+    }
+    let key = key.map(PrivateKey::read).transpose()?;
     let new = Arc::new(image(client, firmware, file).await?);
     for base in bases {
         let (old, new) = (image(client, base, None).await?, Arc::clone(&new));
@@ -95,7 +105,10 @@ async fn add(
         let bar = Bar::new(format!("delta from {from}"));
         let sha256 = transfer::upload_slice(client, &hashes, &delta, &bar).await?.sha256;
         let (id, from_version) = (firmware.id.clone(), from.clone());
-        *firmware = client.call(AddFirmwareDeltaRequest { id, from_version, sha256 }).await?;
+        let statement = delta_statement(&id, &artifact(firmware).sha256, from, &sha256);
+        let signature = key.as_ref().map(|key| key.sign(&statement)).unwrap_or_default();
+        *firmware =
+            client.call(AddFirmwareDeltaRequest { id, from_version, sha256, signature }).await?;
         bar.note(&format!("the delta from {from} has {}", size(hashes.size)));
     }
     Ok(())

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use clap::Subcommand;
-use drover_base::firmware::signature::PrivateKey;
+use drover_base::firmware::signature::{PrivateKey, image_statement};
 use drover_proto::admin::Definition;
 use serde_json::json;
 
@@ -95,9 +95,10 @@ fn write_new(path: &str, mode: u32, text: &str) -> io::Result<()> {
     file.sync_all()
 }
 
-pub(super) fn sign(file: &Path, key: &Path, out: &mut Output<'_>) -> Result<(), Failure> {
+pub(super) fn sign(file: &Path, id: &str, key: &Path, out: &mut Output<'_>) -> Result<(), Failure> {
     let key = PrivateKey::read(key)?;
     let (_, hashes) = super::upload::open(file)?;
-    let signature = key.sign(&hashes.sha256);
-    out.either(&json!({ "sha256": hex::encode(hashes.sha256), "signature": signature }), &signature)
+    let sha256 = hex::encode(hashes.sha256);
+    let signature = key.sign(&image_statement(id, &sha256));
+    out.either(&json!({ "sha256": sha256, "signature": signature }), &signature)
 }

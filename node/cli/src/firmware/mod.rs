@@ -60,12 +60,22 @@ pub(super) enum Command {
         /// A stored version to start from. Can be repeated [default: the three that most devices run].
         #[arg(long, value_name = "VERSION")]
         from: Vec<String>,
+        /// Sign the deltas with the private Ed25519 key in this PEM file. A signed image needs that.
+        #[arg(long, value_name = "FILE")]
+        key: Option<PathBuf>,
     },
     /// Create an Ed25519 key pair as the files NAME.key and NAME.pub. Needs no hub.
     Keygen { name: String },
     /// Print the signature of an image, for `upload --signature`. Needs no hub.
+    #[command(disable_version_flag = true)]
     Sign {
         file: PathBuf,
+        /// The name of the firmware, as in the upload.
+        #[arg(long)]
+        name: String,
+        /// The version, as in the upload.
+        #[arg(long)]
+        version: String,
         /// PEM file with the private Ed25519 key.
         #[arg(long, value_name = "FILE")]
         key: PathBuf,
@@ -97,18 +107,20 @@ pub(super) async fn call(
             connection.client()?.call(DeleteFirmwareRequest { id }).await?;
             Ok(())
         }
-        Command::Delta { id, from } => {
+        Command::Delta { id, from, key } => {
             let client = connection.client()?;
             let mut firmware = client.call(GetFirmwareRequest { id }).await?;
             if from.is_empty() {
-                delta::add_for_fleet(&client, &mut firmware, None).await?;
+                delta::add_for_fleet(&client, &mut firmware, None, key.as_deref()).await?;
             } else {
-                delta::add_from(&client, &mut firmware, &from).await?;
+                delta::add_from(&client, &mut firmware, &from, key.as_deref()).await?;
             }
             show(&firmware, out)
         }
         Command::Keygen { name } => keys::generate(&name, out),
-        Command::Sign { file, key } => keys::sign(&file, &key, out),
+        Command::Sign { file, name, version, key } => {
+            keys::sign(&file, &format!("{name}:{version}"), &key, out)
+        }
         Command::Keys(command) => keys::call(command, &connection.client()?, out).await,
         Command::Certify(arguments) => device_update::certify(arguments, out),
     }

@@ -67,8 +67,9 @@ pub(super) async fn call(
     if firmware.file_name != request.file_name {
         eprintln!("warning: the image keeps its first file name, {}", firmware.file_name);
     }
+    let key = arguments.key.as_deref();
     if !arguments.no_deltas
-        && let Err(failure) = delta::add_for_fleet(client, &mut firmware, Some(path)).await
+        && let Err(failure) = delta::add_for_fleet(client, &mut firmware, Some(path), key).await
     {
         eprintln!("warning: devices will get the whole image, because a delta failed: {failure}");
     }
@@ -132,7 +133,9 @@ impl Arguments {
     /// Empty if there is none.
     fn signature(&self, hashes: &Hashes) -> Result<String, Failure> {
         if let Some(key) = &self.key {
-            return Ok(PrivateKey::read(key)?.sign(&hashes.sha256));
+            let id = format!("{}:{}", self.name, self.version);
+            let statement = signature::image_statement(&id, &hex::encode(&hashes.sha256));
+            return Ok(PrivateKey::read(key)?.sign(&statement));
         }
         let Some(path) = &self.signature else { return Ok(String::new()) };
         signature::of_file(files::read(path)?).ok_or_else(|| {

@@ -35,6 +35,7 @@ pub(crate) fn firmware(definition: &Definition) -> admin::Firmware {
     let deltas = firmware.deltas.into_iter().map(|delta| admin::FirmwareDelta {
         from_version: delta.from,
         artifact: Some(artifact(delta.artifact)),
+        signature: delta.signature.map(|it| it.value).unwrap_or_default(),
     });
     let device_update = firmware.device_update.map(|update| {
         let Manifest { manifest, signature, root_key_package } = update;
