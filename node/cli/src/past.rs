@@ -2,6 +2,8 @@
 
 use clap::Args;
 use drover_base::clock;
+use drover_core::firmware::reserved::{is_reserved, without_offers};
+use drover_core::json::{parse_object, render_object};
 use drover_proto::admin::{
     AlarmThen, CompareDeviceRequest, DeviceStatus, DeviceThen, Difference, GetDeviceThenRequest,
     GetTwinRequest, UpdateTwinRequest,
@@ -155,9 +157,11 @@ fn print_difference(difference: &Difference, out: &mut Output<'_>) -> Result<(),
 
 /// Whether a back end can write what is there.
 fn is_restored(path: &str) -> bool {
-    ["tags", "properties.desired"].iter().any(|section| {
-        path.strip_prefix(section).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-    })
+    let is_offer = path.strip_prefix("properties.desired.").is_some_and(is_reserved);
+    !is_offer
+        && ["tags", "properties.desired"].iter().any(|section| {
+            path.strip_prefix(section).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        })
 }
 
 pub(super) async fn restore(
@@ -194,13 +198,17 @@ pub(super) async fn restore(
         return propose(&json::name(&id, &module), &at, &etag, out);
     }
     let twin = then.twin.unwrap_or_default();
+    let mut desired = twin.desired.unwrap_or_default().properties;
+    if let Ok(properties) = parse_object(desired.as_bytes()) {
+        desired = render_object(&without_offers(properties));
+    }
     let request = UpdateTwinRequest {
         device_id: id,
         module_id: module,
         if_match,
         if_desired_version: 0,
         tags: twin.tags,
-        desired: twin.desired.unwrap_or_default().properties,
+        desired,
     };
     let restored = client.twins().replace_twin(client.request(request)).await?;
     twins::show(restored.get_ref(), out)

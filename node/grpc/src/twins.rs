@@ -2,9 +2,6 @@
 
 use drover_core::access::Permission;
 use drover_core::change::TwinUpdate;
-use drover_core::document::Object;
-use drover_core::firmware::dialect::Dialect;
-use drover_core::operations::UpdateTwin;
 use drover_proto::admin::twins_server::Twins;
 use drover_proto::admin::{self, GetTwinRequest, UpdateTwinRequest};
 use tonic::{Request, Response};
@@ -41,18 +38,12 @@ impl Service {
         let caller = caller(&request).clone();
         let update = twins::UpdateTwin::from_request(request.into_inner(), mode);
         let update = update.map_err(status::of)?;
-        if !is_setpoint(&update.change) {
+        // Tags select devices for rules and campaigns, so an operator may not change them.
+        if update.change.tags.as_ref().is_some_and(|tags| !tags.is_empty()) {
             caller.require(&[Permission::ServiceConnect])?;
         }
         let twin = self.cluster.ask(&update.device, update.change).await;
         let twin = twin.map_err(status::of)?;
         Ok(Response::new(twins::twin(&update.device, &twin)))
     }
-}
-
-/// Whether an operator may make this update. Tags select devices for rules and campaigns, and an offer installs firmware.
-fn is_setpoint(update: &UpdateTwin) -> bool {
-    let mut keys = update.desired.iter().flat_map(|desired| desired.keys());
-    update.tags.as_ref().is_none_or(Object::is_empty)
-        && !keys.any(|key| Dialect::MEMBERS.iter().any(|offer| key.eq_ignore_ascii_case(offer)))
 }

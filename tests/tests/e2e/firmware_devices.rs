@@ -182,6 +182,34 @@ async fn a_device_downloads_ranges_of_its_own_offer_and_nothing_else() -> Result
     Ok(())
 }
 
+#[needs("time")]
+#[tokio::test]
+async fn only_a_campaign_writes_an_offer() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    nodes.admin(0)?.create_device("pump").await?;
+    nodes.admin(0)?.upload_firmware("pump", "2", "pump.bin", b"abc").await?;
+    roll_out(&nodes, "2", "*", &url(&nodes)).await?;
+    let offer = until_offered(&nodes, "pump").await;
+    for writer in [
+        "twins patch pump --desired FORGED",
+        "twins replace pump --desired FORGED",
+        "devices create fan --desired FORGED",
+        r#"definitions put rule forge {"when":"t>1","desired":FORGED}"#,
+        r#"definitions put configuration forge {"devices":"*","desired":FORGED}"#,
+    ] {
+        for forged in [r#"{"firmware":{"url":"x"}}"#, r#"{"%66irmware":{"url":"x"}}"#] {
+            let refused = run(&nodes, &writer.replace("FORGED", forged)).await.expect_err(writer);
+            assert!(refused.to_string().contains("only campaigns write"), "{refused}");
+        }
+    }
+    let wanted = json!({ "firmware": offer, "rate": 5 });
+    for desired in [&wanted, &json!({ "rate": 5 })] {
+        run(&nodes, &format!("twins replace pump --desired {desired}")).await?;
+        assert_eq!(properties(&nodes, 0, "pump").await?["desired"], wanted);
+    }
+    Ok(())
+}
+
 #[needs("cores")]
 #[tokio::test]
 async fn a_thousand_stalled_downloads_cost_little_and_delay_no_other_device() -> Result<()> {

@@ -11,6 +11,7 @@ use super::{Define, Existing, GroupBy, Kind, Members, Properties, Schedule, Writ
 use crate::access::Permission;
 use crate::alarm::{Budget, Severity};
 use crate::document::{self, Object, Value, Violation};
+use crate::firmware::reserved;
 use crate::ids::DeviceId;
 use crate::message::Source;
 use crate::meta::MetaRefusal;
@@ -370,7 +371,9 @@ fn command(body: &Value) -> Result<Value, Violation> {
 
 fn patch(given: &Value) -> Result<Object, Violation> {
     let Value::Object(patch) = given else { return Err(violation("desired", "use an object")) };
-    document::check_content(patch).map_err(|wrong| wrong.under("desired"))?;
+    document::check_content(patch)
+        .and_then(|()| reserved::check(patch))
+        .map_err(|wrong| wrong.under("desired"))?;
     Ok(patch.clone())
 }
 

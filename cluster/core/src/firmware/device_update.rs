@@ -3,12 +3,12 @@
 //! Agents act on a patch alone, without the rest of the twin. So each patch has all members that its verb needs.
 
 use super::report::{self, Report, Reported, find};
+use super::reserved::COMPONENT;
 use crate::document::{Object, Value};
 use crate::documents::{members, text};
 use crate::json;
 use crate::twin::Section;
 
-pub(super) const COMPONENT: &str = "deviceUpdate";
 /// Values of `workflow.action`.
 const INSTALL: i64 = 3;
 const CANCEL: i64 = 255;

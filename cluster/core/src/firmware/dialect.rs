@@ -7,9 +7,6 @@ use crate::document::Object;
 use crate::twin::Twin;
 
 impl Dialect {
-    /// The desired properties that carry offers, in all dialects.
-    pub const MEMBERS: [&'static str; 2] = [plain::MEMBER, device_update::COMPONENT];
-
     pub fn of(twin: &Twin) -> Self {
         let reported = &twin.reported.properties;
         match (device_update::is_spoken(reported), device_update::is_embedded(reported)) {

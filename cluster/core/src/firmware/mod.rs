@@ -13,6 +13,7 @@ pub mod gate;
 pub mod pass;
 pub mod plain;
 pub mod report;
+pub mod reserved;
 mod sentence;
 pub mod state;
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::document::{Object, Value};
 use crate::documents::members;
 
 /// The member of the desired and reported properties.
-pub const MEMBER: &str = "firmware";
+pub const MEMBER: &str = super::reserved::PLAIN;
 
 pub(super) fn version(reported: &Object) -> Option<String> {
     find(reported, &[MEMBER, "version"]).and_then(report::name)

@@ -11,6 +11,7 @@ use minicbor::{Decode, Decoder, Encode};
 use crate::document::{self, JSON_FACTOR, Object, Value, Violation};
 use crate::encoding::{self, Decoded};
 use crate::firmware::action::Updates;
+use crate::firmware::reserved;
 use crate::ids::{Etag, LogTime, Version};
 use crate::refusal::Refusal;
 use crate::restore::{Floor, Jumps};
@@ -180,6 +181,7 @@ impl Twin {
     ) -> Result<Self, Refusal> {
         let empty = Object::new();
         let desired = without_reserved(desired);
+        reserved::check(&desired).map_err(|violation| Part::Desired.refuse(violation))?;
         let desired_properties = Part::Desired.merged(&empty, &desired)?;
         Ok(Self {
             etag,
@@ -206,6 +208,28 @@ impl Twin {
     pub fn json_size(&self) -> u64 {
         let size = |section: &Section| document::json_size(&section.properties) as u64;
         size(&self.desired) + size(&self.reported)
+    }
+
+    /// Turns desired properties from any writer but a campaign into a write that leaves the offers as they are. The writer may
+    /// send back an offer that it has read.
+    pub(crate) fn keeping_offers(
+        &self,
+        mode: TwinUpdate,
+        desired: Option<&Object>,
+    ) -> Result<Option<Object>, Refusal> {
+        let (known, mut desired) = (&self.desired.properties, desired.cloned());
+        if let Some(given) = &mut desired {
+            given.retain(|key, value| {
+                !reserved::is_reserved(key) || known.get(key) != Some(&*value)
+            });
+            reserved::check(given).map_err(|violation| Part::Desired.refuse(violation))?;
+        }
+        if mode == TwinUpdate::Replace {
+            for (key, offer) in known.iter().filter(|(key, _)| reserved::is_reserved(key)) {
+                desired.get_or_insert_default().insert(key.clone(), offer.clone());
+            }
+        }
+        Ok(desired)
     }
 
     /// A back end's write, all or nothing. Returns the patch for the device, if desired properties were written.
@@ -274,7 +298,7 @@ pub(crate) fn check_patch(
             .and_then(|()| document::check_size(patch, part.bytes_max()))
             .map_err(|violation| violation.under(name))?;
     }
-    Ok(())
+    desired.map_or(Ok(()), reserved::check).map_err(|violation| violation.under("desired"))
 }
 
 const FIRST_VERSION: Version = Version::new(1);

@@ -10,6 +10,7 @@ use drover_base::credentials::enrollment::{Admission, Proof};
 use drover_cluster::{Cluster, Error};
 use drover_core::change::{Condition, DeviceSpec, Refusal};
 use drover_core::definitions::{ABSENT, Kind};
+use drover_core::firmware::reserved::without_offers;
 use drover_core::ids::DeviceId;
 use drover_core::operations::{AssignElsewhere, Registrant, Reprovisioning};
 use drover_core::provisioning::{Assignment, Registration, RegistrationId};
@@ -236,7 +237,8 @@ impl Assigner {
         let here = self.cluster.twin(&application.admission.device).await?;
         let [desired, reported] =
             [&here.desired, &here.reported].map(|section| section.properties.clone());
-        let twin = Sections { tags: (*here.tags).clone(), desired, reported };
+        let twin =
+            Sections { tags: (*here.tags).clone(), desired: without_offers(desired), reported };
         Ok(Plan { twin, latest, copied: Condition::Match(here.etag), ..plan })
     }
 

@@ -8,6 +8,7 @@ use drover_base::device_json::{Keys, credentials};
 use drover_core::definitions::LinkedHub;
 use drover_core::device::{Authentication, Device};
 use drover_core::document::{self, Object};
+use drover_core::firmware::reserved::without_offers;
 use drover_core::ids::DeviceId;
 use drover_core::json::{parse_object, render_object, render_value};
 use reqwest::header::{AUTHORIZATION, IF_MATCH};
@@ -98,7 +99,7 @@ impl Sections {
         };
         let properties = take(&twin, "properties");
         let [desired, reported] = ["desired", "reported"].map(|name| take(&properties, name));
-        Self { tags: take(&twin, "tags"), desired, reported }
+        Self { tags: take(&twin, "tags"), desired: without_offers(desired), reported }
     }
 }
 

@@ -12,6 +12,7 @@ use drover_cluster::{Cluster, Error};
 use drover_core::change::{Condition, DeviceSpec, Refusal};
 use drover_core::device::{Authentication, Device, Status};
 use drover_core::document::{Object, difference};
+use drover_core::firmware::reserved::without_offers;
 use drover_core::ids::DeviceId;
 use drover_core::operations::{Supplement, Update, UpdateTwin};
 use drover_core::refusal::Class;
@@ -54,7 +55,8 @@ async fn one(cluster: &Cluster, entry: &Entry) -> Result<Done, Problem> {
         Mode::Create => drop(create(cluster, &id, entry).await?),
         Mode::Delete => identities::delete(cluster, &id, if_match?).await?,
         Mode::UpdateTwin => {
-            let patch = UpdateTwin::merge(entry.tags.clone(), entry.desired.clone());
+            let patch =
+                UpdateTwin::merge(entry.tags.clone(), entry.desired.clone().map(without_offers));
             cluster.ask(&id, UpdateTwin { if_match: if_match?, ..patch }).await?;
         }
         Mode::Update | Mode::CreateOrUpdate => match cluster.device(&id).await {
@@ -78,7 +80,7 @@ pub async fn create(cluster: &Cluster, id: &DeviceId, entry: &Entry) -> Result<D
         status_reason: parameters::status_reason(entry.status_reason.clone())?,
         authentication: authentication_or_keys(entry.authentication.clone())?,
         tags: entry.tags.clone().unwrap_or_default(),
-        desired: entry.desired.clone().unwrap_or_default(),
+        desired: entry.desired.clone().map(without_offers).unwrap_or_default(),
     };
     let device = cluster.create_device(id.clone(), spec).await?;
     let reported = entry.reported.clone().filter(|reported| !reported.is_empty());
@@ -118,7 +120,8 @@ async fn align(
         Some(difference(known, &stored(given.as_ref()?))).filter(|patch| !patch.is_empty())
     };
     let tags = patch_for(&twin.tags, &entry.tags);
-    let desired = patch_for(&twin.desired.properties, &entry.desired);
+    let known = without_offers(twin.desired.properties.clone());
+    let desired = patch_for(&known, &entry.desired.clone().map(without_offers));
     if tags.is_some() || desired.is_some() {
         let if_match = Condition::Match(twin.etag);
         cluster.ask(&id, UpdateTwin { if_match, ..UpdateTwin::merge(tags, desired) }).await?;

@@ -161,7 +161,7 @@ fn make_offer(subject: &mut Subject<'_>, mut membership: Membership, new: &NewOf
     action.attempts = action.attempts.saturating_add(1);
     action.enter(ActionState::Offered, None, at);
     let patch = new.dialect.offer(id, &new.content);
-    if UpdateTwin::merge(None, Some(patch)).apply(subject).is_err() {
+    if UpdateTwin::merge(None, Some(patch)).write(subject).is_err() {
         let detail = "its desired properties have no room for the offer".to_owned();
         action.enter(ActionState::Failed, Some(detail), at);
     }
@@ -197,7 +197,7 @@ fn store(subject: &mut Subject<'_>, membership: Membership, is_reported: bool) {
         let patch =
             offer.dialect.withdrawal(offer.id, has_ended, &subject.twin().desired.properties);
         // It makes the properties smaller, so it is never refused.
-        patch.map(|patch| UpdateTwin::merge(None, Some(patch)).apply(subject));
+        patch.map(|patch| UpdateTwin::merge(None, Some(patch)).write(subject));
     }
     if (before.id(), before.state) != (action.id(), action.state) {
         changed(subject, &membership);

@@ -91,10 +91,19 @@ impl Operation for UpdateTwin {
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<Box<Twin>, Refusal> {
-        let presence = &subject.device()?.presence;
-        let (epoch, listens) = (presence.epoch, presence.listens_to(Channel::DesiredPatches));
+        subject.device()?;
         check_etag(self.if_match, subject.twin().etag)?;
         subject.twin().desired.check_version(self.expected_desired)?;
+        let desired = subject.twin().keeping_offers(self.mode, self.desired.as_ref())?;
+        Self { tags: self.tags.clone(), desired, ..*self }.write(subject)
+    }
+}
+
+impl UpdateTwin {
+    /// Writes without a check of conditions or offers. Only the actions of campaigns may bypass `apply`.
+    pub(super) fn write(&self, subject: &mut Subject<'_>) -> Result<Box<Twin>, Refusal> {
+        let presence = &subject.device()?.presence;
+        let (epoch, listens) = (presence.epoch, presence.listens_to(Channel::DesiredPatches));
         let at = subject.at;
         let twin = subject.twin_mut();
         let patch = twin.update(self.mode, self.tags.as_ref(), self.desired.as_ref(), at)?;
@@ -106,9 +115,7 @@ impl Operation for UpdateTwin {
         subject.notify(Event::TwinChanged(Arc::new(self.written(&twin))));
         Ok(twin)
     }
-}
 
-impl UpdateTwin {
     /// Merges patches, whatever the state of the twin.
     pub fn merge(tags: Option<Object>, desired: Option<Object>) -> Self {
         let (if_match, mode) = (Condition::Any, TwinUpdate::Merge);

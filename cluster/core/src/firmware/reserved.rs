@@ -1,0 +1,77 @@
+//! The desired properties that carry offers. Only campaigns write them, so a device is offered only images that the hub has verified.
+
+use crate::document::{Object, Value, Violation};
+
+/// The member of the plain convention.
+pub(super) const PLAIN: &str = "firmware";
+/// The twin component of Azure Device Update.
+pub(super) const COMPONENT: &str = "deviceUpdate";
+const MEMBERS: [&str; 2] = [PLAIN, COMPONENT];
+
+/// Whether a device could take this key for that of an offer. Device types decode percent escapes on the way down. Some parsers
+/// ignore case, end a key at a zero byte, or read a dot as a path.
+pub fn is_reserved(key: &str) -> bool {
+    MEMBERS.iter().any(|member| {
+        let name = decoded(key).take_while(|byte| !matches!(byte, 0 | b'.'));
+        name.map(|byte| byte.to_ascii_lowercase())
+            .eq(member.bytes().map(|byte| byte.to_ascii_lowercase()))
+    })
+}
+
+/// Desired properties from another hub or time, without the offers that campaigns have written there.
+pub fn without_offers(mut desired: Object) -> Object {
+    desired.remove(COMPONENT);
+    if let Some(Value::Object(offer)) = desired.get(PLAIN)
+        && ["id", "url", "sha256"].iter().all(|key| offer.contains_key(*key))
+    {
+        desired.remove(PLAIN);
+    }
+    desired
+}
+
+/// Refuses desired properties, or a patch for them, with a reserved key.
+pub(crate) fn check(desired: &Object) -> Result<(), Violation> {
+    let Some(key) = desired.keys().find(|key| is_reserved(key)) else { return Ok(()) };
+    let problem = "only campaigns write this property, because it offers firmware: use drover campaigns, or choose another name";
+    Err(Violation { path: key.escape_debug().take(64).collect(), problem: problem.to_owned() })
+}
+
+fn decoded(key: &str) -> impl Iterator<Item = u8> {
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    let mut rest = key.as_bytes();
+    std::iter::from_fn(move || {
+        if let [b'%', high, low, after @ ..] = rest
+            && let (Some(high), Some(low)) = (digit(*high), digit(*low))
+        {
+            rest = after;
+            return u8::try_from(high * 16 + low).ok();
+        }
+        let (first, after) = rest.split_first()?;
+        rest = after;
+        Some(*first)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::object;
+
+    #[test]
+    fn every_spelling_of_an_offer_is_reserved() {
+        for key in ["firmware", "FirmWare", "%66irmware", "%46ir%6dware%00x", "device%55pdate%2Ea"]
+        {
+            assert!(is_reserved(key), "{key}");
+        }
+        for key in ["", "%", "firm", "firmwareVersion", "firmware%", "%2566irmware"] {
+            assert!(!is_reserved(key), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_copy_loses_only_what_campaigns_have_written() {
+        let exported = object("{a:1,deviceUpdate:{},firmware:{id:11,url:u,sha256:s}}");
+        assert_eq!(without_offers(exported), object("{a:1}"));
+        assert!(check(&without_offers(object("{firmware:mine}"))).is_err());
+    }
+}
