@@ -13,11 +13,14 @@ use drover_tests::certificates::Authority;
 use drover_tests::clients::Device;
 use drover_tests::nodes::{Layout, Nodes, program};
 use drover_tests::programs::{self, DEBIAN_PYTHON, Running, checkout};
-use drover_tests::{needs, until, until_ok};
+use drover_tests::{PATIENCE, needs, until, until_ok};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
+use tokio::time::timeout;
 
 use crate::alarms::silent_site;
 use crate::console::{given, person};
@@ -419,4 +422,35 @@ async fn a_mail_survives_the_leader_and_its_link_leads_to_a_name_in_the_audit_lo
         person.says(step).await?;
     }
     Ok(())
+}
+
+/// Accepts a webhook's next request, which must have this JSON array as its body, and leaves it unanswered.
+async fn held_request(listener: &TcpListener, body: &str) -> Result<TcpStream> {
+    let (stream, _) = timeout(PATIENCE, listener.accept()).await??;
+    let (mut stream, mut request) = (BufReader::new(stream), Vec::new());
+    stream.read_until(b']', &mut request).await?;
+    let request = String::from_utf8(request)?;
+    assert!(request.ends_with(body), "{body} in {request}");
+    Ok(stream.into_inner())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn an_all_clear_is_not_repeated_when_the_alarm_is_open_again() -> Result<()> {
+    let (nodes, hook) = (Nodes::start(1).await?, TcpListener::bind("127.0.0.1:0").await?);
+    let put = "contacts put chat --type webhook --template [{{count}},{{status}}] --every 1s";
+    run(&nodes, 0, &format!("{put} --url http://{}/", hook.local_addr()?)).await?;
+    run(&nodes, 0, "notifications put all --to chat").await?;
+    let mut truck = [warm_truck(&nodes).await?];
+    // The retry of the first message is the all-clear. The event that clears the alarm is read only after the next alarm is raised.
+    for (body, reading, open, status) in
+        [(r#"[1,"raised"]"#, 5, 0, 503), (r#"[1,"cleared"]"#, 9, 1, 200)]
+    {
+        let mut request = held_request(&hook, body).await?;
+        send_until(&nodes, &mut truck, reading, open).await?;
+        let answer =
+            format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+        request.write_all(answer.as_bytes()).await?;
+    }
+    held_request(&hook, r#"[1,"raised"]"#).await.map(drop)
 }

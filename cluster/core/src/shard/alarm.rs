@@ -78,6 +78,9 @@ pub struct Alarm {
     /// `None`: no notification has chosen it.
     #[n(19)]
     pub notices: Option<Box<Notices>>,
+    /// For each contact, `raised` of the rule's last alarm whose end it was told. The rule's next alarm inherits them.
+    #[n(20)]
+    pub all_clears: Option<Vec<(String, LogTime)>>,
 }
 
 /// How the hub has learnt of a late alarm.
@@ -313,6 +316,7 @@ impl Alarm {
             late: None,
             recorded: None,
             notices: None,
+            all_clears: None,
         }
     }
 

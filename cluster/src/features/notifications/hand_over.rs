@@ -86,8 +86,11 @@ impl ContactSink {
         for ((device, rule, raised), (shard, then)) in last {
             let present =
                 rules::alarms(&*self.cluster.shared.storage, shard, device)?.remove(&rule);
-            let present = present.filter(|alarm| alarm.raised == raised);
-            let alarm = present.unwrap_or_else(|| Arc::unwrap_or_clone(then));
+            let alarm = match present {
+                Some(alarm) if alarm.raised == raised => alarm,
+                Some(next) if next.has_settled(&self.contact, raised) => continue,
+                Some(_) | None => Arc::unwrap_or_clone(then),
+            };
             let news = alarm.news_for(&self.contact);
             let news = news.filter(|it| *it != News::Acknowledged || self.follows_acknowledgements);
             let alarm = Alarm { comments: Vec::new(), ..alarm };

@@ -117,6 +117,7 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             grouping,
             late,
             recorded: recorded.map(Offset::new),
+            all_clears: shelved_until.map(|at| vec![("shift".to_owned(), at)]),
             notices: notices.map(Box::new),
         }
     })

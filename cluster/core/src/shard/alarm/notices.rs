@@ -215,6 +215,26 @@ impl Alarm {
         }
     }
 
+    /// Whether a contact needs no more news of the rule's earlier alarm with the time `raised`. Messages are sent in order, so
+    /// one about this alarm also settles the earlier ones.
+    pub fn has_settled(&self, contact: &str, raised: LogTime) -> bool {
+        self.told().iter().any(|told| told.contact == contact)
+            || self
+                .all_clears
+                .iter()
+                .flatten()
+                .any(|(name, last)| name == contact && raised <= *last)
+    }
+
+    /// Records that a contact was told the end of the alarm with the time `raised`: this one, or an earlier one of its rule.
+    pub(crate) fn record_all_clear(&mut self, contact: &str, raised: LogTime) {
+        let all = self.all_clears.get_or_insert_default();
+        let known = all.iter().position(|(name, _)| name == contact);
+        let last = known.map_or(raised, |place| all.remove(place).1.max(raised));
+        all.insert(0, (contact.to_owned(), last));
+        all.truncate(TOLD_MAX);
+    }
+
     pub(super) fn lapse_calls(&mut self) {
         for call in self.notices.iter_mut().flat_map(|notices| &mut notices.calls) {
             call.is_lapsed = true;

@@ -374,7 +374,10 @@ impl Subject<'_> {
     }
 
     /// Stores an alarm after a change, and announces the step.
-    pub(super) fn store(&mut self, step: Option<Step>, alarm: Alarm) {
+    pub(super) fn store(&mut self, step: Option<Step>, mut alarm: Alarm) {
+        if alarm.all_clears.is_none() {
+            alarm.all_clears = self.alarm(&alarm.rule).and_then(|former| former.all_clears.clone());
+        }
         self.alarms_mut().insert(alarm.rule.clone(), alarm.clone());
         if let Some(step) = step {
             self.announce(step, alarm);

@@ -3,7 +3,7 @@
 use minicbor::{Decode, Encode};
 
 use super::{Facts, Operation};
-use crate::alarm::notices::{Call, Details, Told};
+use crate::alarm::notices::{Call, Details, News, Told};
 use crate::alarm::{Alarm, Step};
 use crate::ids::LogTime;
 use crate::refusal::Refusal;
@@ -66,10 +66,15 @@ impl Operation for Box<RecordTold> {
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
-        if let Some(mut alarm) = same_alarm(subject, &self.rule, self.raised) {
-            alarm.record_told(Told { at: subject.at, ..self.told.clone() });
-            subject.store(Some(Step::Notified), alarm);
+        let Some(mut alarm) = subject.alarm(&self.rule).cloned() else { return Ok(()) };
+        if self.told.news == News::Cleared {
+            alarm.record_all_clear(&self.told.contact, self.raised);
         }
+        let is_same = alarm.raised == self.raised;
+        if is_same {
+            alarm.record_told(Told { at: subject.at, ..self.told.clone() });
+        }
+        subject.store(is_same.then_some(Step::Notified), alarm);
         Ok(())
     }
 }
