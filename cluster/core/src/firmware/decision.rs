@@ -44,7 +44,7 @@ pub fn decide(campaign: &Campaign, tally: &Tally, now: LogTime) -> State {
     match status {
         Status::Selecting | Status::AwaitingApproval if next.state.phase == 0 => next.select(tally),
         Status::Running | Status::AwaitingApproval | Status::Continuing => match next.harm() {
-            Some(harm) => next.stop(&harm),
+            Some(harm) => next.stop(&harm, campaign.plan.on_harm),
             None if status == Status::Running => next.advance(tally),
             None => {}
         },
@@ -166,10 +166,10 @@ impl Next<'_> {
         })
     }
 
-    fn stop(&mut self, harm: &str) {
+    fn stop(&mut self, harm: &str, on_harm: OnHarm) {
         let (status, phase) = (self.state.status, self.state.phase);
         // A few late devices are no reason to roll back a fleet that has passed all phases.
-        let on_harm = if status == Status::Continuing { OnHarm::Pause } else { self.plan.on_harm };
+        let on_harm = if status == Status::Continuing { OnHarm::Pause } else { on_harm };
         let (verb, next) = match on_harm {
             OnHarm::Rollback => ("Stopped", Status::RollingBack),
             OnHarm::Stop => ("Stopped", Status::Stopping),
@@ -182,6 +182,11 @@ impl Next<'_> {
     }
 
     fn advance(&mut self, tally: &Tally) {
+        if let Some(suspicion) = tally.gate.suspicion(self.plan, &self.state) {
+            // An outage in the field looks the same, so a person decides about a rollback.
+            self.stop(&suspicion, OnHarm::Pause);
+            return;
+        }
         let (phase, state) = (self.phase(), &self.state);
         let is_last = usize::from(state.phase) == self.plan.phases.len();
         let has_soaked = self.now.since_ms(state.phase_start) >= self.plan.soak_ms();

@@ -88,7 +88,7 @@ impl<'a, E: Environment> Pass<'a, E> {
         Self {
             tally: Tally {
                 counts: Counts { phases, ..Counts::default() },
-                is_observed: windows.as_ref().is_some_and(Windows::are_open),
+                is_observed: windows.as_ref().is_some_and(Windows::are_matched),
                 looks_for_newcomers,
                 has_enrolled: room.is_some(),
                 status: Some(status),

@@ -115,3 +115,21 @@ async fn a_good_version_passes_although_all_devices_reconnect() -> Result<()> {
     assert_eq!(hub.watch("spring").await?, (0, format!("Completed: 30 of 30 devices run {NEW}.")));
     Ok(())
 }
+
+#[needs("time")]
+#[tokio::test]
+async fn devices_that_reconnect_in_the_last_phase_pause_the_campaign() -> Result<()> {
+    let hub = Hub::start(1).await?;
+    let mut pumps = hub.pumps("pump", 4).await?;
+    hub.run(&format!("{START} --phases 100%")).await?;
+    // The fourth pump keeps the phase open.
+    let mut updated = update(&mut pumps, 3).await;
+    let crash = async || {
+        for pump in &mut updated {
+            pump.reconnect().await;
+        }
+    };
+    let summary = repeat_until(&hub, |state| state.status == Status::Paused, crash).await.summary;
+    assert!(summary.contains("3 of 3 updated devices keep reconnecting"), "{summary}");
+    Ok(())
+}

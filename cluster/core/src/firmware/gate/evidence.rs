@@ -11,7 +11,7 @@ use super::Share;
 /// The chance that the gate ever stops a harmless campaign, for all signals together.
 const FALSE_ALARM: f64 = 0.01;
 /// A risk up to this many times that of the others is no harm. Otherwise a large fleet would stop for any trifle.
-const TOLERATED: f64 = 1.5;
+pub(super) const TOLERATED: f64 = 1.5;
 /// The risk ratios of the harm that the test looks for.
 const HARMS: [f64; 6] = [2.5, 4.0, 10.0, 30.0, 100.0, 1000.0];
 

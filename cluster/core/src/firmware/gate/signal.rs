@@ -60,7 +60,7 @@ impl Signal {
         }
     }
 
-    /// The scores from which a device counts as affected, the mildest first. `others` is not empty.
+    /// The scores from which a device counts as affected, the mildest first. For a reading, `others` is not empty.
     pub(super) fn levels(&self, updated: &[f64], others: &[f64]) -> Vec<f64> {
         match self {
             Self::Reconnects(times) => [1, 4, 16].map(|factor| f64::from(times * factor)).into(),

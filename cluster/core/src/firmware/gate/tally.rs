@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 
 use super::windows::{Cohort, Group};
 use super::{Comparison, DOUBT_PERCENT, Gate, Share, Signal, Windows, evidence};
+use crate::definitions::Plan;
 use crate::firmware::action::{ActionState, Membership};
 use crate::firmware::candidate::Candidate;
 use crate::firmware::sentence::number;
+use crate::firmware::state::State;
 use crate::ids::LogTime;
 
 /// Devices name their own time zones. Those of further cohorts are not observed.
@@ -23,6 +25,8 @@ pub struct Tally {
     is_reserve_used: bool,
     /// Whether any device outside the reserve still waits for its first offer.
     has_queue: bool,
+    /// The scores of each observed device that was updated when no others waited.
+    unmatched: Vec<Vec<Option<f64>>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -53,6 +57,10 @@ impl Tally {
         }
         self.is_reserve_used |= update.offer.is_some() && windows.is_reserve(device, membership);
         let Some(group) = windows.group(device, membership) else { return };
+        if windows.is_unmatched(device, membership) {
+            self.unmatched.push(device.observed.scores.clone());
+            return;
+        }
         self.has_others |= group == Group::Others;
         let cohort = windows.cohort(device, membership);
         if group == Group::Updated && self.cohorts.len() < COHORTS_MAX {
@@ -88,6 +96,33 @@ impl Tally {
     pub(super) fn starts(&self) -> impl Iterator<Item = (&Cohort, &[LogTime])> {
         let cohorts = self.cohorts.iter().filter(|_| self.can_compare());
         cohorts.map(|(cohort, sample)| (cohort, &sample.starts[..]))
+    }
+
+    /// Says why a last phase looks harmful, if it does. Without a control group, affected devices are held to the limits of
+    /// failures, on top of the share that the last control group had.
+    pub(in crate::firmware) fn suspicion(&self, plan: &Plan, state: &State) -> Option<String> {
+        let is_resumed = state.gate_start > state.start && state.gate_start == state.phase_start;
+        let devices = self.unmatched.len() as u32;
+        plan.gate.signals.iter().enumerate().find_map(|(index, signal)| {
+            let applies = match signal {
+                Signal::Reconnects(_) | Signal::Offline => true,
+                // These ignore a device's habits, so they could pause a campaign again after each resume.
+                Signal::Alarms | Signal::Condition(_) => !is_resumed,
+                Signal::Reading { .. } => false,
+            };
+            let level = applies.then(|| signal.levels(&[], &[])[0])?;
+            let scores = self.unmatched.iter().filter_map(|scores| *scores.get(index)?);
+            let affected = scores.filter(|score| *score >= level).count() as u32;
+            let others = state.gate.get(index).map(|it| it.others).unwrap_or_default();
+            let usual = f64::from(others.affected) / f64::from(others.devices.max(1));
+            let allowed = f64::from(plan.failure_percent) / 100.0 + evidence::TOLERATED * usual;
+            let is_over = f64::from(affected) > allowed * f64::from(devices);
+            (is_over && affected >= plan.failures_min).then(|| {
+                let (affected, devices) = (number(affected), number(devices));
+                let what = signal.predicate(0, level);
+                format!("{affected} of {devices} updated devices {what}, with no others to compare")
+            })
+        })
     }
 
     pub(in crate::firmware) fn compare(&self, gate: &Gate) -> Vec<Comparison> {

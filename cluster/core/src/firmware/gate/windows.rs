@@ -59,6 +59,9 @@ pub struct Windows {
     starts: BTreeMap<Cohort, Vec<LogTime>>,
     #[n(9)]
     grace_ms: u64,
+    /// No later phase has devices.
+    #[n(10)]
+    is_last: bool,
 }
 
 /// How one device is observed.
@@ -119,22 +122,38 @@ impl Windows {
             gate_start: state.gate_start,
             starts: starts.filter_map(quantiles).collect(),
             grace_ms: plan.grace_ms(),
+            is_last: size(later) == 0,
         })
     }
 
     /// Whether any device is observed.
     pub fn are_open(&self) -> bool {
+        self.are_matched() || self.is_last
+    }
+
+    /// Whether waiting devices are observed, too.
+    pub(in crate::firmware) fn are_matched(&self) -> bool {
         !self.starts.is_empty()
+    }
+
+    /// Whether the device was updated when no devices were left to compare it with.
+    pub(super) fn is_unmatched(&self, device: &Candidate, of: &Membership) -> bool {
+        self.is_last
+            && of.phase == self.phase
+            && of.update.state == ActionState::Succeeded
+            && (!self.has_reserve || self.is_drawn_for_reserve(device))
     }
 
     /// `None`: the device is not observed in this pass.
     pub fn of(&self, device: &Candidate, membership: &Membership) -> Option<Window> {
         let group = self.group(device, membership)?;
-        let (starts, hash) =
-            (self.starts.get(&self.cohort(device, membership))?, self.hash(device));
+        let (starts, hash) = (self.starts.get(&self.cohort(device, membership)), self.hash(device));
+        if starts.is_none() && !self.is_unmatched(device, membership) {
+            return None;
+        }
         let (start, size) = match group {
             Group::Updated => (membership.update.changed.max(self.gate_start), self.updated),
-            Group::Others => (*starts.get(hash as usize % QUANTILES)?, self.others),
+            Group::Others => (*starts?.get(hash as usize % QUANTILES)?, self.others),
         };
         let from = start.plus_ms(self.grace_ms);
         (from < self.now).then_some(Window {

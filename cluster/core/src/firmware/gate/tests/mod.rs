@@ -32,7 +32,6 @@ fn crashes_of_3_percent_stop_a_campaign_before_it_passes_a_tenth_of_10_000_devic
     assert!(stopped >= 19, "{stopped} of 20");
 }
 
-/// The last phase has no devices to compare with, so the gate cannot stop it.
 #[test]
 fn without_a_difference_a_campaign_over_10_000_devices_reaches_its_last_phase() {
     let fleet = Fleet::new(&[(10_000, Habit::Connected)]);
@@ -106,6 +105,18 @@ fn a_last_phase_with_a_rate_limit_keeps_devices_to_compare_with() {
     fleet.harm = Some((Harm::Crashes, 0.5));
     let state = fleet.run(PAUSE, 2);
     assert!(state.status == Status::RollingBack && fleet.offers < 500, "{state:#?}");
+}
+
+#[test]
+fn harm_in_a_last_phase_pauses_the_campaign() {
+    let mut fleet = Fleet::new(&[(60, Habit::Connected)]).started(0, PHASES);
+    assert_calm(&fleet.run(PAUSE, 3), 3);
+    assert_eq!(fleet.clone().run(PAUSE, 4).status, Status::Completed);
+    for (harm, words) in [(Harm::Crashes, "keep reconnecting"), (Harm::Dies, "went offline")] {
+        fleet.harm = Some((harm, 0.5));
+        let state = fleet.clone().run(PAUSE, 4);
+        assert!(state.status == Status::Paused && reason(&state).contains(words), "{state:#?}");
+    }
 }
 
 #[test]
