@@ -470,3 +470,30 @@ async fn a_ddi_token_opens_only_ddi_and_only_for_its_own_devices() -> Result<()>
     assert_eq!(status("new", &gateway).await?, 401);
     Ok(())
 }
+
+#[needs("time")]
+#[tokio::test]
+async fn the_gate_sees_a_ddi_client_that_stops_polling_after_its_update() -> Result<()> {
+    let nodes = Nodes::start_with(1, &[("ddi.poll", "1s")]).await?;
+    let mut updated = Controller::create(&nodes, "a").await?;
+    let mut other = Controller::create(&nodes, "b").await?;
+    nodes.admin(0)?.upload_firmware("pump", "2", "pump.bin", b"abc").await?;
+    let plan = "--firmware pump:2 --devices * --phases 1,100% --soak 2s --approval --on-harm stop";
+    run(&nodes, &format!("campaigns start 2 {plan} --url {}", url(&nodes))).await?;
+    let offered = async || -> Result<String> {
+        std::mem::swap(&mut updated, &mut other);
+        let poll = updated.get("").await?.json()?;
+        let link = poll["_links"]["deploymentBase"]["href"].as_str().context("no offer")?;
+        Ok(format!("/deploymentBase/{}", link.rsplit('/').next().context("an id")?))
+    };
+    let action = until_ok("an offer", offered).await;
+    assert_eq!(updated.feedback(&action, "closed", "success").await?, 200);
+    updated.links().await?;
+    let shown = async || -> Result<String> {
+        other.links().await?;
+        let request = GetDefinitionRequest { kind: "campaign".into(), name: "2".into() };
+        Ok(nodes.admin(0)?.definitions.get_definition(request).await?.into_inner().document)
+    };
+    let words = "1 of 1 updated devices went offline, against 0 of 1 others";
+    until("the gate", shown, |it| it.as_ref().is_ok_and(|it| it.contains(words))).await.map(drop)
+}

@@ -12,6 +12,7 @@ pub mod dialect;
 pub mod gate;
 pub mod pass;
 pub mod plain;
+pub mod poll;
 pub mod report;
 pub mod reserved;
 mod sentence;

@@ -15,8 +15,10 @@ use axum::routing::{get, post, put};
 use axum::{Json, RequestPartsExt as _, Router, extract::State};
 use drover_base::credentials::token::percent_encode;
 use drover_cluster::hub::requests::Requests;
+use drover_core::definitions::Kind;
 use drover_core::document::Object;
 use drover_core::firmware::action::{ActionState, Offer};
+use drover_core::firmware::poll::Poll;
 use drover_core::ids::DeviceId;
 use drover_core::twin::Twin;
 use drover_edge::origin::{is_from_here, requested_host};
@@ -125,6 +127,21 @@ impl Client {
         Ok(self.requests.patch_reported(patch).await?)
     }
 
+    /// The patch that records a poll, if the gate of a campaign needs it.
+    fn sign_of_life(&self) -> Option<Object> {
+        let cluster = &self.server.cluster;
+        let is_watched = self.twin.updates.as_ref()?.0.iter().any(|membership| {
+            cluster.definition(Kind::Campaign, &membership.campaign.name).is_ok_and(|found| {
+                found.campaign().is_some_and(|campaign| {
+                    let status = campaign.state.paused_in.unwrap_or(campaign.state.status);
+                    status.is_gated() && campaign.plan.soak_seconds > 0
+                })
+            })
+        });
+        let interval_seconds = u32::try_from(self.server.ddi.poll.as_duration().as_secs()).ok()?;
+        is_watched.then(|| Poll { at: cluster.now(), interval_seconds })?.patch(&self.twin)
+    }
+
     /// The only artifact of an action. Its links carry the action's token, so they need no header.
     fn artifact(&self, offer: &Offer) -> Result<Value, Refusal> {
         let permission = self.server.permit(self.requests.device(), offer)?;
@@ -160,6 +177,8 @@ async fn poll(mut client: Client) -> Result<Json<Value>, Refusal> {
         client.requests.patch_reported(patch).await?;
         client.twin = client.requests.twin().await?;
     }
+    // A full twin or disk must not keep a device from its rollback.
+    client.report(client.sign_of_life()).await.ok();
     let (progress, mut links) = (client.progress(), json!({}));
     if let Some((state, offer)) =
         progress.open.filter(|(state, _)| *state != ActionState::Installed)

@@ -11,6 +11,7 @@ use super::{Direction, Signal, Window};
 use crate::alarm::Alarms;
 use crate::definitions::Campaign;
 use crate::event::Event;
+use crate::firmware::poll::Poll;
 use crate::ids::LogTime;
 use crate::outages::Outages;
 use crate::query::fleet::Row;
@@ -89,13 +90,17 @@ pub fn observe<H: History>(
     window: Window,
     history: &H,
 ) -> Result<Observed, H::Error> {
-    let presence = &row.device.presence;
+    let (presence, poll) = (&row.device.presence, Poll::last(row.twin));
     let contact = match (presence.connected_since, presence.changed) {
         (Some(_), _) => Some(window.now),
-        (None, Some(changed)) => presence.active.max(Some(changed)),
+        (None, Some(changed)) => presence.active.filter(|_| poll.is_none()).max(Some(changed)),
         (None, None) => history.last_message()?,
     };
-    let observer = Observer { campaign, row, window, history, contact };
+    // Polls count only without other signs of life: an update agent keeps polling after the application has died.
+    let recently = campaign.state.start.minus_ms(SLEEP_MS);
+    let poll = poll.filter(|_| contact.is_none_or(|contact| contact < recently));
+    let contact = poll.map(|poll| poll.at).or(contact);
+    let observer = Observer { campaign, row, window, history, contact, poll };
     // Updated devices were alive at their start. Dead devices among the others would make those look healthier.
     let is_alive = contact.is_none_or(|contact| contact >= window.start);
     let mut observed = Observed::default();
@@ -122,8 +127,10 @@ struct Observer<'a, H> {
     row: Row<'a>,
     window: Window,
     history: &'a H,
-    /// Its last sign of life. `None`: it leaves none, like a device that only polls for updates.
+    /// Its last sign of life. `None`: it has left none.
     contact: Option<LogTime>,
+    /// Its last poll, if it only polls for updates.
+    poll: Option<Poll>,
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts and durations are far below 2^52")]
@@ -189,6 +196,9 @@ impl<H: History> Observer<'_, H> {
 
     /// How long the device is usually absent: 0 if it stays connected, `None` if that is unknown.
     fn sleep_ms(&self) -> Result<Option<u64>, H::Error> {
+        if let Some(poll) = self.poll {
+            return Ok(Some(poll.interval_ms()));
+        }
         let until = self.campaign.state.start;
         let times = until.minus_ms(SLEEP_MS)..until;
         if self.row.device.presence.changed.is_none() {

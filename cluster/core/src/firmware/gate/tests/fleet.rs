@@ -65,7 +65,7 @@ pub(super) enum Habit {
     Connected,
     /// Connects once an hour to send its readings, and misses one time in twenty.
     Sleepy,
-    /// Has no connection, like a device that uses DDI.
+    /// Has no connection, and leaves no record of its polls.
     Polling,
     Dead,
 }
