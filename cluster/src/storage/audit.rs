@@ -218,9 +218,17 @@ pub(crate) fn in_order(
     }
     let range = number_key(shard, from)..number_key(shard, end);
     let found = storage.scan(TABLE, range, Order::Ascending, limit)?;
+    let mut bytes = 0;
     for (_, stored) in &found {
         // Retention may have removed it since the scan.
-        entries.extend(storage.get(TABLE, stored)?.map(read::<Entry>).transpose()?);
+        let Some(value) = storage.get(TABLE, stored)? else { continue };
+        bytes += value.len() as u64;
+        let entry = read::<Entry>(value)?;
+        let next = entry.place.number + 1;
+        entries.push(entry);
+        if bytes >= Page::BYTES_MAX {
+            return Ok((entries, next));
+        }
     }
     let last = found.last().filter(|_| limit.is_reached_by(&found));
     let last = last.and_then(|(key, _)| key.last_chunk());

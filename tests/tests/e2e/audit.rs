@@ -125,3 +125,18 @@ async fn an_administrator_finds_a_deletion_in_the_console_and_undoes_it() -> Res
     person.says("restored").await?;
     person.says("done").await.map(drop)
 }
+
+#[needs("time")]
+#[tokio::test]
+async fn null_keys_in_a_patch_do_not_hide_its_change() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    nodes.admin(0)?.create_device("pump").await?;
+    let mut patch = json!({ "setpoint": 99 });
+    for number in 0..100 {
+        patch[format!("a{number}")] = Value::Null;
+    }
+    nodes.drover(0, &["twins", "patch", "pump", "--desired", &patch.to_string()]).await?;
+    let record = nodes.drover(0, &["audit", "--json", "--action", "twin.update"]).await?;
+    assert!(record.contains("setpoint"), "{record}");
+    Ok(())
+}

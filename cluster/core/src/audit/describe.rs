@@ -20,10 +20,10 @@ use crate::membership::{Departure, MembershipChange};
 use crate::meta::MetaChange;
 use crate::restore::{Restore, Stage};
 
-/// A detail names this many members of a document.
-const MEMBERS_MAX: usize = 16;
-/// A longer name of a twin's property is cut.
-const NAME_BYTES_MAX: usize = 40;
+/// A detail has the values of this many members of a definition. It names all.
+const VALUES_MAX: usize = 16;
+/// Apply refuses a patch whose names alone exceed the largest section of a twin, so no stored record is cut.
+const NAMES_BYTES_MAX: usize = 32 * 1024;
 /// A longer value is left out of a detail. The versions of the definition have it.
 const VALUE_BYTES_MAX: usize = 200;
 
@@ -291,25 +291,24 @@ fn category(kind: Kind) -> Category {
 fn changed(kind: Kind, before: &Object, after: &Object) -> Object {
     let shown = secrets::concealed(kind, after);
     let keys: BTreeSet<_> = before.keys().chain(after.keys()).collect();
-    let mut differing = keys.into_iter().filter(|key| before.get(*key) != after.get(*key));
-    let member = |key: &String| {
+    let differing = keys.into_iter().filter(|key| before.get(*key) != after.get(*key));
+    let member = |(place, key): (usize, &String)| {
         let value = shown.get(key).unwrap_or(&Value::Null);
-        let is_short = json::render_value(value).len() <= VALUE_BYTES_MAX;
+        let is_short = place < VALUES_MAX && json::render_value(value).len() <= VALUE_BYTES_MAX;
         (plain(key), if is_short { value.clone() } else { text("…") })
     };
-    let mut detail: Object = differing.by_ref().take(MEMBERS_MAX).map(member).collect();
-    detail.extend(differing.next().map(|_| ("…".to_owned(), text("…"))));
-    detail
+    differing.enumerate().map(member).collect()
 }
 
-/// For each section that is given, the names of its first members.
+/// For each section that is given, the whole names of all its members. Otherwise a caller could hide one behind others.
 fn names<const N: usize>(sections: [(&str, Option<&Object>); N]) -> Object {
     let listed = |(name, section): (&str, Option<&Object>)| {
-        let keys = section?.keys();
-        let more = (keys.len() > MEMBERS_MAX).then(|| text("…"));
-        let cut = |key: &String| text(plain(&key[..key.floor_char_boundary(NAME_BYTES_MAX)]));
-        let first = keys.take(MEMBERS_MAX).map(cut);
-        Some((name.to_owned(), Value::Array(first.chain(more).collect())))
+        let mut bytes = 0;
+        let keys = section?.keys().take_while(|key| {
+            bytes += key.len();
+            bytes <= NAMES_BYTES_MAX
+        });
+        Some((name.to_owned(), Value::Array(keys.cloned().map(text).collect())))
     };
     sections.into_iter().filter_map(listed).collect()
 }

@@ -2,6 +2,7 @@
 
 use minicbor::{Decode, Encode};
 
+use super::log::weight;
 use super::{Category, Entry, Place, Record};
 use crate::ids::LogTime;
 
@@ -50,12 +51,22 @@ pub struct Page {
 }
 
 impl Page {
+    /// A page ends with the record that reaches this size. The record of a large patch has up to 100 KB.
+    pub const BYTES_MAX: u64 = 512 * 1024;
+
     /// Joins pages that begin at the same place. The result ends where the first of them ends, so that it skips no record.
     pub fn merge(pages: Vec<Self>, limit: usize) -> Self {
         let mut next = pages.iter().filter_map(|page| page.next).max();
         let all = pages.into_iter().flat_map(|page| page.entries);
         let mut entries: Vec<_> = all.filter(|entry| Some(entry.place) >= next).collect();
         entries.sort_by_key(|entry| std::cmp::Reverse(entry.place));
+        let mut bytes = 0;
+        let fitting = entries.iter().take(limit).take_while(|entry| {
+            let has_room = bytes < Self::BYTES_MAX;
+            bytes += weight(&entry.record);
+            has_room
+        });
+        let limit = fitting.count();
         if entries.len() > limit {
             entries.truncate(limit);
             next = entries.last().map(|last| last.place);

@@ -3,6 +3,7 @@
 use super::*;
 use crate::change::{Change, Condition, DeviceChange};
 use crate::definitions::{self, All, Kind};
+use crate::document::{Object, Value};
 use crate::ids::{Etag, LogTime, ShardCount, ShardId};
 use crate::operations::{RunCommandTimers, UpdateTwin};
 use crate::testing::{define, object};
@@ -26,6 +27,20 @@ fn the_record_of_a_twin_has_names_and_no_values_and_upkeep_has_none() {
     let said = [&record.action, &record.target, &record.detail];
     assert_eq!(said, ["twin.update", "pump", r#"{"desired":["wifi"]}"#]);
     assert!(matches!(of(RunCommandTimers.into()), Change::Device(..)));
+}
+
+#[test]
+fn the_record_of_the_largest_patch_has_every_name_in_full_and_pages_stay_small() {
+    let patch: Object = (0..512).map(|number| (format!("{number:064}"), Value::Null)).collect();
+    let update = UpdateTwin::merge(None, Some(patch.clone()));
+    let change = Change::Device("pump".parse().expect("a legal id"), update.into()).audited(&ada());
+    let Change::AuditedDevice(_, _, record) = change else { panic!("{change:?}") };
+    assert!(patch.keys().all(|name| record.detail.contains(name.as_str())));
+
+    let place = |time| Place::before(LogTime::new(time));
+    let entry = |time| Entry { place: place(time), position: 0, record: Record::clone(&record) };
+    let page = Page::merge(vec![Page { entries: (0..100).map(entry).collect(), next: None }], 100);
+    assert_eq!((page.entries.len(), page.next), (16, Some(place(84))));
 }
 
 #[test]
