@@ -21,7 +21,7 @@ use rustls::server::Acceptor;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::join::identity::Identity;
 use crate::join::{Error, ask};
@@ -60,15 +60,19 @@ pub(super) async fn begin(config: &Config) -> Result<(), Error> {
 
 /// Covers clusters that have grown by tokens, whose members are in no list.
 async fn check_never_member(config: &Config) -> Result<(), Error> {
-    let marker = config.node.data.join("was-member");
-    if let Some(file) = [&config.cluster.ca_file, &marker].into_iter().find(|file| file.exists()) {
-        return Err(error::Error::WasMember(file.clone()).into());
+    if config.cluster.ca_file.exists() {
+        return Err(error::Error::WasMember(config.cluster.ca_file.clone()).into());
     }
     let listener = sockets::bind("peer", config.listen.peer).await?;
-    let Ok(call) = timeout(LISTEN_TIME, call_of_peer(&listener)).await else { return Ok(()) };
-    // At the next start the peer may be down.
-    write_secret(&marker, &call)?;
-    Err(error::Error::WasMember(marker).into())
+    // An empty node has no CA to verify the caller with. Anyone can send this hello, so it must not stop the node.
+    if let Ok(call) = timeout(LISTEN_TIME, call_of_peer(&listener)).await {
+        warn!(
+            call,
+            "an unverified caller expects a member here, but this node has no data and founds a new hub: \
+             if it has lost its disk, run drover cluster join-token at a member, then drover cluster join TOKEN here"
+        );
+    }
+    Ok(())
 }
 
 /// Waits until a client asks for a member of a cluster, and describes the call.
@@ -80,7 +84,7 @@ async fn call_of_peer(listener: &TcpListener) -> String {
             && let Some(name) = handshake.client_hello().server_name()
             && name.ends_with(".drover")
         {
-            return format!("{from} expected {name} at this address\n");
+            return format!("{from} expected {name} at this address");
         }
     }
 }

@@ -206,14 +206,12 @@ async fn a_single_node_serves_and_grows_by_a_token() -> Result<()> {
     assert!(second.drover("policies connection-string iothubowner").await?.contains(key));
     assert!(!crate::history::has(&second.path("data"), key.as_bytes()));
 
-    // The founder has no list, but its former peer calls it. It remembers that call.
+    // An empty node without a list cannot tell its former peer from a stranger. It warns, and the hello does not stop it.
     first.lose_disk().await?;
     first.start()?;
-    assert_eq!(first.exit_code().await?, Some(13));
-    second.kill().await?;
-    first.start()?;
-    assert_eq!(first.exit_code().await?, Some(13));
-    first.until_logged("drover cluster join TOKEN").await;
+    first.until_logged("an unverified caller expects a member here").await;
+    first.until_ready().await;
+    assert_ne!(first.drover("cluster ca").await?, ca);
     Ok(())
 }
 
