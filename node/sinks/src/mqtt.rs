@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use drover_base::tls::trust;
 use drover_cluster::consumers::{Batch, Routed, Sink, SinkError};
+use drover_core::broker::Text;
 use drover_core::definitions::Route;
 use drover_edge::routed_properties;
 use futures::future::BoxFuture;
@@ -41,6 +42,10 @@ impl Mqtt {
         let text = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let topic = text(url.path().trim_start_matches('/'));
         check_topic(&topic)?;
+        let user = text(url.username());
+        if Text::new(&topic).is_none() || Text::new(&user).is_none() {
+            return Err("url: remove control characters and noncharacters".to_owned());
+        }
         let host = url.host_str().unwrap_or_default();
         if host.is_empty() {
             return Err(
@@ -52,7 +57,7 @@ impl Mqtt {
             host: text(host).trim_matches(['[', ']']).to_owned(),
             port: url.port().unwrap_or(if is_secure { 8883 } else { 1883 }),
             tls: is_secure.then(|| trust::client_config(route.ca.as_deref())).transpose()?,
-            user: text(url.username()),
+            user,
             password: route.password.clone(),
         };
         Ok(Self { broker, topic, connection: Mutex::new(None) })

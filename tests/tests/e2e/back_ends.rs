@@ -19,6 +19,14 @@ async fn a_bridge_of_mosquitto_forwards_both_ways_and_gets_no_echo() -> Result<(
     let mut office = Client::connect(nodes.mqtt(0), &login).await?;
     office.send(Publish::new("site/plan", "7").retained()).await?;
 
+    // mosquitto would close the bridge for each of these, and get it again after it has reconnected.
+    let broken = broker::Property::User("note".into(), "a\nb".into());
+    for bad in [Publish::new("site/\u{1}", "1"), Publish::new("site/note", "1").with(broken)] {
+        let mut sender = Client::connect(nodes.mqtt(0), &login).await?;
+        sender.begin(bad.retained()).await?;
+        assert_eq!(sender.until_closed().await?.as_ref().map(broker::Control::code), Some(0x81));
+    }
+
     let (port, hub) = (ports::consecutive(1)?, nodes.mqtt(0));
     let _mosquitto = Mosquitto::start_with(&format!(
         "listener {port} 127.0.0.1\nconnection drover\naddress {hub}\n\

@@ -8,6 +8,7 @@ mod records;
 mod relay;
 mod retained;
 mod session;
+mod text;
 pub mod topic;
 
 #[cfg(test)]
@@ -18,3 +19,4 @@ pub use records::{BrokerRecords, BrokerWrite, Timer, Wakeup};
 pub use relay::{Outbox, Parcel, RelayNumber, Relays};
 pub use retained::{Account, Claim, Holdings, Retained, Usage};
 pub use session::{Entry, Login, SessionState, Terms};
+pub use text::Text;

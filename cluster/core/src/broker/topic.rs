@@ -1,5 +1,6 @@
 //! Topics and filters (MQTT 5.0, section 4.7). A wildcard in the first level never matches a topic that begins with `$`.
 
+use super::text::Text;
 use crate::ids::DeviceId;
 
 pub const TOPIC_BYTES_MAX: usize = 1024;
@@ -14,8 +15,8 @@ pub enum InvalidTopic {
     TooLong,
     #[error("the topic has more than {LEVELS_MAX} levels")]
     TooDeep,
-    #[error("the topic has a zero byte")]
-    ZeroByte,
+    #[error("the topic has a control character or a Unicode noncharacter: remove it")]
+    Character,
     #[error("the topic has + or #: use them only in filters")]
     Wildcard,
     #[error("a wildcard must be a whole level, and # must be the last one")]
@@ -48,8 +49,8 @@ fn check_text(text: &str) -> Result<(), InvalidTopic> {
         Err(InvalidTopic::Empty)
     } else if text.len() > TOPIC_BYTES_MAX {
         Err(InvalidTopic::TooLong)
-    } else if text.contains('\0') {
-        Err(InvalidTopic::ZeroByte)
+    } else if Text::new(text).is_none() {
+        Err(InvalidTopic::Character)
     } else if text.split('/').nth(LEVELS_MAX).is_some() {
         Err(InvalidTopic::TooDeep)
     } else {
@@ -155,7 +156,7 @@ mod tests {
         assert_eq!(check_topic(&"/".repeat(32)), Err(InvalidTopic::TooDeep));
         assert_eq!(check_topic(&"a".repeat(1025)), Err(InvalidTopic::TooLong));
         assert_eq!(check_topic("a/+"), Err(InvalidTopic::Wildcard));
-        for filter in ["a#", "#/a", "a/+b", "", "a\0"] {
+        for filter in ["a#", "#/a", "a/+b", "", "a\0", "a/\u{1}", "\u{ffff}"] {
             check_filter(filter).expect_err(filter);
         }
         assert_eq!(

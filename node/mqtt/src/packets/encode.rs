@@ -1,6 +1,7 @@
 //! Encodes the hub's packets, within the limits that a client has named in its CONNECT.
 
 use drover_cluster::wire::publication::Publication;
+use drover_core::broker::Text;
 
 use super::fields::{
     ALIAS_MAXIMUM, ASSIGNED_ID, CONTENT_TYPE, CORRELATION, MAXIMUM_PACKET_SIZE, MESSAGE_EXPIRY,
@@ -42,7 +43,11 @@ impl Encoder {
     /// Appends a PUBLISH. Returns `false`, and appends nothing, if the client cannot take it because of its size.
     pub fn publish(self, outgoing: &Outgoing<'_>, output: &mut Vec<u8>) -> bool {
         let Outgoing { topic, payload, qos, retain, dup, packet_id, .. } = *outgoing;
-        let Ok(topic_length) = u16::try_from(topic.len()) else { return false };
+        if topic.len() > usize::from(u16::MAX) {
+            return false;
+        }
+        let topic = Text::lossy(topic);
+        let topic_length = topic.as_bytes().len() as u16;
         let first = 0x30 | (u8::from(dup) << 3) | (qos << 1) | u8::from(retain);
         let id = if qos > 0 { &packet_id.to_be_bytes()[..] } else { &[] };
         let properties = (self.version == Version::V5).then(|| forwarded(outgoing));
@@ -179,7 +184,7 @@ fn forwarded(outgoing: &Outgoing<'_>) -> Vec<u8> {
     }
     for (name, value) in &origin.user {
         put_text(USER_PROPERTY, Some(name), &mut list);
-        put_binary(legal(value).as_bytes(), &mut list);
+        put_binary(Text::lossy(value).as_bytes(), &mut list);
     }
     list
 }
@@ -194,14 +199,8 @@ fn put_number<const WIDTH: usize>(id: u8, number: Option<[u8; WIDTH]>, list: &mu
 fn put_text(id: u8, text: Option<&str>, list: &mut Vec<u8>) {
     if let Some(text) = text {
         list.push(id);
-        put_binary(legal(text).as_bytes(), list);
+        put_binary(Text::lossy(text).as_bytes(), list);
     }
-}
-
-/// The part of a text that a string of MQTT can hold. Properties of other protocols can be longer, or contain U+0000.
-fn legal(text: &str) -> &str {
-    let text = text.split('\0').next().unwrap_or_default();
-    &text[..text.floor_char_boundary(u16::MAX.into())]
 }
 
 fn put_binary(bytes: &[u8], output: &mut Vec<u8>) {

@@ -1,6 +1,7 @@
 //! Reads the fields of a packet: numbers, strings and properties.
 
 use bytes::Bytes;
+use drover_core::broker::Text;
 
 use super::{Properties, Reason, Version};
 
@@ -114,8 +115,10 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn text(&mut self) -> Result<String, Reason> {
-        let text = str::from_utf8(self.binary()?).ok().filter(|text| !text.contains('\0'));
-        text.map(str::to_owned).ok_or_else(|| Reason::malformed("a string is UTF-8 without U+0000"))
+        let text = str::from_utf8(self.binary()?).ok().and_then(Text::new);
+        text.map(Text::into_string).ok_or_else(|| {
+            Reason::malformed("a string is UTF-8 without control characters and noncharacters")
+        })
     }
 
     pub(super) fn end(&self) -> Result<(), Reason> {

@@ -139,6 +139,8 @@ fn each_broken_rule_has_its_reason_code() {
         ("packet id 0", 0x81, framed(0x32, &[&text("t"), &[0, 0, 0]])),
         ("no topic and no alias", 0x81, publish(0x30, "", &[])),
         ("a wildcard", 0x81, publish(0x30, "t/+", &[])),
+        ("U+0001 in a topic", 0x81, publish(0x30, "t/\u{1}", &[])),
+        ("a line break in a property", 0x81, publish(0x30, "t", &[0x26, 0, 0, 0, 1, b'\n'])),
         ("U+0000", 0x81, publish(0x30, "t", &[3, 0, 1, 0])),
         ("invalid UTF-8", 0x81, publish(0x30, "t", &[3, 0, 1, 0xff])),
         ("a wildcard in the response topic", 0x81, publish(0x30, "t", &[8, 0, 1, b'#'])),

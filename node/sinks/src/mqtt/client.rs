@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_cluster::consumers::SinkError;
+use drover_core::broker::Text;
 use drover_core::definitions::Password;
 use drover_edge::origin::FROM_ROUTE;
 use mqtt_protocol_core::mqtt::packet::v5_0::{
@@ -250,6 +251,7 @@ fn welcomed(body: &[u8], broker: &Broker) -> Result<Connack, String> {
 
 impl Publish {
     fn encode(&self, id: u16) -> Result<Vec<u8>, String> {
+        let legal = |text: &str| Text::lossy(text).into_string();
         let property =
             |(name, value): (&String, &String)| UserProperty::new(legal(name), legal(value));
         let properties =
@@ -262,15 +264,6 @@ impl Publish {
         let packet = packet.props(properties.map_err(unwritable)?).build();
         Ok(packet.map_err(unwritable)?.to_continuous_buffer())
     }
-}
-
-/// Replaces characters for which brokers close the connection (MQTT 5, 1.5.4). Otherwise one device could hold up a route.
-fn legal(text: &str) -> String {
-    let is_illegal = |character: char| {
-        let code = u32::from(character);
-        character.is_control() || (0xfdd0..=0xfdef).contains(&code) || code & 0xfffe == 0xfffe
-    };
-    text.replace(is_illegal, "\u{fffd}")
 }
 
 fn classified(code: Option<&u8>, problem: String) -> SinkError {
@@ -304,17 +297,4 @@ fn unreadable<E>(_: E) -> String {
 
 fn unwritable<E: std::fmt::Debug>(error: E) -> String {
     format!("the message does not fit into MQTT: {error:?}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_character_of_a_device_makes_a_broker_hang_up() {
-        assert_eq!(
-            legal("a\0b\u{7}c\u{9f}\u{fffe}\u{1ffff}é"),
-            "a\u{fffd}b\u{fffd}c\u{fffd}\u{fffd}\u{fffd}é"
-        );
-    }
 }

@@ -13,6 +13,7 @@ use drover_cluster::hub::methods::MethodCall;
 use drover_cluster::hub::session::Session;
 use drover_cluster::wire::publication::{Meaning, Publication};
 use drover_core::audit::Actor;
+use drover_core::broker::topic::check_topic;
 use drover_core::change::TwinUpdate;
 use drover_core::device::Condition;
 use drover_core::documents::{members, text};
@@ -57,6 +58,8 @@ pub async fn publish(
             acting(actor, cluster.ask(&device(id)?, patch(publication)?)).await?;
         }
         [_, "devices", id, "methods", name] => {
+            let checked = publication.response_topic.as_deref().map_or(Ok(()), check_topic);
+            checked.map_err(|problem| invalid("response topic", problem))?;
             if publication.response_topic.as_ref().is_some_and(|it| !rights.may_publish(it)) {
                 return Ok(false);
             }

@@ -52,9 +52,8 @@ impl Item {
     pub(super) fn under(topic: String, stored: &StoredMessage) -> Option<Arc<Self>> {
         let routed = Routed::from(stored.clone());
         let content = routed.content().ok().filter(|it| !publication::is_denied(it))?;
-        let mut user = routed_properties::all(&routed, &content);
-        user.retain(|name, value| is_mqtt_text(name) && is_mqtt_text(value));
-        let content_type = content.system_property("content-type").filter(|it| is_mqtt_text(it));
+        let user = routed_properties::all(&routed, &content);
+        let content_type = content.system_property("content-type");
         let publication = Publication {
             qos: 2,
             content_type: content_type.map(str::to_owned),
@@ -63,11 +62,6 @@ impl Item {
         };
         Some(Self::new(Place::of(stored.offset).next(), publication))
     }
-}
-
-/// A client closes its connection if a packet has any other text (MQTT 5.0, section 1.5.4).
-fn is_mqtt_text(text: &str) -> bool {
-    u16::try_from(text.len()).is_ok() && !text.contains(char::is_control)
 }
 
 /// The memory that a message keeps.
