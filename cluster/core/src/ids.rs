@@ -44,7 +44,8 @@ const SMALLEST_CHARACTER: char = '!';
 /// module is named by its device's id, a slash and its own id. Parsing accepts devices only, so that outside input cannot name a
 /// module by accident. A module's id is made by [`DeviceId::module`] and read back by [`DeviceId::from_key`].
 ///
-/// A [child](DeviceId::child) of a gateway is a device. The [session of a back end](DeviceId::client) cannot be parsed, either.
+/// A [child](DeviceId::child) of a gateway is a device. The [session of a back end](DeviceId::client) cannot be parsed, either,
+/// nor can the key of [unowned](DeviceId::unowned) topics.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceId(Arc<str>);
 
@@ -60,7 +61,9 @@ impl DeviceId {
     /// Reads what [`DeviceId::as_str`] has written: for records and messages between nodes.
     pub fn from_key(key: &str) -> Result<Self, InvalidId> {
         match key.split_once(SEPARATOR) {
-            None => Self::from_client_key(key).map_or_else(|| key.parse(), Ok),
+            None => Self::from_client_key(key)
+                .or_else(|| Self::from_unowned_key(key))
+                .map_or_else(|| key.parse(), Ok),
             Some((device, module)) => Ok(device.parse::<Self>()?.module(&module.parse()?)),
         }
     }

@@ -2,7 +2,7 @@
 
 use drover_cluster::Error;
 use drover_core::definitions::{Kind, Receiver};
-use drover_core::ids::LogTime;
+use drover_core::ids::{DeviceId, LogTime};
 use drover_proto::admin::history_server::History;
 use drover_proto::admin::{
     DeviceSamples, EraseDeviceRequest, EraseDeviceResponse, ImportReadingsRequest,
@@ -45,7 +45,10 @@ impl History for Service {
         request: Request<EraseDeviceRequest>,
     ) -> Reply<EraseDeviceResponse> {
         let EraseDeviceRequest { device_id, module_id } = request.into_inner();
-        let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
+        let device = match DeviceId::from_unowned_key(&device_id) {
+            Some(key) if module_id.is_empty() => key,
+            Some(_) | None => convert::identity(&device_id, &module_id).map_err(status::of)?,
+        };
         let bytes = self.cluster.erase(&device).await.map_err(status::of)?;
         let files = match self.uploads.as_ref().filter(|_| !device.is_module()) {
             None => 0,

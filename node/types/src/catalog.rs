@@ -153,9 +153,9 @@ impl Catalog {
     pub fn classify(&self, topic: &str) -> Class {
         match self.homes.of(topic) {
             Home::Private | Home::Wide => Class::Private,
-            Home::Common(root) => Class::Common(key_of(root)),
+            Home::Common(root) => Class::Common(DeviceId::unowned(root)),
             Home::Owned(id) => Class::Owned(key_of(&id)),
-            Home::Other(root) => Class::Other(key_of(root)),
+            Home::Other(root) => Class::Other(DeviceId::unowned(root)),
         }
     }
 
@@ -164,7 +164,7 @@ impl Catalog {
         match self.homes.of(filter) {
             Home::Wide => None,
             Home::Private => filter.split('/').next().map(key_of),
-            Home::Common(root) | Home::Other(root) => Some(key_of(root)),
+            Home::Common(root) | Home::Other(root) => Some(DeviceId::unowned(root)),
             Home::Owned(id) => Some(key_of(&id)),
         }
     }

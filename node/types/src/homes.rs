@@ -111,7 +111,7 @@ impl Homes {
         self.roots.keys().map(String::as_str)
     }
 
-    /// Filters for the topics that have another key in `later`.
+    /// Filters for the topics that may have another shard in `later`.
     pub(crate) fn moved(&self, later: &Self) -> Vec<String> {
         let unnamed = Root::default();
         let names: BTreeSet<_> = self.roots().chain(later.roots()).collect();
@@ -120,7 +120,7 @@ impl Homes {
             if was.owner != is.owner {
                 return vec![format!("{name}/#")];
             }
-            // Without owners, all topics under a root have the same key.
+            // Without owners, all topics under a root have the same shard.
             let changed = was.common.symmetric_difference(&is.common);
             changed.filter(|_| is.owner.is_some()).cloned().collect()
         });

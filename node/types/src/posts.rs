@@ -23,7 +23,7 @@ impl Catalog {
             Home::Private | Home::Wide => return vec![telemetry(false)],
             Home::Owned(id) if is_device && id == sender.as_str() => return vec![telemetry(true)],
             Home::Owned(id) => key_of(&id),
-            Home::Common(root) | Home::Other(root) => key_of(root),
+            Home::Common(root) | Home::Other(root) => DeviceId::unowned(root),
         };
         let at_home = publication.post(Some(key), &Meaning::default(), true);
         if is_device { vec![telemetry(false), at_home] } else { vec![at_home] }
@@ -39,7 +39,7 @@ mod tests {
         let (catalog, plug) = (Catalog::built_in(), "plug".parse::<DeviceId>().expect("legal"));
         for (topic, is_device, is_denied, expected) in [
             ("tele/plug/STATE", true, false, &[(None, true)][..]),
-            ("tasmota/discovery/7", true, false, &[(None, false), (Some("tasmota"), true)]),
+            ("tasmota/discovery/7", true, false, &[(None, false), (Some("~tasmota"), true)]),
             ("cmnd/plug/POWER", false, false, &[(Some("plug"), true)]),
             ("tele/plug/STATE", true, true, &[(None, false)]),
             ("$iothub/x", true, false, &[(None, false)]),

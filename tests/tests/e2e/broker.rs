@@ -1,11 +1,12 @@
 //! Tests the connections of the MQTT broker: versions, transports, limits that clients name, and how connections end.
 
 use anyhow::{Context, Result};
-use drover_tests::clients::HOST;
+use drover_proto::admin::CreateDeviceRequest;
 use drover_tests::clients::broker::{
     self, Client, Connect, Kind, MAXIMUM_PACKET_SIZE, PASSWORD, Property, Publish, RECEIVE_MAXIMUM,
     TOPIC_ALIAS,
 };
+use drover_tests::clients::{Admin, HOST};
 use drover_tests::nodes::Nodes;
 use drover_tests::programs::{self, Running};
 use drover_tests::websocket::WebSocket;
@@ -235,5 +236,41 @@ async fn the_limits_of_a_subscriber_hold(nodes: &Nodes, user: &Connect) -> Resul
     assert_eq!(slow.receive().await?.text(), "two");
     let metrics = nodes.get(0, "/metrics").await?;
     assert!(metrics.contains("drover_mqtt_oversized_total 2"), "{metrics}");
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_device_with_the_name_of_a_first_level_does_not_get_its_topics() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let grants = json!({ "subscribe": ["#"], "publish": ["#", "orders/#"] });
+    let login = broker::create_user(&nodes, "home", grants).await?;
+    let mut home = Client::connect(nodes.mqtt(0), &login).await?;
+    nodes.drover(0, &["devices", "create", "homeassistant"]).await?;
+    for topic in ["homeassistant/status", "plant/mode"] {
+        assert_eq!(home.send(Publish::new(topic, "of-all-sites").retained()).await?, 0);
+    }
+    let log = nodes.drover(0, &["devices", "log", "homeassistant"]).await?;
+    assert!(!log.contains("of-all-sites"), "{log}");
+    nodes.drover(0, &["devices", "delete", "homeassistant"]).await?;
+    for (erased, left) in [("homeassistant", 1), ("~homeassistant", 0)] {
+        nodes.drover(0, &["devices", "erase", erased]).await?;
+        let mut late = Client::connect(nodes.mqtt(0), &login).await?;
+        late.subscribe("homeassistant/#", 1).await?;
+        home.publish("homeassistant/marker", "marker").await?;
+        assert_eq!(late.receive_until("marker").await?.len(), left, "{erased}");
+    }
+
+    // No type reserves these levels.
+    let ada =
+        crate::users::Terminal::of(&nodes, "ada", "--role engineer --scope tags.site='north'")
+            .await?;
+    let mut ada = Admin::with_credential(&nodes.ca(), nodes.grpc(0), Some(&ada.authorization()?))?;
+    for id in ["plant", "orders"] {
+        let (id, tags) = (id.to_owned(), json!({ "site": "north" }).to_string());
+        let request = CreateDeviceRequest { id, tags, ..CreateDeviceRequest::default() };
+        let refused = ada.devices.create_device(request).await.expect_err("its topics are in use");
+        assert!(refused.message().contains("back ends use the topics"), "{refused}");
+    }
     Ok(())
 }

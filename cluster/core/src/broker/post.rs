@@ -33,7 +33,7 @@ pub struct Retain {
 impl Post {
     /// The key under which it is stored. A back end has no telemetry, so its other posts get the name of its user.
     pub fn key_for(&self, sender: &DeviceId) -> Option<DeviceId> {
-        self.key.clone().or_else(|| sender.client_names().map(|(user, _)| DeviceId::encoded(&user)))
+        self.key.clone().or_else(|| sender.client_names().map(|(user, _)| DeviceId::unowned(&user)))
     }
 
     /// What it takes of its sender's quota, if it is to be retained.

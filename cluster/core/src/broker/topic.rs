@@ -101,9 +101,9 @@ fn hides(filter: &str, topics: &str) -> bool {
     filter.starts_with(['+', '#']) && topics.starts_with('$')
 }
 
-/// The key for a level of a topic: the level itself if it is a valid id. The shard of the key is the topic's home.
+/// The key for the level that names a topic's owner: the level itself if it is a valid id. The shard of the key is the topic's home.
 pub fn key_of(level: &str) -> DeviceId {
-    level.parse().unwrap_or_else(|_| DeviceId::encoded(level))
+    level.parse().unwrap_or_else(|_| DeviceId::unowned(level))
 }
 
 #[cfg(test)]
@@ -161,7 +161,7 @@ mod tests {
         }
         assert_eq!(
             ["plug", "a b", "", "~a~b"].map(|level| key_of(level).to_string()),
-            ["plug", "a%20b", "%", "%7Ea%7Eb"]
+            ["plug", "~a%20b", "~%", "~%7Ea%7Eb"]
         );
     }
 }

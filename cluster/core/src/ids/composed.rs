@@ -44,7 +44,19 @@ impl DeviceId {
     }
 
     pub fn is_client(&self) -> bool {
-        self.0.starts_with(JOINER)
+        self.as_client().is_some()
+    }
+
+    /// The key of topics that no device owns: `~NAME`. Parsing never returns one, so no device can have it as its id.
+    pub fn unowned(name: &str) -> Self {
+        Self(format!("{JOINER}{}", Self::encoded(name)).into())
+    }
+
+    /// Reads a key that [`Self::unowned`] has made.
+    pub fn from_unowned_key(key: &str) -> Option<Self> {
+        check_id(key.strip_prefix(JOINER)?, DEVICE_ID_CHARACTERS_MAX)
+            .is_ok()
+            .then(|| Self(key.into()))
     }
 
     /// The user and the client id of a hidden identity. A very long client id is cut, and ends with a hash.
@@ -64,6 +76,10 @@ impl DeviceId {
 
     /// The part of the id that chooses the shard.
     pub(super) fn placed_by(&self) -> &str {
+        // Retained messages stay in their shard when a type reserves their first level.
+        if let Some(name) = self.0.strip_prefix(JOINER).filter(|name| !name.contains(JOINER)) {
+            return name;
+        }
         self.as_child().map_or(self.names().0, |(gateway, _)| gateway)
     }
 
@@ -155,6 +171,16 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn no_device_can_have_the_key_of_unowned_topics(name in "[a~/% ]{0,140}") {
+            let key = DeviceId::unowned(&name);
+            prop_assert!(!key.is_client() && !key.is_child() && !key.is_module());
+            prop_assert!(key.as_str().parse::<DeviceId>().is_err());
+            let plain = DeviceId::encoded(&name);
+            prop_assert_eq!(key.placed_by(), plain.as_str());
+            prop_assert_eq!(DeviceId::from_key(key.as_str()), Ok(key));
+        }
+
         #[test]
         fn a_hidden_identity_keeps_its_names_and_cannot_be_parsed(
             user in ".{0,8}", client_id in ".{0,8}", long in "[a~]{200}",

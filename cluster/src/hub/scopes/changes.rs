@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use drover_core::change::{Change, Condition, DeviceChange, Done, Refusal, TwinUpdate};
-use drover_core::definitions::{DeviceType, Kind, Scope};
+use drover_core::definitions::{DeviceType, Kind, Role, Scope};
 use drover_core::deletion::Deletion;
 use drover_core::device::Authentication;
 use drover_core::document::{Object, merged};
@@ -102,7 +102,28 @@ impl Cluster {
         if is_taken {
             return Err(Refusal::DeviceAlreadyExists { device: id.clone() }.into());
         }
-        self.check_type(scope, tags)
+        self.check_type(scope, tags)?;
+        Box::pin(self.check_topics(scope, id)).await
+    }
+
+    /// A new device gets the topics below its id. Refuses an id that back ends already use as a first level.
+    async fn check_topics(&self, scope: &Scope, id: &DeviceId) -> Result<(), Error> {
+        let is_granted = self.trust().mqtt_users.values().any(|user| {
+            let Some(Role::BackEnd(grants)) = user.mqtt_user().map(|it| &it.role) else {
+                return false;
+            };
+            let mut filters = grants.publish.iter().chain(&grants.subscribe);
+            filters.any(|filter| filter.split('/').next() == Some(id.as_str()))
+        });
+        let (shard, filter) = (self.shard_of(id)?, format!("{id}/#"));
+        let unscoped = self.unscoped();
+        let retained = unscoped.retained(shard, &filter, None).await?;
+        let is_used = is_granted || retained.messages.iter().any(|message| message.key == *id);
+        // Apply refuses an existing id in its usual words.
+        if is_used && unscoped.credentials(id).await?.is_none() {
+            return Err(reaches_beyond(scope, format!("back ends use the topics {filter}")));
+        }
+        Ok(())
     }
 
     /// The same for a deleted identity that the scope has covered. Its gateway and its children may be others by now.

@@ -8,7 +8,6 @@ use drover_base::client_log;
 use drover_base::credentials::{Denied, DeviceProof, connectable, secret};
 use drover_cluster::Error;
 use drover_core::access::ProvenDevice;
-use drover_core::broker::topic::key_of;
 use drover_core::definitions::Definition;
 use drover_core::device::{Authentication, Device};
 use drover_core::ids::DeviceId;
@@ -48,7 +47,8 @@ pub(super) enum Proved {
 impl Login<'_> {
     /// The name under which failures are counted.
     pub(super) fn name(&self) -> DeviceId {
-        key_of(if self.user.is_empty() { self.client_id } else { self.user })
+        let name = if self.user.is_empty() { self.client_id } else { self.user };
+        name.parse().unwrap_or_else(|_| DeviceId::encoded(name))
     }
 }
 
@@ -224,9 +224,12 @@ mod tests {
         // From now on its checks wait.
         attempts.failed(address, &login.name(), now);
         for _ in 1..10 {
-            assert!(!attempts.is_suspect(address, &key_of("other"), now));
+            assert!(!attempts.is_suspect(address, &DeviceId::encoded("other"), now));
             assert_eq!(attempt(&attempts, &passwords, address, login, None).now_or_never(), None);
         }
-        assert!(attempts.is_suspect(address, &key_of("other"), now), "ten failures at its address");
+        assert!(
+            attempts.is_suspect(address, &DeviceId::encoded("other"), now),
+            "ten failures at its address"
+        );
     }
 }

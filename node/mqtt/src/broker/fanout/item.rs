@@ -98,7 +98,7 @@ pub(super) fn hub_topic(stored: &StoredMessage) -> Option<String> {
 pub(super) fn hub_device(level: &str) -> Option<DeviceId> {
     let id = percent_decode_str(level).decode_utf8().ok()?;
     let is_canonical = utf8_percent_encode(&id, IN_TOPICS).to_string() == level;
-    DeviceId::from_key(&id).ok().filter(|id| is_canonical && !id.is_client())
+    DeviceId::from_key(&id).ok().filter(|id| is_canonical && !id.as_str().starts_with('~'))
 }
 
 #[cfg(test)]
