@@ -56,7 +56,8 @@ impl<'a, S: Site> Publisher<'a, S> {
         Self { stage, name, will_topic, topics, sent: 0, open: VecDeque::new() }
     }
 
-    /// Its wills may come once, but are not owed: a CONNECT drops the will of a connection that the hub has lost.
+    /// The last connection breaks off, so its will is owed. The others may come once: a CONNECT drops the will of a connection that
+    /// the hub has lost (P12).
     pub(super) async fn run(mut self, mut draw: StdRng) {
         let (stage, name, mut has_session) = (self.stage, self.name, false);
         loop {
@@ -71,6 +72,7 @@ impl<'a, S: Site> Publisher<'a, S> {
                 continue;
             }
             if end == Ok(End::Finished) {
+                stage.checker.lock().broken(self.will_topic, will);
                 return;
             }
         }
