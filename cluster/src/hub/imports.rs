@@ -20,7 +20,7 @@ pub struct Imported {
     /// The number of readings that were new.
     pub stored: u64,
     pub duplicates: u64,
-    /// The place of each sample that was refused, and its problem.
+    /// The place of each sample that was refused in whole or in part, and its problem.
     pub refused: Vec<(usize, String)>,
 }
 
@@ -39,7 +39,8 @@ impl Cluster {
         }
         let (mut samples, now) = (Samples::default(), self.now());
         let add = |(place, (time, json))| Some((place, samples.add(time, json, now).err()?));
-        let refused = at_length(|| given.into_iter().enumerate().filter_map(add).collect());
+        let mut refused: Vec<_> =
+            at_length(|| given.into_iter().enumerate().filter_map(add).collect());
         let mut attempt = 1;
         loop {
             match self.import_new(device, &mut samples).await {
@@ -49,6 +50,7 @@ impl Cluster {
                 outcome => break outcome?,
             }
         }
+        refused.extend(samples.conflicts());
         let (stored, duplicates) = samples.counts();
         Ok(Imported { stored, duplicates, refused })
     }

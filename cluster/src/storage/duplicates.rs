@@ -2,13 +2,13 @@
 //!
 //! Only messages with a sample at one of the import's times are parsed, so a first import costs almost nothing here.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use drover_core::device::Device;
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::message::StoredMessage;
-use drover_core::readings::import::Times;
+use drover_core::readings::import::{Times, fingerprint};
 use drover_core::readings::visit;
 
 use super::measured::Opened;
@@ -20,28 +20,33 @@ use super::{Error, Storage};
 /// Rows that are closer than this are read together: they are probably in the same pages.
 const GAP_MIN: usize = 256;
 
-/// The part of `wanted` that is stored.
+/// The stored values at the names and times of `wanted`. Of several at one time, the wanted one is returned.
 pub fn find(
     storage: &dyn Storage,
     shard: ShardId,
     device: &Device,
     wanted: &Times,
 ) -> Result<Times, Error> {
-    let mut times: Vec<_> = wanted.values().flatten().copied().collect();
+    let mut times: Vec<_> = wanted.values().flatten().map(|(time, _)| *time).collect();
     times.sort();
     times.dedup();
     let Some((first, last)) = times.first().zip(times.last()) else { return Ok(Times::new()) };
     let generation = Some(device.generation);
     between_cuts(storage, shard, |view| {
         let subject = Subject { storage, shard, device: &device.id, generation };
-        let mut found: BTreeMap<&String, BTreeSet<LogTime>> = BTreeMap::new();
+        let mut found: BTreeMap<&String, BTreeMap<LogTime, u64>> = BTreeMap::new();
         let mut search = |messages: Vec<StoredMessage>| {
             subject.for_samples(&messages, |_, sample| {
-                visit(&sample.values, &mut |name, _| {
+                visit(&sample.values, &mut |name, value| {
                     if let Some((name, times)) = wanted.get_key_value(name)
-                        && times.binary_search(&sample.time).is_ok()
+                        && let Ok(place) = times.binary_search_by_key(&sample.time, |it| it.0)
                     {
-                        found.entry(name).or_default().insert(sample.time);
+                        let value = fingerprint(value);
+                        let kept =
+                            found.entry(name).or_default().entry(sample.time).or_insert(value);
+                        if value == times[place].1 {
+                            *kept = value;
+                        }
                     }
                     ControlFlow::Continue(())
                 });

@@ -73,7 +73,7 @@ async fn imports_that_race_or_are_repeated_after_sealing_store_each_reading_once
     let (cluster, pump) = (&nodes[0].cluster, id("pump"));
     create(cluster, &pump).await;
     let time = |minute: u64| START.minus_ms(minute * 60_000);
-    send(cluster, &pump, &[format!(r#"{{"ts":{},"t":1}}"#, time(7).get())]).await;
+    send(cluster, &pump, &[format!(r#"{{"ts":{},"t":2.0}}"#, time(7).get())]).await;
     let import = async |minutes: std::ops::Range<u64>| {
         let given = minutes.map(|minute| (time(minute), r#"{"t":2,"state":"on"}"#.to_owned()));
         let done = cluster.import_readings(&pump, given.collect()).await.expect("imported");
@@ -83,6 +83,11 @@ async fn imports_that_race_or_are_repeated_after_sealing_store_each_reading_once
     assert_eq!(BTreeSet::from([one, other]), [(0, 2_000), (1_999, 1)].into());
     until_sealed(&nodes, shard(cluster, &pump)).await;
     assert_eq!(import(7..8).await, (0, 2));
+    let differing =
+        vec![(time(7), "0".to_owned()), (time(7), r#"{"t":3,"state":"on"}"#.to_owned())];
+    let done = cluster.import_readings(&pump, differing).await.expect("answered");
+    assert_eq!((done.stored, done.duplicates), (0, 1));
+    assert_eq!(done.refused[1], (1, "t has another value at this time".to_owned()));
     assert_eq!(import(900..1_100).await, (200, 200));
     let stored = items(cluster, &pump, Sources::SAMPLES).await;
     assert_eq!(stored.iter().flat_map(samples).count(), 1_101);

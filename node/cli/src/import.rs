@@ -1,13 +1,21 @@
 //! `drover import`. This file has `azure`, which brings the registry in line with a file that Azure IoT Hub has exported.
 
 mod batches;
+mod columns;
 mod csv;
 mod lines;
+mod names;
+mod numbers;
+mod options;
 mod parquet_file;
+mod preview;
 mod readings;
 mod table;
+#[cfg(test)]
+mod tests;
 mod text_file;
 mod times;
+mod utf16;
 
 use std::cell::Cell;
 
@@ -40,8 +48,8 @@ pub(super) enum Command {
     /// Add readings of any age from a file: CSV, JSON lines or Parquet.
     ///
     /// A table has a column for each reading, or the columns name and value. Readings that a device already has at the same
-    /// time are skipped, so you can repeat the command. A broken line is reported, and all others are imported.
-    Readings(readings::Arguments),
+    /// time are skipped, so you can repeat the command. Each other cell is imported or reported. Try --preview first.
+    Readings(Box<readings::Arguments>),
 }
 
 struct Line<'a> {
@@ -66,7 +74,7 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     let (file, new_keys) = match command {
         Command::Azure { file, new_keys } => (file, new_keys),
-        Command::Readings(given) => return readings::call(given, &connection.client()?, out).await,
+        Command::Readings(given) => return readings::call(*given, connection, out).await,
     };
     let text = files::read_text(&file)?;
     let lines = read(&text, new_keys)?;

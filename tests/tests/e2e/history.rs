@@ -68,7 +68,7 @@ async fn an_import_survives_broken_lines_a_failover_and_being_repeated() -> Resu
     programs::run(python("write_parquet.py").arg(folder.path())).await?;
     let local = ["--device", "pump", "--zone", "Europe/Berlin"];
     assert_eq!(import(&at_node, &file("pandas.parquet"), &local).await?.0, json!([3, 0, 0]));
-    assert_eq!(import(&at_node, &file("duckdb.parquet"), &[]).await?.0, json!([2, 1, 0]));
+    assert_eq!(import(&at_node, &file("duckdb.parquet"), &[]).await?.0, json!([2, 0, 1]));
     let pump = "SELECT value FROM readings WHERE device = 'pump' AND name = 't' ORDER BY time";
     assert_eq!(sql(&nodes, pump).await?, "21.1 0.25 0.5");
     let archived = async || duplicates_in(&at_node, &file("imports")).await;
@@ -97,6 +97,29 @@ async fn an_import_survives_broken_lines_a_failover_and_being_repeated() -> Resu
     nodes.kill(1)?;
     let device: Value = serde_json::from_str(&run(&nodes, "devices get m0 --json").await?)?;
     assert_eq!(device["lastActivityTime"], Value::Null, "{device}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn two_tags_at_one_time_are_imported_and_a_differing_value_is_reported() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let (at_node, file) = (nodes.cli_arguments(0)?, nodes.folder().join("tags.csv"));
+    nodes.admin(0)?.create_device("plant").await?;
+    let csv = "DateTime,TagName,Value\n2024-05-06 07:00,flow,1.5\n2024-05-06 07:00,level,2.5\n";
+    fs::write(&file, csv)?;
+    let options = ["--device", "plant", "--zone", "UTC"];
+    let preview = ["import", "readings", "--preview", file.to_str().context("a path")?];
+    let shown = nodes.drover(0, &[preview, options].concat()).await?;
+    assert!(shown.contains("level") && shown.contains("2 readings found"), "{shown}");
+    assert_eq!(import(&at_node, &file, &options).await?.0, json!([2, 0, 0]));
+    assert_eq!(import(&at_node, &file, &options).await?.0, json!([0, 2, 0]));
+
+    fs::write(&file, "time;flow;level;speed\n06.05.2024 07:00;1,50;9;3,5\n")?;
+    let (counts, said) = import(&at_node, &file, &options).await?;
+    assert_eq!(counts, json!([1, 1, 1]));
+    assert!(said.contains("line 2: level has another value at this time"), "{said}");
+    let stored = sql(&nodes, "SELECT name, value FROM readings ORDER BY name").await?;
+    assert_eq!(stored, "flow,1.5 level,2.5 speed,3.5");
     Ok(())
 }
 

@@ -1,12 +1,13 @@
 //! Prepares the samples of an import for one device: checks them, drops duplicates, and packs the rest into bodies.
 //!
-//! A reading is a duplicate if the device already has one of the same time and name. The first one counts.
+//! A reading is a duplicate if the device already has one of the same time, name and value. With another value it is a conflict:
+//! the first one stays, and the caller is told.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::ControlFlow;
 
-use super::visit;
+use super::{is_double, number, visit};
 use crate::document::Value;
 use crate::ids::LogTime;
 use crate::json::{parse_value, render_value};
@@ -29,17 +30,31 @@ const FRAME_BYTES: usize = 32;
 const DEPTH_MAX: usize = 32;
 /// Well within [`AHEAD_MS_MAX`](super::clock::AHEAD_MS_MAX), because the leader's clock may differ from this node's.
 const AHEAD_MS_MAX: u64 = 60_000;
+/// Ends the description of a conflict.
+pub const CONFLICT: &str = "another value at this time";
 
-/// For each name, some times in ascending order.
-pub type Times = BTreeMap<String, Vec<LogTime>>;
+/// For each name, some times in ascending order, each with the [`fingerprint`] of its value.
+pub type Times = BTreeMap<String, Vec<(LogTime, u64)>>;
+
+/// Identifies the value of a reading. Exports change the spelling, so `1`, `1.0`, `"1"` and `true` are equal.
+pub fn fingerprint(value: &Value) -> u64 {
+    // A double cannot tell long serial numbers apart.
+    if let Some(number) = number(value).filter(|it| is_double(value) || it.abs() < 1e15) {
+        // The sum turns -0 into 0.
+        return (number + 0.0).to_bits();
+    }
+    let fnv_1a = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    render_value(value).trim_matches('"').bytes().fold(0xcbf2_9ce4_8422_2325, fnv_1a)
+}
 
 /// The samples of one device.
 #[derive(Debug, Default)]
 pub struct Samples {
     rows: Vec<Row>,
-    /// The row of each reading that is new so far.
-    new: BTreeMap<String, BTreeMap<LogTime, usize>>,
-    duplicates: u64,
+    /// The row and the fingerprint of each reading that is new so far.
+    new: BTreeMap<String, BTreeMap<LogTime, (usize, u64)>>,
+    /// The number of calls of `add`.
+    offered: usize,
     name_bytes: usize,
     /// A sample has exceeded the limits of names. Later ones are refused, too.
     is_full: bool,
@@ -47,17 +62,22 @@ pub struct Samples {
 
 #[derive(Debug)]
 struct Row {
+    /// Its place among the offered samples, including refused ones.
+    index: usize,
     time: LogTime,
     json: String,
     /// How many of its readings are new.
     new: u64,
     /// The names of the others.
     duplicates: Vec<String>,
+    conflicts: Vec<String>,
 }
 
 impl Samples {
     /// Adds a sample whose values are a JSON object, or says what is wrong with it.
     pub fn add(&mut self, time: LogTime, json: String, now: LogTime) -> Result<(), String> {
+        let index = self.offered;
+        self.offered += 1;
         if time > now.plus_ms(AHEAD_MS_MAX) {
             return Err("its time is in the future".to_owned());
         }
@@ -66,8 +86,9 @@ impl Samples {
             return too_many();
         }
         let values = checked(&json)?;
-        let (place, mut row) = (self.rows.len(), Row { time, json, new: 0, duplicates: vec![] });
-        visit(&values, &mut |name, _| {
+        let place = self.rows.len();
+        let mut row = Row { index, time, json, new: 0, duplicates: vec![], conflicts: vec![] };
+        visit(&values, &mut |name, value| {
             self.name_bytes += name.len();
             self.is_full = self.name_bytes > NAME_BYTES_MAX || self.new.len() >= NAMES_MAX;
             if self.is_full {
@@ -77,26 +98,29 @@ impl Samples {
                 Some(times) => times,
                 None => self.new.entry(name.to_owned()).or_default(),
             };
-            if *times.entry(time).or_insert(place) == place {
+            let value = fingerprint(value);
+            let (first_row, first_value) = *times.entry(time).or_insert((place, value));
+            if first_row == place {
                 row.new += 1;
-            } else {
+            } else if first_value == value {
                 row.duplicates.push(name.to_owned());
+            } else {
+                row.conflicts.push(name.to_owned());
             }
             ControlFlow::Continue(())
         });
         if self.is_full {
-            self.new.values_mut().for_each(|times| times.retain(|_, row| *row != place));
+            self.new.values_mut().for_each(|times| times.retain(|_, (row, _)| *row != place));
             return too_many();
         }
-        self.duplicates += row.duplicates.len() as u64;
         self.rows.push(row);
         Ok(())
     }
 
     /// The readings that are new so far.
     pub fn times(&self) -> Times {
-        let of_name = |(name, times): (&String, &BTreeMap<_, _>)| {
-            (name.clone(), times.keys().copied().collect())
+        let of_name = |(name, times): (&String, &BTreeMap<LogTime, (usize, u64)>)| {
+            (name.clone(), times.iter().map(|(time, (_, value))| (*time, *value)).collect())
         };
         self.new.iter().filter(|(_, times)| !times.is_empty()).map(of_name).collect()
     }
@@ -105,17 +129,33 @@ impl Samples {
     pub fn drop_stored(&mut self, stored: &Times) {
         for (name, times) in stored {
             let Some(new) = self.new.get_mut(name) else { continue };
-            for place in times.iter().filter_map(|time| new.remove(time)) {
-                self.rows[place].new -= 1;
-                self.rows[place].duplicates.push(name.clone());
-                self.duplicates += 1;
+            for (time, first_value) in times {
+                let Some((place, value)) = new.remove(time) else { continue };
+                let row = &mut self.rows[place];
+                row.new -= 1;
+                let dropped =
+                    if value == *first_value { &mut row.duplicates } else { &mut row.conflicts };
+                dropped.push(name.clone());
             }
         }
     }
 
     /// The number of new readings, and of duplicates.
     pub fn counts(&self) -> (u64, u64) {
-        (self.rows.iter().map(|row| row.new).sum(), self.duplicates)
+        let duplicates = self.rows.iter().map(|row| row.duplicates.len() as u64).sum();
+        (self.rows.iter().map(|row| row.new).sum(), duplicates)
+    }
+
+    /// The place of each sample that has conflicts, and a description of them.
+    pub fn conflicts(&self) -> impl Iterator<Item = (usize, String)> {
+        self.rows.iter().filter_map(|row| {
+            let (first, others) = row.conflicts.split_first()?;
+            let subject = match others.len() {
+                0 => format!("{first:.60} has"),
+                count => format!("{first:.60} and {count} more have"),
+            };
+            Some((row.index, format!("{subject} {CONFLICT}")))
+        })
     }
 
     /// The bodies of messages with the new readings, oldest first.
@@ -124,7 +164,7 @@ impl Samples {
         rows.sort_by_key(|row| row.time);
         let (mut bodies, mut body) = (Vec::new(), String::new());
         for row in rows {
-            let thinned = row.without_duplicates();
+            let thinned = row.only_new();
             let values = thinned.as_deref().unwrap_or(&row.json);
             if body.len() + FRAME_BYTES + values.len() >= BODY_BYTES_MAX {
                 bodies.push(std::mem::take(&mut body) + "]");
@@ -139,11 +179,13 @@ impl Samples {
 }
 
 impl Row {
-    /// `None`: it has no duplicates.
-    fn without_duplicates(&self) -> Option<String> {
-        self.duplicates.first()?;
+    /// `None`: all of its readings are new.
+    fn only_new(&self) -> Option<String> {
+        self.duplicates.first().or(self.conflicts.first())?;
         let mut values = parse_value(self.json.as_bytes()).ok()?;
-        for path in self.duplicates.iter().filter_map(|name| Path::parse(name).ok()) {
+        for path in
+            self.duplicates.iter().chain(&self.conflicts).filter_map(|name| Path::parse(name).ok())
+        {
             remove(&mut values, &path.segments);
         }
         Some(render_value(&values))
@@ -202,18 +244,22 @@ mod tests {
             (1, r#"{"t":7}"#),
             (1, r#"{"t":8,"h":9}"#),
             (3, r#"{"t":5}"#),
+            (2, r#"{"t":1.5}"#),
         ] {
             samples.add(LogTime::new(time), json.to_owned(), NOW).expect("it is valid");
         }
-        let stored = [("cells[0]", 2), ("[[a b]]", 2), ("t", 3), ("h", 2)];
-        let stored = stored.map(|(name, time)| (name.to_owned(), vec![LogTime::new(time)]));
+        let stored = [("cells[0]", 2, 3), ("[[a b]]", 2, 1), ("t", 3, 6), ("h", 2, 9)];
+        let stored = stored.map(|(name, time, value)| {
+            (name.to_owned(), vec![(LogTime::new(time), fingerprint(&Value::Integer(value)))])
+        });
         samples.drop_stored(&stored.into());
         let expected = r#"[{"ts":1,"values":{"t":7}},{"ts":1,"values":{"h":9}},
             {"ts":2,"values":{"cells":[null,4],"t":1.50}}]"#;
         assert_eq!(samples.bodies(), [expected.split_whitespace().collect::<String>()]);
-        assert_eq!(samples.counts(), (4, 4));
+        assert_eq!(samples.counts(), (4, 3));
+        assert_eq!(samples.conflicts().map(|(index, _)| index).collect::<Vec<_>>(), [2, 3]);
         samples.drop_stored(&samples.times());
-        assert_eq!((samples.bodies().len(), samples.counts()), (0, (0, 8)));
+        assert_eq!((samples.bodies().len(), samples.counts()), (0, (0, 7)));
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! Collects the samples of a file by device, because the hub stores a large batch at the cost of a small one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use drover_core::ids::{DeviceId, LogTime};
-use drover_core::readings::import::SAMPLE_BYTES_MAX;
+use drover_core::readings::import::{CONFLICT, SAMPLE_BYTES_MAX};
 use drover_proto::admin::{DeviceSamples, Sample};
 use tokio::sync::mpsc;
 
@@ -32,19 +32,35 @@ pub(super) struct Counts {
     pub(super) stored: AtomicU64,
     pub(super) duplicates: AtomicU64,
     pub(super) broken: AtomicU64,
+    pub(super) has_conflicts: AtomicBool,
     reports: AtomicU64,
     refused_devices: Mutex<BTreeSet<String>>,
 }
 
 impl Counts {
-    pub(super) fn report(&self, line: u64, problem: &str) {
+    fn report(&self, line: u64, problem: &str) {
         self.broken.fetch_add(1, Relaxed);
         self.say(line, problem);
     }
 
+    /// Reports the lines of samples that were refused in whole or in part.
+    pub(super) fn refuse_samples(&self, batch: &Batch, refused: &[(u32, String)]) {
+        let mut lines = BTreeMap::new();
+        for (index, problem) in refused {
+            self.has_conflicts.fetch_or(problem.ends_with(CONFLICT), Relaxed);
+            for line in batch.lines_of(*index) {
+                lines.entry(line).or_insert(problem);
+            }
+        }
+        for (line, problem) in lines {
+            self.report(line, problem);
+        }
+    }
+
     /// All lines of the batch are broken. Only the first line of each device is reported.
     pub(super) fn refuse_device(&self, batch: &Batch, problem: &str) {
-        self.broken.fetch_add(batch.lines.len() as u64, Relaxed);
+        let lines = batch.lines.chunk_by(|one, next| one.1 == next.1).count();
+        self.broken.fetch_add(lines as u64, Relaxed);
         let mut refused = self.refused_devices.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, line)) = batch.lines.first()
             && refused.len() as u64 <= REPORTS_MAX
@@ -80,7 +96,7 @@ impl Batch {
         DeviceSamples { device_id, module_id, samples: self.samples.clone() }
     }
 
-    pub(super) fn lines_of(&self, sample: u32) -> impl Iterator<Item = u64> {
+    fn lines_of(&self, sample: u32) -> impl Iterator<Item = u64> {
         let lines = &self.lines[self.lines.partition_point(|(place, _)| *place < sample)..];
         lines.iter().take_while(move |(place, _)| *place == sample).map(|(_, line)| *line)
     }
@@ -103,11 +119,21 @@ pub(super) struct Batches {
     counts: Arc<Counts>,
     open: BTreeMap<String, Batch>,
     bytes: usize,
+    left_out: BTreeSet<String>,
 }
 
 impl Batches {
     pub(super) fn new(lanes: Vec<mpsc::Sender<Batch>>, counts: Arc<Counts>) -> Self {
-        Self { lanes, counts, open: BTreeMap::new(), bytes: 0 }
+        Self { lanes, counts, open: BTreeMap::new(), bytes: 0, left_out: BTreeSet::new() }
+    }
+
+    /// Names each column that is not imported, once.
+    pub(super) fn leave_out(&mut self, titles: &[String]) {
+        for title in titles {
+            if self.left_out.insert(title.clone()) {
+                eprintln!("drover: the column {title} describes the export, and is left out");
+            }
+        }
     }
 
     /// Counts a line, and reports it if it is broken.

@@ -50,7 +50,7 @@ impl Parser {
     }
 
     /// Drops the spaces around each field. The text ends with `\n`.
-    fn fields<'a>(&mut self, mut text: &'a str) -> Fields<'a> {
+    pub(super) fn fields<'a>(&mut self, mut text: &'a str) -> Fields<'a> {
         self.reader.reset();
         self.unquoted.resize(text.len(), 0);
         let mut fields = Vec::with_capacity(self.width.unwrap_or(0));

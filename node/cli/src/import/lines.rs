@@ -13,11 +13,18 @@ pub(super) struct Lines<R> {
     /// The number of the line that was taken last.
     number: u64,
     ahead: VecDeque<Line>,
+    /// The byte that ends a line.
+    end: u8,
 }
 
 impl<R: BufRead> Lines<R> {
-    pub(super) fn new(source: R) -> Self {
-        Self { source, number: 0, ahead: VecDeque::new() }
+    pub(super) fn new(mut source: R) -> Self {
+        // Excel's "CSV (Macintosh)" has only carriage returns.
+        let is_mac = source
+            .fill_buf()
+            .is_ok_and(|start| !start.contains(&b'\n') && start.trim_ascii_end().contains(&b'\r'));
+        let end = if is_mac { b'\r' } else { b'\n' };
+        Self { source, number: 0, ahead: VecDeque::new(), end }
     }
 
     /// Takes the next line that is not blank, with its number.
@@ -50,10 +57,10 @@ impl<R: BufRead> Lines<R> {
 
     fn read(&mut self) -> io::Result<Option<Line>> {
         let mut bytes = Vec::new();
-        match self.source.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut bytes)? {
+        match self.source.by_ref().take(LINE_BYTES_MAX as u64).read_until(self.end, &mut bytes)? {
             0 => return Ok(None),
-            LINE_BYTES_MAX if !bytes.ends_with(b"\n") => {
-                self.source.skip_until(b'\n')?;
+            LINE_BYTES_MAX if !bytes.ends_with(&[self.end]) => {
+                self.source.skip_until(self.end)?;
                 return Ok(Some(Err(format!("it has more than {LINE_BYTES_MAX} bytes"))));
             }
             _ => {}

@@ -19,7 +19,9 @@ use parquet::record::Field;
 use parquet::schema::types::Type;
 
 use super::batches::{Batches, Row};
-use super::table::{Cell, Options, Table};
+use super::columns::{Columns, Header};
+use super::options::Options;
+use super::table::{Cell, Table};
 use super::times::NO_ZONE;
 
 /// The columns by which an archive is recognized.
@@ -33,7 +35,7 @@ struct Stamp {
     is_local: bool,
 }
 
-pub(super) fn read(file: File, options: Options, batches: &mut Batches) -> Result<(), String> {
+pub(super) fn read(file: File, options: &Options, batches: &mut Batches) -> Result<(), String> {
     let damaged = |error: ParquetError| error.to_string();
     let reader = SerializedFileReader::new(file).map_err(damaged)?;
     let schema = reader.metadata().file_metadata().schema_descr();
@@ -48,11 +50,16 @@ pub(super) fn read(file: File, options: Options, batches: &mut Batches) -> Resul
     let stamps: Vec<_> = fields.iter().map(|field| stamp(field)).collect();
     let (is_archive, has_zone) =
         (ARCHIVE.iter().all(|name| names.iter().any(|it| it == name)), options.zone.is_some());
-    let mut table = Table::new(&names, stamps.iter().position(Option::is_some), options)?;
-    if !has_zone && stamps[table.time].is_some_and(|stamp| stamp.is_local) {
+    let timestamp = stamps.iter().position(Option::is_some);
+    let header = Header { titles: names, timestamp, groups: Vec::new() };
+    let (columns, mut table) = (Columns::new(&header, options)?, Table::new(options));
+    if !is_archive {
+        batches.leave_out(&columns.left_out);
+    }
+    if !has_zone && stamps[columns.time].is_some_and(|stamp| stamp.is_local) {
         return Err(format!(
             "the times of its column {} have no zone: {NO_ZONE}",
-            names[table.time]
+            columns.titles[columns.time]
         ));
     }
     for (number, row) in (1..).zip(reader.get_row_iter(None).map_err(damaged)?) {
@@ -61,7 +68,7 @@ pub(super) fn read(file: File, options: Options, batches: &mut Batches) -> Resul
             add_message(number, &row, batches)
         } else {
             let cells = row.iter().zip(&stamps).map(|((_, field), stamp)| cell(field, *stamp));
-            table.add(number, &cells.collect::<Vec<_>>(), batches)
+            table.add(number, &columns, &cells.collect::<Vec<_>>(), batches)
         };
         batches.end_line(number, outcome);
     }
@@ -119,6 +126,9 @@ fn value(field: &Field) -> Value {
         | Field::UInt(_)
         | Field::ULong(_) => digits(field.to_string()),
         Field::Str(text) => Value::Text(text.clone()),
+        Field::Bytes(bytes) => {
+            Value::Text(bytes.as_utf8().map_or_else(|_| hex::encode(bytes.data()), str::to_owned))
+        }
         Field::Group(row) => {
             Value::Object(row.get_column_iter().map(|(key, it)| (key.clone(), value(it))).collect())
         }
@@ -128,7 +138,6 @@ fn value(field: &Field) -> Value {
             Value::Object(map.entries().iter().filter_map(member).collect())
         }
         Field::Null
-        | Field::Bytes(_)
         | Field::Date(_)
         | Field::TimeMillis(_)
         | Field::TimeMicros(_)

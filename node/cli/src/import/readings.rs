@@ -12,17 +12,17 @@ use std::time::Duration;
 use clap::Args;
 use drover_proto::admin::{ImportReadingsRequest, ImportedSamples};
 use futures::future::try_join_all;
-use jiff::tz::TimeZone;
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use super::batches::{Batch, Batches, Counts};
-use super::table::Options;
+use super::options::Options;
+use super::preview::Preview;
 use super::{parquet_file, text_file};
-use crate::client::Client;
-use crate::output::{Output, counted, printable};
+use crate::client::{Client, HubArguments};
+use crate::output::{Form, Output, counted, printable};
 use crate::{Failure, progress};
 
 const LANES: usize = 8;
@@ -42,67 +42,107 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct Arguments {
     /// CSV, JSON lines or Parquet. - reads CSV or JSON lines from standard input.
     file: String,
-    /// The device of all readings, if the file names none. Write DEVICE/MODULE for a module.
-    #[arg(long, value_name = "ID")]
-    device: Option<String>,
-    /// The time zone of times that have none, such as Europe/Berlin or UTC.
-    #[arg(long, value_name = "NAME")]
-    zone: Option<String>,
-    /// The column with the times [default: ts, time, timestamp, datetime or date].
-    #[arg(long, value_name = "NAME")]
-    time_column: Option<String>,
-    /// The column with the devices [default: device or deviceId].
-    #[arg(long, value_name = "NAME", conflicts_with = "device")]
-    device_column: Option<String>,
+    /// Show the readings that the file has, and its problems. Nothing is sent to the hub.
+    #[arg(long)]
+    preview: bool,
+    #[command(flatten)]
+    options: Options,
 }
 
 pub(super) async fn call(
     arguments: Arguments,
-    client: &Client,
+    connection: &HubArguments,
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
-    let Arguments { file, device, zone, time_column, device_column } = arguments;
-    let zone = zone.map(|name| {
-        let problem = format!("there is no time zone {name}: use one such as Europe/Berlin");
-        TimeZone::get(&name).map_err(|_| Failure::Usage(problem))
-    });
-    let options = Options { device, zone: zone.transpose()?, time_column, device_column };
-    // Only a hub that has answered once is waited for.
-    client.call(ImportReadingsRequest::default()).await?;
-
     let counts = Arc::new(Counts::default());
-    let (senders, lanes): (Vec<_>, Vec<_>) = (0..LANES).map(|_| mpsc::channel(WAITING_MAX)).unzip();
-    let (mut batches, (done, ended)) =
-        (Batches::new(senders, Arc::clone(&counts)), oneshot::channel());
-    // Unlike a task, a thread that waits for standard input does not delay the end of the program.
-    std::thread::spawn(move || {
-        let read = read(&file, options, &mut batches);
-        batches.finish();
-        let problem = |problem| Failure::Usage(format!("cannot import {file}: {problem}"));
-        done.send(read.map_err(problem)).ok();
-    });
-    let work = async {
-        try_join_all(lanes.into_iter().map(|lane| send(lane, client, &counts))).await?;
-        ended.await.unwrap_or_else(|_| Err(Failure::Failed("the file is damaged".to_owned())))
-    };
-    let outcome = progress::show(|| summary(&counts), work).await;
-    let [stored, duplicates, broken] =
-        [&counts.stored, &counts.duplicates, &counts.broken].map(|count| count.load(Relaxed));
-    if outcome.is_err() && stored > 0 {
-        eprintln!("drover: the import broke off with {}: repeat it to go on", summary(&counts));
+    if arguments.preview {
+        preview(arguments, &counts, out).await?;
+    } else {
+        import(arguments, &connection.client()?, &counts, out).await?;
     }
-    outcome?;
-    let result = json!({"stored": stored, "duplicates": duplicates, "brokenLines": broken});
-    out.either(&result, &summary(&counts))?;
-    if broken > 0 {
+    if counts.has_conflicts.load(Relaxed) {
+        eprintln!(
+            "drover: of two values at one time, the first stays. If a column tells them apart, give --name-column or --device-column"
+        );
+    }
+    if counts.broken.load(Relaxed) > 0 {
         return Err(Failure::Failed("mend the broken lines, and repeat the command".to_owned()));
     }
     Ok(())
 }
 
-fn summary(counts: &Counts) -> String {
+async fn preview(
+    arguments: Arguments,
+    counts: &Arc<Counts>,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    let ((sender, mut lane), mut series) = (mpsc::channel(WAITING_MAX), Preview::default());
+    let ended = start_reading(arguments, Batches::new(vec![sender], Arc::clone(counts)));
+    let work = async {
+        while let Some(batch) = lane.recv().await {
+            series.add(&batch, counts);
+        }
+        ended.await
+    };
+    progress::show(|| summary(counts, "found"), work).await?;
+    if matches!(out.form(), Form::People) {
+        out.table(&series.table())?;
+    }
+    let [found, duplicates, broken] = totals(counts);
+    let result =
+        json!({"found": found, "duplicates": duplicates, "brokenLines": broken, "series": series});
+    out.either(&result, &summary(counts, "found"))
+}
+
+async fn import(
+    arguments: Arguments,
+    client: &Client,
+    counts: &Arc<Counts>,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    // Only a hub that has answered once is waited for.
+    client.call(ImportReadingsRequest::default()).await?;
+
+    let (senders, lanes): (Vec<_>, Vec<_>) = (0..LANES).map(|_| mpsc::channel(WAITING_MAX)).unzip();
+    let ended = start_reading(arguments, Batches::new(senders, Arc::clone(counts)));
+    let work = async {
+        try_join_all(lanes.into_iter().map(|lane| send(lane, client, counts))).await?;
+        ended.await
+    };
+    let summary = || summary(counts, "stored");
+    let outcome = progress::show(summary, work).await;
+    let [stored, duplicates, broken] = totals(counts);
+    if outcome.is_err() && stored > 0 {
+        eprintln!("drover: the import broke off with {}: repeat it to go on", summary());
+    }
+    outcome?;
+    let result = json!({"stored": stored, "duplicates": duplicates, "brokenLines": broken});
+    out.either(&result, &summary())
+}
+
+/// Starts at once. The future has the outcome.
+fn start_reading(
+    arguments: Arguments,
+    mut batches: Batches,
+) -> impl Future<Output = Result<(), Failure>> {
+    let (Arguments { file, options, .. }, (done, ended)) = (arguments, oneshot::channel());
+    // Unlike a task, a thread that waits for standard input does not delay the end of the program.
+    std::thread::spawn(move || {
+        let read = read(&file, &options, &mut batches);
+        batches.finish();
+        let problem = |problem| Failure::Usage(format!("cannot import {file}: {problem}"));
+        done.send(read.map_err(problem)).ok();
+    });
+    async move { ended.await.unwrap_or_else(|_| Err(Failure::Failed("the file is damaged".to_owned()))) }
+}
+
+fn totals(counts: &Counts) -> [u64; 3] {
+    [&counts.stored, &counts.duplicates, &counts.broken].map(|count| count.load(Relaxed))
+}
+
+fn summary(counts: &Counts, verb: &str) -> String {
     format!(
-        "{} read, {} stored, {} skipped, {}",
+        "{} read, {} {verb}, {} skipped, {}",
         counted(counts.lines.load(Relaxed), "line"),
         counted(counts.stored.load(Relaxed), "reading"),
         counted(counts.duplicates.load(Relaxed), "duplicate"),
@@ -110,7 +150,7 @@ fn summary(counts: &Counts) -> String {
     )
 }
 
-fn read(path: &str, options: Options, batches: &mut Batches) -> Result<(), String> {
+fn read(path: &str, options: &Options, batches: &mut Batches) -> Result<(), String> {
     let file = (path != "-").then(|| File::open(path)).transpose().map_err(|it| it.to_string())?;
     let source: Box<dyn Read> = match &file {
         Some(file) => Box::new(file),
@@ -197,9 +237,8 @@ fn count(batch: &Batch, result: ImportedSamples, counts: &Counts) -> Result<(), 
         }
         counts.refuse_device(batch, &error.message);
     }
-    for refused in result.refused {
-        batch.lines_of(refused.index).for_each(|line| counts.report(line, &refused.problem));
-    }
+    let refused: Vec<_> = result.refused.into_iter().map(|it| (it.index, it.problem)).collect();
+    counts.refuse_samples(batch, &refused);
     counts.stored.fetch_add(result.stored, Relaxed);
     counts.duplicates.fetch_add(result.duplicates, Relaxed);
     Ok(())

@@ -4,110 +4,189 @@ use std::borrow::Cow;
 use std::io::BufRead;
 
 use drover_core::document::{Object, Value};
-use drover_core::json::{parse_object, render_object, render_value};
+use drover_core::json::{parse_object, render_object};
 
 use super::batches::{Batches, Row};
+use super::columns::{Columns, Header, NAME, VALUE, device_names, find, time_names};
 use super::csv::Parser;
 use super::lines::Lines;
-use super::table::{Cell, NAME, Options, Place, Table, VALUE, find, object};
-use super::times::Times;
+use super::options::Options;
+use super::table::{Cell, Table};
+use super::utf16;
 
-const SEPARATORS: [u8; 3] = *b",;\t";
-
-enum Format {
-    Csv(Table, Parser),
-    Json(Options, Times),
-}
+const SEPARATORS: [u8; 4] = *b"|,;\t";
+/// The lines before each header of Flux.
+const ANNOTATIONS: [&str; 3] = ["#group", "#datatype", "#default"];
+/// This many lines are searched for decimal commas before the first one is imported.
+const LOOKAHEAD_LINES: usize = 200;
 
 pub(super) fn read(
     source: impl BufRead,
-    options: Options,
+    options: &Options,
     batches: &mut Batches,
 ) -> Result<(), String> {
-    let (mut options, mut format, mut lines) = (Some(options), None, Lines::new(source));
+    let mut lines = Lines::new(utf16::decoded(source).map_err(|error| error.to_string())?);
+    let (mut table, mut csv, mut is_json) = (Table::new(options), Csv::default(), false);
     while let Some((number, line)) = lines.take()? {
-        let Ok(line) = &line else {
-            batches.end_line(number, line.map(drop));
-            continue;
-        };
-        if let Some(options) = options.take()
-            && let Format::Csv(..) = format.insert(recognize(line, &mut lines, options)?)
-        {
-            continue;
-        }
-        let outcome = match &mut format {
-            Some(Format::Csv(table, parser)) => {
-                let (fields, count) = parser.record(line, &mut lines)?;
-                lines.skip(count);
-                fields.map_err(str::to_owned).and_then(|fields| {
-                    let cells: Vec<_> = fields.into_iter().map(Cell::Untyped).collect();
-                    table.add(number, &cells, batches)
-                })
+        match line {
+            _ if number <= options.skip_lines => {}
+            Err(problem) => batches.end_line(number, Err(problem)),
+            Ok(line)
+                if is_json || (csv.current.is_none() && line.trim_start().starts_with('{')) =>
+            {
+                is_json = true;
+                let outcome = add_json(number, &line, options, &mut table, batches);
+                batches.end_line(number, outcome);
             }
-            Some(Format::Json(options, times)) => add_json(number, line, options, times, batches),
-            None => Ok(()),
-        };
-        batches.end_line(number, outcome);
+            Ok(line) => csv.add((number, &line), &mut lines, options, &mut table, batches)?,
+        }
     }
-    format.map(drop).ok_or_else(|| "it is empty".to_owned())
+    if is_json || csv.current.is_some() { Ok(()) } else { Err("it is empty".to_owned()) }
 }
 
-fn recognize(
-    first: &str,
-    lines: &mut Lines<impl BufRead>,
-    options: Options,
-) -> Result<Format, String> {
-    if first.contains('\0') {
-        return Err("it is neither Parquet nor text in UTF-8: unpack or convert it".to_owned());
+#[derive(Default)]
+struct Csv {
+    /// `None` before the first header.
+    current: Option<(Parser, Columns)>,
+    /// The annotation `#group` for the next header.
+    groups: Vec<bool>,
+}
+
+impl Csv {
+    /// Takes an annotation, a header or a row. Fails if the rest of the file cannot be read.
+    fn add(
+        &mut self,
+        (number, line): (u64, &str),
+        lines: &mut Lines<impl BufRead>,
+        options: &Options,
+        table: &mut Table,
+        batches: &mut Batches,
+    ) -> Result<(), String> {
+        if line.split_once(',').is_some_and(|(first, _)| ANNOTATIONS.contains(&first)) {
+            if line.starts_with("#group") {
+                self.groups = line.trim_end().split(',').map(|flag| flag == "true").collect();
+            }
+            return Ok(());
+        }
+        let Some((parser, columns)) = &mut self.current else {
+            return self.begin(line, lines, options, table, batches);
+        };
+        let (fields, count) = parser.record(line, lines)?;
+        let outcome = match fields {
+            Ok(fields) if is_header(&fields, columns) => {
+                return self.begin(line, lines, options, table, batches);
+            }
+            Ok(fields) if fields.iter().all(|field| field.is_empty()) => Ok(()),
+            Ok(mut fields) => {
+                // Home Assistant omits the attributes at the end that an entity does not have.
+                if columns.titles[columns.time] == "last_changed" {
+                    fields.resize(fields.len().max(columns.titles.len()), Cow::Borrowed(""));
+                }
+                let cells: Vec<_> = fields.into_iter().map(Cell::Untyped).collect();
+                table.add(number, columns, &cells, batches)
+            }
+            Err(problem) => Err(problem.to_owned()),
+        };
+        lines.skip(count);
+        batches.end_line(number, outcome);
+        Ok(())
     }
-    if first.trim_start().starts_with('{') {
-        let times = Times::new(options.zone.clone());
-        return Ok(Format::Json(options, times));
+
+    /// Reads a header, or skips a comment before it.
+    fn begin(
+        &mut self,
+        line: &str,
+        lines: &mut Lines<impl BufRead>,
+        options: &Options,
+        table: &mut Table,
+        batches: &mut Batches,
+    ) -> Result<(), String> {
+        if line.contains(['\0', '\r']) {
+            return Err(
+                "it is neither Parquet nor lines of text: unpack it, or save it as CSV".to_owned()
+            );
+        }
+        let mut widths = Vec::new();
+        for separator in SEPARATORS {
+            let names = Parser::new(separator).record(line, lines)?.0.unwrap_or_default();
+            widths.push((
+                find(&names, &time_names(options)).is_some() && names.len() > 1,
+                names.len(),
+                separator,
+            ));
+        }
+        let (has_time, width, separator) =
+            widths.into_iter().max_by_key(|it| (it.0, it.1)).expect("there are separators");
+        if line.trim_start_matches('"').starts_with("sep=") || (line.starts_with('#') && !has_time)
+        {
+            return Ok(());
+        }
+        let mut parser = Parser::new(separator);
+        parser.width = Some(width);
+        let (titles, count) = parser.record(line, lines)?;
+        lines.skip(count);
+        let titles = titles.map_err(|problem| format!("its header is broken: {problem}"))?;
+        let titles = titles.into_iter().map(Cow::into_owned).collect();
+        let header = Header { titles, timestamp: None, groups: std::mem::take(&mut self.groups) };
+        let columns = Columns::new(&header, options)?;
+        batches.leave_out(&columns.left_out);
+        table.numbers.has_semicolons = separator == b';';
+        if self.current.is_none() {
+            for index in 0..LOOKAHEAD_LINES {
+                let Some(Ok(ahead)) = lines.peek(index)? else { break };
+                for field in parser.fields(ahead).unwrap_or_default() {
+                    table.numbers.observe(&field);
+                }
+            }
+        }
+        self.current = Some((parser, columns));
+        Ok(())
     }
-    let mut widths = Vec::new();
-    for separator in SEPARATORS {
-        let (names, _) = Parser::new(separator).record(first, lines)?;
-        widths.push((separator, names.map_or(0, |names| names.len())));
-    }
-    let (separator, width) = widths.into_iter().max_by_key(|it| it.1).expect("three separators");
-    let mut parser = Parser::new(separator);
-    parser.width = Some(width);
-    let (names, count) = parser.record(first, lines)?;
-    lines.skip(count);
-    let names = names.map_err(|problem| format!("its header is broken: {problem}"))?;
-    let names: Vec<_> = names.into_iter().map(Cow::into_owned).collect();
-    let mut table = Table::new(&names, None, options)?;
-    table.has_decimal_comma = separator != b',';
-    Ok(Format::Csv(table, parser))
+}
+
+/// A file may have several tables. A later header repeats the title of the times, and has no time or number.
+fn is_header(fields: &[Cow<'_, str>], columns: &Columns) -> bool {
+    let is_data = |field: &str| field.starts_with(|first: char| first.is_ascii_digit());
+    fields.iter().any(|field| *field == columns.titles[columns.time])
+        && !fields.get(columns.time).is_some_and(|field| is_data(field))
+        && !fields
+            .iter()
+            .any(|field| is_data(field) && (field.contains(':') || field.parse::<f64>().is_ok()))
 }
 
 fn add_json(
     number: u64,
     line: &str,
     options: &Options,
-    times: &mut Times,
+    table: &mut Table,
     batches: &mut Batches,
 ) -> Result<(), String> {
     let mut members = parse_object(line.as_bytes()).map_err(|_| "it is not a JSON object")?;
-    let own = take(&mut members, &options.device_names());
+    for name in &options.skip_column {
+        take(&mut members, &[name.as_str()]);
+    }
+    let is_long = key(&members, VALUE).is_some() && key(&members, NAME).is_some();
+    if is_long || !options.name_column.is_empty() || options.value_column.is_some() {
+        let header = Header { titles: members.keys().cloned().collect(), ..Header::default() };
+        let columns = Columns::new(&header, options)?;
+        batches.leave_out(&columns.left_out);
+        let cells: Vec<_> = members.into_values().map(Cell::Value).collect();
+        return table.add(number, &columns, &cells, batches);
+    }
+    let own = take(&mut members, &device_names(options));
     let device = match (own.as_ref(), &options.device) {
         (Some(_), Some(_)) => return Err("it names its device: remove --device".to_owned()),
         (Some(Value::Text(id)), None) | (None, Some(id)) => Cow::Borrowed(id.as_str()),
         (Some(Value::Integer(id)), None) => id.to_string().into(),
         (Some(_) | None, None) => return Err("it names no device: give --device".to_owned()),
     };
-    let time = take(&mut members, &options.time_names()).unwrap_or(Value::Null);
-    let name = key(&members, &NAME).and_then(|key| members[key].as_text());
-    let (values, name) = match (name, key(&members, &VALUE), members.get("values")) {
-        (Some(name), Some(value), _) => {
-            let (place, value) = (Place::of(name), render_value(&members[value]));
-            (object([(&place, value.into())].into_iter()), name)
-        }
-        (_, _, Some(Value::Object(values))) if members.len() == 1 => (render_object(values), ""),
-        _ => (render_object(&members), ""),
+    let time = take(&mut members, &time_names(options)).unwrap_or(Value::Null);
+    let values = match members.get("values") {
+        Some(Value::Object(values)) if members.len() == 1 => render_object(values),
+        Some(_) | None => render_object(&members),
     };
-    let time = times.of_value(&time, (&device, name))?;
-    batches.add(number, Row { device: &device, time, values, is_single: !name.is_empty() })
+    let time = table.times.of_value(&time, (&device, ""))?;
+    batches.add(number, Row { device: &device, time, values, is_single: false })
 }
 
 fn key<'a>(members: &'a Object, names: &[&str]) -> Option<&'a String> {
@@ -133,8 +212,8 @@ mod tests {
         let ((sender, mut lane), counts) =
             (tokio::sync::mpsc::channel(8), Arc::<Counts>::default());
         let mut batches = Batches::new(vec![sender], Arc::clone(&counts));
-        let options = Options { device: None, zone: None, time_column: None, device_column: None };
-        read(text.replace('@', "170000000").as_bytes(), options, &mut batches).expect(text);
+        let options = Options::default();
+        read(text.replace('@', "170000000").as_bytes(), &options, &mut batches).expect(text);
         batches.finish();
         let mut lines = Vec::new();
         while let Ok(batch) = lane.try_recv() {
@@ -168,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_quoted_field_may_contain_a_line_break() {
-        let csv = "\"long\nnote\";ts;device;name;value\nx;@1;a;t;\"door\nopen\"\nx;@2;a;t;1,5";
+        let csv = "\"long\nnote\";ts;device;name;value\n;@1;a;t;\"door\nopen\"\n;@2;a;t;1,5";
         let expected = [r#"a 1 {"t":"door\nopen"}"#, r#"a 2 {"t":1.5}"#];
         assert_eq!(imported(csv), (expected.map(str::to_owned).into(), 0));
     }

@@ -7,28 +7,43 @@ use drover_core::ids::LogTime;
 use drover_core::readings::clock::time_of;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
+use jiff::fmt::strtime;
 use jiff::fmt::temporal::Pieces;
-use jiff::tz::TimeZone;
+use jiff::tz::{Offset, TimeZone};
 
 /// Smaller numbers of seconds are more likely the number of a line, or a date such as 20261231.
 const EPOCH_MS_MIN: u64 = 100_000_000_000;
-/// Local times that are not in the order of ISO 8601, and cannot be mistaken.
-const FORMATS: [&str; 2] = ["%d.%m.%Y %H:%M:%S%.f", "%d.%m.%Y %H:%M"];
+/// Formats besides ISO 8601 that cannot be mistaken. `01/02/2026` can.
+const FORMATS: &[&str] = &[
+    "%d.%m.%Y %H:%M:%S%.f",
+    "%d.%m.%Y %H:%M",
+    "%d.%m.%Y",
+    "%d.%m.%y %H:%M:%S%.f",
+    "%d.%m.%y %H:%M",
+    "%Y-%m-%d %H:%M:%S%.f",
+    "%Y-%m-%d %H:%M",
+    "%Y-%m-%d %H:%M:%S%.f %z",
+    "%Y-%m-%d %H:%M:%S%.f %:z",
+    "%d-%b-%Y %H:%M:%S%.f",
+    "%d-%b-%y %H:%M:%S%.f",
+];
 pub(super) const NO_ZONE: &str = "give --zone, such as --zone Europe/Berlin or --zone UTC";
 
 /// The device, and the name of the reading if each line has only one.
 pub(super) type Series<'a> = (&'a str, &'a str);
+type Parsed = (DateTime, Option<Offset>);
 
 #[derive(Debug)]
 pub(super) struct Times {
     zone: Option<TimeZone>,
+    pub(super) format: Option<String>,
     /// The last time of each series that lay in a repeated hour.
     repeated: BTreeMap<(String, String), Timestamp>,
 }
 
 impl Times {
     pub(super) fn new(zone: Option<TimeZone>) -> Self {
-        Self { zone, repeated: BTreeMap::new() }
+        Self { zone, format: None, repeated: BTreeMap::new() }
     }
 
     pub(super) fn of_value(
@@ -43,20 +58,45 @@ impl Times {
     }
 
     pub(super) fn of_text(&mut self, text: &str, series: Series<'_>) -> Result<LogTime, String> {
-        let wrong = || format!("{text:.40} is no time: write it as 2026-12-31T23:59:00Z");
-        if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
+        if let Some(format) = &self.format {
+            let parsed = strptime(format, text)
+                .ok_or_else(|| format!("{text:.40} is no time of the format {format}"))?;
+            return self.of_parsed(parsed, series);
+        }
+        let wrong = || format!("{text:.40} is no time: give --time-format or --time-column");
+        // Excel's 1.79289E+12 has lost its last digits.
+        if text.parse::<f64>().is_ok() && !text.contains(['e', 'E']) {
             let number = text.parse().map_or_else(|_| Value::Text(text.to_owned()), Value::Integer);
             return epoch(&number).ok_or_else(wrong);
         }
         let dashed = (text.as_bytes().get(4) == Some(&b'/')).then(|| text.replacen('/', "-", 2));
-        let utc = text.strip_suffix(" UTC").map(|text| format!("{text}Z"));
-        let Ok(pieces) = Pieces::parse(dashed.as_deref().or(utc.as_deref()).unwrap_or(text)) else {
-            let local = FORMATS.iter().find_map(|format| DateTime::strptime(format, text).ok());
-            return self.of_local(local.ok_or_else(wrong)?, series);
-        };
-        let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
-        match pieces.to_numeric_offset() {
-            Some(offset) => since_1970(offset.to_timestamp(local).map_err(|_| wrong())?),
+        let text = dashed.as_deref().unwrap_or(text);
+        let parsed = self.with_abbreviation(text).or_else(|| parse(text)).ok_or_else(wrong)?;
+        self.of_parsed(parsed, series)
+    }
+
+    /// Reads a time that ends with `UTC`, or with an abbreviation of the given zone, such as `CEST`.
+    fn with_abbreviation(&self, text: &str) -> Option<Parsed> {
+        let (text, name) =
+            text.rsplit_once(' ').filter(|(_, name)| name.starts_with(char::is_alphabetic))?;
+        let (local, offset) = parse(text)?;
+        if matches!(name, "UTC" | "GMT") {
+            return Some((local, offset.or(Some(Offset::UTC))));
+        }
+        let zone = self.zone.as_ref()?;
+        let meanings = zone.to_ambiguous_timestamp(local);
+        let mut times = [meanings.earlier(), meanings.later()].into_iter().flatten();
+        let time = times.find(|time| zone.to_offset_info(*time).abbreviation() == name)?;
+        Some((local, Some(zone.to_offset(time))))
+    }
+
+    fn of_parsed(
+        &mut self,
+        (local, offset): Parsed,
+        series: Series<'_>,
+    ) -> Result<LogTime, String> {
+        match offset {
+            Some(offset) => since_1970(offset.to_timestamp(local).map_err(|it| it.to_string())?),
             None => self.of_local(local, series),
         }
     }
@@ -86,6 +126,19 @@ impl Times {
     }
 }
 
+fn parse(text: &str) -> Option<Parsed> {
+    let Ok(pieces) = Pieces::parse(text) else {
+        return FORMATS.iter().find_map(|format| strptime(format, text));
+    };
+    Some((pieces.date().to_datetime(pieces.time().unwrap_or_default()), pieces.to_numeric_offset()))
+}
+
+fn strptime(format: &str, text: &str) -> Option<Parsed> {
+    let parts = strtime::parse(format, text).ok()?;
+    // `%Y` also accepts a year of two digits.
+    Some((parts.to_datetime().ok().filter(|local| local.year() >= 100)?, parts.offset()))
+}
+
 fn epoch(number: &Value) -> Option<LogTime> {
     time_of(number, None).filter(|time| time.get() >= EPOCH_MS_MIN)
 }
@@ -111,6 +164,10 @@ mod tests {
             "2026/10/25 02:30",
             "25.10.2026 02:30:00",
             "25.10.2026 02:30",
+            "25.10.26 2:30",
+            "25-Oct-26 02:30:00",
+            "2026-10-25 02:30:00 CEST",
+            "2026-10-25 01:30:00 +0100",
             "1792888200",
             "1792888200.0",
             "1792888200000000000",
