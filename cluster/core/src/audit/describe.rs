@@ -61,7 +61,7 @@ impl Change {
 fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Record> {
     use Category::{Alarm, Operation, Registry};
     use DeviceChange as D;
-    let none = Object::new;
+    let (none, command) = (Object::new, |id: &str| texts([("id", Some(id))]));
     let (category, action, detail) = match change {
         D::Create(create) => {
             let (status, kind) = (create.spec.status.name(), create.spec.authentication.name());
@@ -84,10 +84,8 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
             let sections = [("tags", update.tags.as_ref()), ("desired", update.desired.as_ref())];
             (Operation, if is_merge { "twin.update" } else { "twin.replace" }, names(sections))
         }
-        D::SendCommand(new) => (Operation, "command.send", texts([("id", Some(new.id.as_str()))])),
-        D::CancelCommand(cancel) => {
-            (Operation, "command.cancel", texts([("id", Some(cancel.command.as_str()))]))
-        }
+        D::SendCommand(new) => (Operation, "command.send", command(new.id.as_str())),
+        D::CancelCommand(it) => (Operation, "command.cancel", command(it.command.as_str())),
         D::PurgeCommands(_) => (Operation, "command.purge", none()),
         D::Import(it) => (Operation, "readings.import", counted("messages", it.messages.len())),
         D::HandleAlarm(handle) => {

@@ -48,7 +48,7 @@ pub(crate) async fn watch(cluster: Cluster) {
         for leader in ShardLeader::all(&cluster.shared.arc()) {
             match round.at_risk(leader.shard).await {
                 Ok(found) => {
-                    Observed::with(&leader.shared, leader.shard, |it| it.subscribers = found)
+                    Observed::with(&leader.shared, leader.shard, |it| it.subscribers = found);
                 }
                 Err(error) => leader.report_unreadable("backlogs of sessions", &error),
             }
