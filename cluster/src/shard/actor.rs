@@ -210,8 +210,10 @@ impl ShardState {
         }
     }
 
+    /// A lost connection has none. A call to it would have an unknown outcome, instead of waiting for the device.
     fn address(&self, device: &DeviceId) -> Option<(NodeId, SessionEpoch)> {
-        self.addresses.get(device).map(|address| (address.node, address.epoch))
+        let &Address { node, epoch, .. } = self.addresses.get(device)?;
+        (!self.disconnects.is_lost(device, epoch)).then_some((node, epoch))
     }
 
     fn locate(&self, device: &DeviceId) {

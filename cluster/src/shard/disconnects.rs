@@ -76,6 +76,11 @@ impl Disconnects {
         }
     }
 
+    /// Whether the connection is in its grace period.
+    pub(crate) fn is_lost(&self, device: &DeviceId, epoch: SessionEpoch) -> bool {
+        self.lost.get(device).is_some_and(|lost| lost.epoch == epoch)
+    }
+
     /// The connection is still open: its node was only cut off.
     pub(crate) fn keep(&mut self, device: &DeviceId) {
         self.lost.remove(device);
