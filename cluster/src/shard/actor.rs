@@ -373,13 +373,13 @@ impl ShardState {
             self.disconnects.end(&self.context, &device, epoch);
         }
         let node = announced.node;
-        for Judged { device, epoch, missed, commands_after } in sessions {
+        for Judged { device, epoch, missed, commands_after, survived } in sessions {
             self.hold(&device, node, epoch);
             let Some(address) = self.addresses.get_mut(&device) else { continue };
             if address.epoch != epoch {
                 continue;
             }
-            self.disconnects.keep(&device);
+            self.disconnects.keep(&self.context, &device, epoch, survived);
             let lost = address.missed.is_some() && address.missed == missed;
             address.missed = missed;
             if lost {

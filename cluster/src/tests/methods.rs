@@ -240,4 +240,7 @@ async fn a_connection_gets_no_call_during_its_grace_period() {
     nodes[0].switch.set_silent(true);
     until("the interruption", async || is_marked().await == Ok(true)).await;
     assert_eq!(other.invoke_method(&device, call(0, 1_000)).await, failed(MethodFailure::Moving));
+    nodes[0].switch.set_silent(false);
+    until("the end of the interruption", async || is_marked().await == Ok(false)).await;
+    session.append(vec![message("a")]).await.expect("it has survived the partition");
 }
