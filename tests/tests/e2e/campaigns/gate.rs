@@ -111,7 +111,8 @@ async fn a_good_version_passes_although_all_devices_reconnect() -> Result<()> {
     repeat_until(&hub, |state| says(state, alike), outage).await;
     hub.until_it_is("spring", Status::AwaitingApproval).await;
     hub.run("approve spring").await?;
-    update(&mut others, 20).await;
+    // If they went offline, the gate would pause the last phase.
+    let _connected = update(&mut others, 20).await;
     assert_eq!(hub.watch("spring").await?, (0, format!("Completed: 30 of 30 devices run {NEW}.")));
     Ok(())
 }
