@@ -26,7 +26,7 @@ use crate::storage::{Error, Usage, at_length, erasure, manifest, state, synced};
 use crate::wire::history::{FileName, HistoryFile, HistorySummary};
 
 /// Files that are fetched at the same time, so that the network works while the disk does. Each waits for its own fsyncs.
-const WORKERS: usize = 4;
+const WORKERS: usize = 8;
 /// After this time of fetching, a node looks at its manifests again and reports its progress.
 const ROUND: Duration = Duration::from_secs(5);
 /// However many reads ask for files, rounds have this much time between them.
