@@ -359,6 +359,9 @@ impl Observer {
         // Start with the last entry of the previous look, to know what the first new entry follows.
         let range = log_record::entry_keys(group, from..u64::MAX);
         let records = storage.scan(Table::Log, range, Order::Ascending, ScanLimit::NONE)?;
+        // A log that ends before the applied state was replaced by a snapshot, and waits for its purge. Its tail was never applied.
+        let newest = records.last().map(|(key, _)| log_record::entry_index(key)).transpose()?;
+        let is_applied = |index| index <= applied && newest >= Some(applied);
         let mut previous: Option<(u64, u64)> = None;
         let mut tail = Tail::new();
         for (key, value) in records {
@@ -367,12 +370,12 @@ impl Observer {
             let term = entry.log_id.leader_id.term;
             let follows = previous.filter(|(before, _)| before + 1 == index).map(|(_, term)| term);
             self.claims.see_entry(machine, group, (index, term), hash([value.as_ref()]), follows);
-            if index <= applied {
+            if is_applied(index) {
                 self.claims.see_committed(machine, group, (index, term), value);
             }
             if let EntryPayload::Membership(membership) = entry.payload {
                 let voters = Voters::of(&membership);
-                if index <= applied {
+                if is_applied(index) {
                     self.claims.see_committed_voters(group, index, voters.clone());
                 }
                 self.claims.see_voters(machine, group, (index, term), voters);

@@ -132,7 +132,7 @@ async fn the_messages_of_tasmota_have_their_meanings() {
         stat/d/POWER | {"POWER":"ON"} | {"POWER":true} | =
         stat/d/RESULT | {"POWER2":"OFF"} | {"POWER2":false} | =
         stat/d/RESULT | {"POWER":"ON","Dimmer":40} | {"POWER":true,"Dimmer":40} | {"POWER":true}
-        stat/d/RESULT | {"POWER":"Blink ON"} | {"POWER":null} | =
+        stat/d/RESULT | {"POWER":"Blink ON"} | {"POWER":null} |
         stat/d/RESULT | {"Command":"Unknown"}
         stat/d/RESULT | {"Button1":{"Action":"SINGLE"}}
         stat/d/POWERONSTATE | {"PowerOnState":3}
