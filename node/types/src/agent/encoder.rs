@@ -85,12 +85,7 @@ impl<'a> Encoder<'a> {
             let Down { topic, payload, qos, port, expects } =
                 self.hub.decoders.down(&self.kind, context, command).await?;
             if !topic.is_empty() {
-                let mut outgoing =
-                    Outgoing { topic, payload, qos, completion: completion(expects) };
-                if self.dialect.is_some_and(|it| it.is_silent(&outgoing)) {
-                    outgoing.completion = Completion::Receipt;
-                }
-                return Ok(outgoing);
+                return Ok(Outgoing { topic, payload, qos, completion: completion(expects) });
             }
             encoded = Some(Encoded { payload, port });
         }
