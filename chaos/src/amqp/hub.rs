@@ -115,7 +115,11 @@ async fn connect(fleet: &Fleet, address: SocketAddr) -> anyhow::Result<Connectio
     Ok(connection)
 }
 
-async fn put_token(connection: &mut Connection, audience: &str, token: &str) -> anyhow::Result<()> {
+pub async fn put_token(
+    connection: &mut Connection,
+    audience: &str,
+    token: &str,
+) -> anyhow::Result<()> {
     until_credit(connection, TOKENS).await?;
     let kind = "servicebus.windows.net:sastoken";
     let request = ["operation", "put-token", "type", kind, "name", audience].map(Text);

@@ -81,6 +81,15 @@ impl Client {
         self.transport.lock().close(Some(error));
     }
 
+    /// Closes the connection because the node stops or is drained. All its devices get a grace period (P12).
+    pub(crate) fn interrupt(&self) {
+        self.close(interruption());
+    }
+
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.transport.lock().failure().is_some_and(|error| *error == interruption())
+    }
+
     pub(crate) fn credentials<T>(&self, look: impl FnOnce(&mut Credentials) -> T) -> T {
         look(&mut self.credentials.lock())
     }
@@ -142,6 +151,10 @@ impl Client {
             "the credential has expired or was revoked: send a new token, and attach again",
         )
     }
+}
+
+fn interruption() -> Error {
+    Condition::ConnectionForced.because("the node is stopping: connect again")
 }
 
 impl Drop for Client {

@@ -28,6 +28,8 @@ const READ_BYTES: usize = 16 * 1024;
 const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 /// After the end, how long the workers may store the messages and outcomes that arrived before it.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// How long the last frames wait until the cluster has noted the interruption of the connection's devices.
+const INTERRUPT_MAX: Duration = Duration::from_secs(2);
 
 thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into());
@@ -55,7 +57,7 @@ where
         biased;
         () = client.peer.permit.replaced() => true,
         () = client.hub.stop.cancelled() => {
-            client.close(Condition::ConnectionForced.because("the node is stopping: connect again"));
+            client.interrupt();
             false
         }
         () = poll_fn(|context| connection.poll_serve(context)) => false,
@@ -230,6 +232,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Connection<S> {
         }
         self.dispatch();
         let Self { mut stream, mut workers, client, .. } = self;
+        if client.is_interrupted() {
+            // A device that reconnects earlier would take its own session over.
+            _ = timeout(INTERRUPT_MAX, poll_fn(|context| workers.poll(context))).await;
+        }
         let farewell = async move {
             stream.write_all(&last).await?;
             stream.shutdown().await?;

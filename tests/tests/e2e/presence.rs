@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use drover_chaos::amqp::hub as amqp;
+use drover_chaos::fleet::Fleet;
+use drover_chaos::nodes::HOST;
 use drover_proto::admin::GetDeviceRequest;
 use drover_tests::clients::{Admin, Device, Login};
 use drover_tests::needs;
@@ -186,4 +189,32 @@ async fn a_restarted_node_reports_no_device_that_reconnects() -> Result<()> {
         nodes.restart(0)
     })
     .await
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_drain_reports_no_device_of_a_shared_amqp_connection() -> Result<()> {
+    let nodes = Nodes::start_with(3, &[("presence.reconnect_grace", "300s")]).await?;
+    let (admin, mut keys) = (nodes.admin(0)?, Vec::new());
+    for id in ["pump", "valve", "meter"] {
+        keys.push((id, admin.create_device(id).await?));
+    }
+    let hub = Fleet::broker(Vec::new()).with_tls(nodes.tls()?);
+    let mut connection = amqp::devices(&hub, [], nodes.amqps(2)).await?;
+    for (id, key) in &keys {
+        let token = Fleet::hub(Vec::new(), HOST, id, key).password(0)?.context("a token")?;
+        amqp::put_token(&mut connection, &format!("{HOST}/devices/{id}"), &token).await?;
+    }
+    for (id, _) in &keys {
+        let link = amqp::attach_telemetry(&mut connection, id);
+        amqp::until_credit(&mut connection, link).await?;
+    }
+    nodes.drover(0, &["cluster", "drain", "3", "--keep-replicas"]).await?;
+    timeout(drover_tests::PATIENCE, async { while connection.exchange().await.is_ok() {} }).await?;
+    for (id, key) in &keys {
+        let _again = Device::connect(nodes.mqtt(0), id, key).await?;
+        let log = nodes.drover(0, &["devices", "log", id]).await?;
+        assert!(log.contains("deviceConnected") && !log.contains("deviceDisconnected"), "{log}");
+    }
+    Ok(())
 }

@@ -178,15 +178,12 @@ impl Device {
 
     /// Detaches all links. SDKs connect again only when their connection ends, so it does unless others need it.
     pub(super) fn fail(&self, error: &Error) {
-        if *error == ended(EndReason::Stopping) {
-            self.session.interrupt();
-        }
         for link in self.attached() {
             link.fail(error);
         }
-        if self.client.credentials(|known| known.is_of_one_device())
-            || *error == ended(EndReason::Stopping)
-        {
+        if *error == ended(EndReason::Stopping) {
+            self.client.interrupt();
+        } else if self.client.credentials(|known| known.is_of_one_device()) {
             let is_final = error.condition == Condition::Unauthorized;
             let condition = if is_final { error.condition } else { Condition::ConnectionForced };
             self.client.close(condition.because(&error.description));
@@ -198,7 +195,7 @@ impl Device {
         self,
         mut deliveries: Deliveries,
     ) -> Result<(), drover_cluster::Error> {
-        if self.client.hub.stop.is_cancelled() {
+        if self.client.is_interrupted() {
             self.session.interrupt();
         }
         deliveries.close();
