@@ -132,6 +132,7 @@ async fn null_keys_in_a_patch_do_not_hide_its_change() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     nodes.admin(0)?.create_device("pump").await?;
     let mut patch = json!({ "setpoint": 99 });
+    patch["$".repeat(40_000)] = Value::Null;
     for number in 0..100 {
         patch[format!("a{number}")] = Value::Null;
     }

@@ -23,7 +23,8 @@ use crate::restore::{Restore, Stage};
 /// A detail has the values of this many members of a definition. It names all.
 const VALUES_MAX: usize = 16;
 /// Apply refuses a patch whose names alone exceed the largest section of a twin, so no stored record is cut.
-const NAMES_BYTES_MAX: usize = 32 * 1024;
+/// The margin is for offers of firmware that a caller sends back unchanged, which apply does not count.
+const NAMES_BYTES_MAX: usize = 33 * 1024;
 /// A longer value is left out of a detail. The versions of the definition have it.
 const VALUE_BYTES_MAX: usize = 200;
 
@@ -302,7 +303,9 @@ fn changed(kind: Kind, before: &Object, after: &Object) -> Object {
 fn names<const N: usize>(sections: [(&str, Option<&Object>); N]) -> Object {
     let listed = |(name, section): (&str, Option<&Object>)| {
         let mut bytes = 0;
-        let keys = section?.keys().take_while(|key| {
+        // Apply drops `$version` and the like before it checks the size, so they must not use up the room.
+        let written = section?.keys().filter(|key| !key.starts_with('$'));
+        let keys = written.take_while(|key| {
             bytes += key.len();
             bytes <= NAMES_BYTES_MAX
         });

@@ -22,7 +22,9 @@ fn the_record_of_a_twin_has_names_and_no_values_and_upkeep_has_none() {
     let of = |change: DeviceChange| {
         Change::Device("pump".parse().expect("a legal id"), change).audited(&ada())
     };
-    let change = of(UpdateTwin::merge(None, Some(object("{wifi:hunter2}"))).into());
+    let mut patch = object("{wifi:hunter2}");
+    patch.insert("$".repeat(40_000), Value::Null);
+    let change = of(UpdateTwin::merge(None, Some(patch)).into());
     let Change::AuditedDevice(_, _, record) = change else { panic!("{change:?}") };
     let said = [&record.action, &record.target, &record.detail];
     assert_eq!(said, ["twin.update", "pump", r#"{"desired":["wifi"]}"#]);
