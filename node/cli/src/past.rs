@@ -2,11 +2,11 @@
 
 use clap::Args;
 use drover_base::clock;
-use drover_core::firmware::reserved::{is_reserved, without_offers};
+use drover_core::firmware::reserved::{is_offer, is_reserved, without_offers};
 use drover_core::json::{parse_object, render_object};
 use drover_proto::admin::{
     AlarmThen, CompareDeviceRequest, DeviceStatus, DeviceThen, Difference, GetDeviceThenRequest,
-    GetTwinRequest, UpdateTwinRequest,
+    GetTwinRequest, Twin, UpdateTwinRequest,
 };
 use prost_types::Timestamp;
 use serde_json::json;
@@ -155,10 +155,16 @@ fn print_difference(difference: &Difference, out: &mut Output<'_>) -> Result<(),
     Ok(())
 }
 
-/// Whether a back end can write what is there.
-fn is_restored(path: &str) -> bool {
-    let is_offer = path.strip_prefix("properties.desired.").is_some_and(is_reserved);
-    !is_offer
+fn has_offer(twin: &Twin) -> bool {
+    let desired = twin.desired.as_ref().and_then(|it| parse_object(it.properties.as_bytes()).ok());
+    desired.iter().flatten().any(|(key, value)| is_offer(key, value))
+}
+
+/// Whether a back end can write what is there. `is_offered`: the twin has an offer of firmware at one of the two times.
+fn is_restored(path: &str, is_offered: bool) -> bool {
+    let is_of_offer =
+        is_offered && path.strip_prefix("properties.desired.").is_some_and(is_reserved);
+    !is_of_offer
         && ["tags", "properties.desired"].iter().any(|section| {
             path.strip_prefix(section).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         })
@@ -173,9 +179,12 @@ pub(super) async fn restore(
     let Identity { id, module } = identity.clone();
     // Read first: if the twin changes while it is compared, the etag does not match any more.
     let request = GetTwinRequest { device_id: id.clone(), module_id: module.clone() };
-    let etag = client.call(request).await?.etag;
+    let present: Twin = client.call(request).await?;
     let then = then(identity.clone(), Some(at), client).await?;
-    let unknown: Vec<_> = then.unknown.iter().filter(|path| is_restored(path)).cloned().collect();
+    let is_offered = has_offer(&present) || then.twin.as_ref().is_some_and(has_offer);
+    let etag = present.etag;
+    let unknown: Vec<_> =
+        then.unknown.iter().filter(|path| is_restored(path, is_offered)).cloned().collect();
     if !unknown.is_empty() {
         let unknown = unknown.join(", ");
         let problem = format!(
@@ -184,7 +193,8 @@ pub(super) async fn restore(
         return Err(Failure::Failed(problem));
     }
     let (differences, _) = compare(identity, None, Some(at), client).await?;
-    let differences: Vec<_> = differences.iter().filter(|one| is_restored(&one.path)).collect();
+    let differences: Vec<_> =
+        differences.iter().filter(|one| is_restored(&one.path, is_offered)).collect();
     differences.iter().try_for_each(|difference| print_difference(difference, out))?;
     if differences.is_empty() {
         return match out.form() {
@@ -288,6 +298,8 @@ mod tests {
     fn only_what_back_ends_write_is_restored() {
         let paths =
             ["tags", "tags.site", "properties.desired.rate", "properties.reported.fw", "tagsx"];
-        assert_eq!(paths.map(is_restored), [true, true, true, false, false]);
+        assert_eq!(paths.map(|path| is_restored(path, true)), [true, true, true, false, false]);
+        let firmware = "properties.desired.firmware.version";
+        assert!(is_restored(firmware, false) && !is_restored(firmware, true));
     }
 }

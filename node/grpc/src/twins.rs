@@ -2,6 +2,7 @@
 
 use drover_core::access::Permission;
 use drover_core::change::TwinUpdate;
+use drover_core::firmware::reserved::is_reserved;
 use drover_proto::admin::twins_server::Twins;
 use drover_proto::admin::{self, GetTwinRequest, UpdateTwinRequest};
 use tonic::{Request, Response};
@@ -38,8 +39,10 @@ impl Service {
         let caller = caller(&request).clone();
         let update = twins::UpdateTwin::from_request(request.into_inner(), mode);
         let update = update.map_err(status::of)?;
-        // Tags select devices for rules and campaigns, so an operator may not change them.
-        if update.change.tags.as_ref().is_some_and(|tags| !tags.is_empty()) {
+        // Tags select devices for rules and campaigns, so an operator may not change them, nor the choice of firmware.
+        if update.change.tags.as_ref().is_some_and(|tags| !tags.is_empty())
+            || update.change.desired.iter().flatten().any(|(key, _)| is_reserved(key))
+        {
             caller.require(&[Permission::ServiceConnect])?;
         }
         let twin = self.cluster.ask(&update.device, update.change).await;

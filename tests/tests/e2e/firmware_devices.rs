@@ -202,6 +202,11 @@ async fn only_a_campaign_writes_an_offer() -> Result<()> {
             assert!(refused.to_string().contains("only campaigns write"), "{refused}");
         }
     }
+    let own = r#"--desired {"firmware":{"version":"9"}}"#;
+    run(&nodes, &format!("devices create fan {own}")).await?;
+    let refused =
+        run(&nodes, &format!("twins patch pump {own}")).await.expect_err("it has an offer");
+    assert!(refused.to_string().contains("only campaigns write"), "{refused}");
     let wanted = json!({ "firmware": offer, "rate": 5 });
     for desired in [&wanted, &json!({ "rate": 5 })] {
         run(&nodes, &format!("twins replace pump --desired {desired}")).await?;

@@ -86,6 +86,10 @@ async fn each_role_may_do_more_than_the_last_and_keys_need_a_right_of_their_own(
         (1, "commands send pump stop"),
         (1, r#"twins patch pump --desired {"rate":5}"#),
         (2, r#"twins patch pump --tags {"site":"north"}"#),
+        (
+            2,
+            r#"twins patch pump --desired {"firmware":{"fwVersion":"2","fwPackageURI":"https://a"}}"#,
+        ),
         (2, r#"definitions put board shift {"tiles":[]}"#),
         (2, "rules put hot --when t>9 --alarm high"),
         (2, "devices create fan"),

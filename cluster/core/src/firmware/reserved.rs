@@ -7,11 +7,32 @@ pub(super) const PLAIN: &str = "firmware";
 /// The twin component of Azure Device Update.
 pub(super) const COMPONENT: &str = "deviceUpdate";
 const MEMBERS: [&str; 2] = [PLAIN, COMPONENT];
+/// The members that make the property of the plain convention an offer.
+const OFFER_MEMBERS: [&str; 6] = ["id", "url", "sha256", "signature", "key", "delta"];
 
-/// Whether a device could take this key for that of an offer. Device types decode percent escapes on the way down. Some parsers
-/// ignore case, end a key at a zero byte, or read a dot as a path.
+/// Whether a device could take this key for that of an offer.
 pub fn is_reserved(key: &str) -> bool {
-    MEMBERS.iter().any(|member| {
+    spells(key, &MEMBERS)
+}
+
+/// Whether a device could take this property for an offer. Back ends may keep other content in `firmware`, as the firmware
+/// tutorial of Azure IoT Hub does.
+pub fn is_offer(key: &str, value: &Value) -> bool {
+    if key != PLAIN {
+        return is_reserved(key);
+    }
+    match value {
+        Value::Object(members) => members.keys().any(|name| spells(name, &OFFER_MEMBERS)),
+        // A device type can send a text as it is, and some parsers fill a struct from an array.
+        Value::Text(text) => text.contains(['{', '[', '/']),
+        Value::Array(_) => true,
+        Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) => false,
+    }
+}
+
+/// Device types decode percent escapes on the way down. Some parsers ignore case, end a key at a zero byte, or read a dot as a path.
+fn spells(key: &str, members: &[&str]) -> bool {
+    members.iter().any(|member| {
         let name = decoded(key).take_while(|byte| !matches!(byte, 0 | b'.'));
         name.map(|byte| byte.to_ascii_lowercase())
             .eq(member.bytes().map(|byte| byte.to_ascii_lowercase()))
@@ -29,9 +50,17 @@ pub fn without_offers(mut desired: Object) -> Object {
     desired
 }
 
-/// Refuses desired properties, or a patch for them, with a reserved key.
+/// Refuses desired properties, or a patch for them, with an offer.
 pub(crate) fn check(desired: &Object) -> Result<(), Violation> {
-    let Some(key) = desired.keys().find(|key| is_reserved(key)) else { return Ok(()) };
+    check_change(&Object::new(), desired)
+}
+
+/// The same, and refuses any change of an offer in `known`.
+pub(crate) fn check_change(known: &Object, desired: &Object) -> Result<(), Violation> {
+    let found = desired.iter().find(|&(key, value)| {
+        is_offer(key, value) || known.get(key).is_some_and(|former| is_offer(key, former))
+    });
+    let Some((key, _)) = found else { return Ok(()) };
     let problem = "only campaigns write this property, because it offers firmware: use drover campaigns, or choose another name";
     Err(Violation { path: key.escape_debug().take(64).collect(), problem: problem.to_owned() })
 }
@@ -72,6 +101,18 @@ mod tests {
     fn a_copy_loses_only_what_campaigns_have_written() {
         let exported = object("{a:1,deviceUpdate:{},firmware:{id:11,url:u,sha256:s}}");
         assert_eq!(without_offers(exported), object("{a:1}"));
-        assert!(check(&without_offers(object("{firmware:mine}"))).is_err());
+        assert!(check(&without_offers(object("{firmware:{url:mine}}"))).is_err());
+    }
+
+    #[test]
+    fn a_back_end_may_write_other_content_while_there_is_no_offer() {
+        let firmware = |value: &str| object(&format!("{{firmware:{value}}}"));
+        for own in ["{fwVersion:two,fwPackageURI:u}", "{version:two}", "two", "null"] {
+            assert!(check_change(&firmware("one"), &firmware(own)).is_ok(), "{own}");
+            assert!(check_change(&firmware("{id:11}"), &firmware(own)).is_err(), "{own}");
+        }
+        for forged in ["{url:u}", "{%55RL:u}", "{delta:{url:u}}", "{id:null}", "[u]", "host/a"] {
+            assert!(check(&firmware(forged)).is_err(), "{forged}");
+        }
     }
 }

@@ -220,12 +220,13 @@ impl Twin {
         let (known, mut desired) = (&self.desired.properties, desired.cloned());
         if let Some(given) = &mut desired {
             given.retain(|key, value| {
-                !reserved::is_reserved(key) || known.get(key) != Some(&*value)
+                !reserved::is_offer(key, value) || known.get(key) != Some(&*value)
             });
-            reserved::check(given).map_err(|violation| Part::Desired.refuse(violation))?;
+            reserved::check_change(known, given)
+                .map_err(|violation| Part::Desired.refuse(violation))?;
         }
         if mode == TwinUpdate::Replace {
-            for (key, offer) in known.iter().filter(|(key, _)| reserved::is_reserved(key)) {
+            for (key, offer) in known.iter().filter(|(key, value)| reserved::is_offer(key, value)) {
                 desired.get_or_insert_default().insert(key.clone(), offer.clone());
             }
         }

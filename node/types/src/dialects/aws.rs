@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_core::change::Refusal;
 use drover_core::device::Channel;
 use drover_core::document::{Object, Value};
-use drover_core::firmware::reserved::is_reserved;
+use drover_core::firmware::reserved::is_offer;
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::twin::{Metadata, Section, Twin};
 use serde_json::json;
@@ -146,9 +146,10 @@ impl<'a> Request<'a> {
             None => Ok(None),
             Some(Json::Object(members)) => Ok(Some(values::patch(members.clone()))),
             Some(Json::Null) => {
-                let names = section.properties.keys();
-                let names = names.filter(|name| key != "desired" || !is_reserved(name));
-                Ok(Some(names.map(|name| (name.clone(), Value::Null)).collect()))
+                let all = section.properties.iter();
+                let deleted =
+                    all.filter(|(name, value)| key != "desired" || !is_offer(name, value));
+                Ok(Some(deleted.map(|(name, _)| (name.clone(), Value::Null)).collect()))
             }
             Some(_) => Err((400_u16, "Desired and reported must be objects")),
         };
