@@ -163,6 +163,8 @@ async fn every_message_of_thingsboard_has_its_effect() {
         v1/gateway/attributes/request | {"device":"a","id":1} | online twin
         v1/gateway/rpc | {"device":"a","id":1,"data":{"success":true}} | online completes
         v1/gateway/rpc | {"device":"a","id":1,"data":{"success":false}} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"value":1}}} | online completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"error":"BadNotWritable"}}} | online rejects
         v1/gateway/claim | {"a":{"durationMs":1}} | stored
         v1/gateway/disconnect | {"device":"a"} | offline
         v2/fw/request/1/chunk/0 | 1024 | denied

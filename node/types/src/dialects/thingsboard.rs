@@ -117,8 +117,10 @@ fn reply(body: &Members) -> Option<Reply> {
     // The gateway sends its errors as JSON in a string.
     let inner = data.as_str().and_then(|it| it.parse().ok()).filter(Json::is_object);
     let data = inner.unwrap_or(data);
-    let has_failed = data["success"] == false || !data["error"].is_null();
-    let error = has_failed.then(|| text(data.get("error").unwrap_or(&data)));
+    // Its connectors put theirs under `result`.
+    let has_failed = |it: &&Json| it["success"] == false || !it["error"].is_null();
+    let failure = [&data, &data["result"]].into_iter().find(has_failed);
+    let error = failure.map(|it| text(it.get("error").unwrap_or(it)));
     Some(Reply { id: Some(id), value: values::value(data), error })
 }
 
