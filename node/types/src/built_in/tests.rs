@@ -91,6 +91,11 @@ async fn the_messages_of_shelly_have_their_meanings() {
         shellies/d/relay/0/overpower_value | 3600 | {"relay_0_overpower_value":3600}
         shellies/d/roller/0 | stop | {"roller_0":"stop"}
         shellies/d/input_event/0 | {"event":"S"} | {"input_event_0":{"event":"S"}}
+        shellies/d/roller/0/pos | -1
+        shellies/d/ext_temperature/0 | 999
+        shellies/d/ext_temperature/0 | -1 | {"ext_temperature_0":-1}
+        shellies/d/sensor/humidity | 999.0
+        shellies/d/relay/0/power | 999 | {"relay_0_power":999}
         shellies/d/sensor/flood | false | {"sensor_flood":false}
         shellies/d/sensor/gas | heavy | {"sensor_gas":"heavy"}
         shellies/d/sensor/gas | none | {"sensor_gas":"none"}
