@@ -85,7 +85,12 @@ impl<'a> Encoder<'a> {
             let Down { topic, payload, qos, port, expects } =
                 self.hub.decoders.down(&self.kind, context, command).await?;
             if !topic.is_empty() {
-                return Ok(Outgoing { topic, payload, qos, completion: completion(expects) });
+                let mut outgoing =
+                    Outgoing { topic, payload, qos, completion: completion(expects) };
+                if self.dialect.is_some_and(|it| it.is_silent(&outgoing)) {
+                    outgoing.completion = Completion::Receipt;
+                }
+                return Ok(outgoing);
             }
             encoded = Some(Encoded { payload, port });
         }

@@ -259,7 +259,11 @@ async fn act(courier: Courier<'_>, share: &Share, request: &Publication) -> Resu
                 dialect.as_deref().is_none_or(|it| it.is_about(subject, &request.topic, reply))
             });
         if let Some(origin) = answered {
-            link.finish(cluster, origin, reply).await?;
+            let mut reply = reply.clone();
+            if let Some(error) = dialect.as_deref().and_then(|it| it.failure(&reply)) {
+                reply.error = Some(error);
+            }
+            link.finish(cluster, origin, &reply).await?;
         }
     }
     let Some(dialect) = dialect.as_mut().filter(|_| share.asks) else { return Ok(()) };

@@ -28,6 +28,16 @@ pub(crate) trait Dialect: Send + Sync {
         Err("the type has no row for this command".to_owned())
     }
 
+    /// Whether the device never answers this command, even if its row expects a reply.
+    fn is_silent(&self, _command: &Outgoing) -> bool {
+        false
+    }
+
+    /// The error in a reply that its row has taken for a success.
+    fn failure(&self, _reply: &Reply) -> Option<String> {
+        None
+    }
+
     /// What the reply to a command without an id must be about. `None`: any reply counts.
     fn subject(&self, _command: &Outgoing) -> Option<String> {
         None

@@ -12,9 +12,8 @@ use crate::up::Reply;
 /// Longer than the name of any command.
 const NAME_CHARACTERS_MAX: usize = 64;
 /// How the names of some commands begin, and how a key of their replies begins. An empty text fits any key.
-const OTHER_KEYS: [(&str, &str); 10] = [
+const OTHER_KEYS: [(&str, &str); 9] = [
     ("DRIVER", ""),
-    ("ENERGY", "ENERGY"),
     ("GPIO", "GPIO"),
     ("JSON", ""),
     ("SENSOR", ""),
@@ -24,12 +23,43 @@ const OTHER_KEYS: [(&str, &str); 10] = [
     ("TEMPLATE", "NAME"),
     ("ZB", "ZB"),
 ];
+/// How the texts of errors begin. `1 to restart` answers a wrong argument.
+const FAILURES: [&str; 11] = [
+    "1 or >",
+    "1 to ",
+    "Busy",
+    "Error",
+    "Failed",
+    "Invalid ",
+    "No Bits",
+    "No Protocol",
+    "No buffer",
+    "Protocol not",
+    "Wrong ",
+];
+/// These commands answer with a text of the user, which may look like an error.
+const ECHOES: [&str; 6] = ["DEVICENAME", "DISPLAYTEXT", "FRIENDLYNAME", "MEM", "VAR", "WEBBUTTON"];
 
 pub(super) struct Tasmota;
 
 impl Dialect for Tasmota {
     fn hear(&mut self, _: &str, _: &Bytes, _: LogTime) -> Result<Option<Heard>, String> {
         Ok(None)
+    }
+
+    /// A forced restart ends the connection first. Each new connection would get it again.
+    fn is_silent(&self, command: &Outgoing) -> bool {
+        let name = capitals(command.topic.rsplit('/').next().unwrap_or_default());
+        let is_forced = matches!(command.payload.trim_ascii(), b"99" | b"-1" | b"-2" | b"-3");
+        indexed(&name).0 == "PUBLISH" || (name == "RESTART" && is_forced)
+    }
+
+    fn failure(&self, reply: &Reply) -> Option<String> {
+        let Value::Object(members) = &reply.value else { return None };
+        let (key, value) = members.first_key_value().filter(|_| members.len() == 1)?;
+        let (name, text) = (capitals(key), value.as_text()?);
+        let is_error = FAILURES.iter().any(|start| text.starts_with(*start));
+        (is_error && !ECHOES.contains(&indexed(&name).0)).then(|| format!("{key}: {text}"))
     }
 
     /// The name of the command in capitals. For `Status` it is the last level of the first reply's topic.
@@ -75,7 +105,10 @@ fn names(key: &str, command: &str) -> bool {
     let ((stem, index), (wanted, wanted_index)) = (indexed(key), indexed(command));
     let wanted_index = wanted_index.unwrap_or(1);
     let has_index = wanted_index == 0 || index.is_none_or(|index| index == wanted_index);
+    // `PowerSet` answers with `PowerSetCal`.
+    let is_calibration = wanted.ends_with("SET") && stem.strip_suffix("CAL") == Some(wanted);
     (stem == wanted && has_index)
+        || is_calibration
         || OTHER_KEYS
             .iter()
             .any(|&(name, other)| wanted.starts_with(name) && key.starts_with(other))
@@ -107,6 +140,9 @@ mod tests {
             ("Backlog", "Fade 1; Speed 2", "RESULT", "Fade", true),
             ("Backlog", "", "RESULT", "Backlog", true),
             ("SO19", "0", "RESULT", "SetOption19", true),
+            ("VoltageSet", "230", "RESULT", "VoltageSetCal", true),
+            ("Power", "on", "RESULT", "PowerCal", false),
+            ("EnergyToday", "0", "RESULT", "EnergyToday", true),
             ("State", "", "RESULT", "Uptime", true),
             ("Template", "", "RESULT", "NAME", true),
         ] {
@@ -118,5 +154,30 @@ mod tests {
             let found = Tasmota.is_about(&subject, &format!("stat/d/{level}"), &reply);
             assert_eq!(found, expected, "{name} {payload}: {key} on {level}");
         }
+    }
+
+    #[test]
+    fn an_error_under_the_name_of_a_command_is_a_failure() {
+        for (key, text, expected) in [
+            ("WifiTest", "Error", true),
+            ("IRSend", "Invalid JSON", true),
+            ("IRSend", "Done", false),
+            ("Restart", "1 to restart", true),
+            ("Restart", "Restarting", false),
+            ("Var1", "Error", false),
+        ] {
+            let value = Value::Object([(key.to_owned(), Value::Text(text.to_owned()))].into());
+            let failure = Tasmota.failure(&Reply { id: None, value, error: None });
+            assert_eq!(failure.is_some(), expected, "{key}: {text}");
+        }
+    }
+
+    #[test]
+    fn a_publication_and_a_forced_restart_need_no_reply() {
+        let is_silent = |name: &str, value: i32| {
+            Tasmota.is_silent(&Outgoing::json(format!("cmnd/d/{name}"), &Json::from(value)))
+        };
+        assert!(is_silent("publish2", 1) && is_silent("Restart", 99));
+        assert!(!is_silent("Restart", 1) && !is_silent("Dimmer", 99));
     }
 }
