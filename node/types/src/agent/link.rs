@@ -111,7 +111,7 @@ impl Link {
         self.settle(cluster, sequence, remark).await
     }
 
-    async fn settle(
+    pub(super) async fn settle(
         &self,
         cluster: &Cluster,
         sequence: CommandSequence,

@@ -130,6 +130,17 @@ impl Orders {
             .or_else(|| self.take(|open| is_taken(open) && is_next(open)))
     }
 
+    /// Ends an order whose time has passed without a reply about its subject. Call it when the device shows that it is connected.
+    /// A dialect cannot know the reply to every command, and the next connection must not run the command again.
+    pub(super) fn unanswered(&mut self, untaken: u64, now: LogTime) -> Option<Origin> {
+        self.take(|open| {
+            open.completion == Completion::NextReply
+                && open.subject.is_some()
+                && open.token.number < untaken
+                && open.awaits_ms(now).is_none()
+        })
+    }
+
     /// Keeps as many as the cluster may have in delivery to one session.
     pub(super) fn ended(&mut self, sequence: CommandSequence) {
         if self.done.len() >= DELIVERY_WINDOW {
@@ -214,5 +225,17 @@ mod tests {
         orders.sent(command(2), token(3), Completion::NextReply, None, later);
         assert_eq!(orders.replied(None, 9, later, |_| true), Some(command(2)));
         assert!(orders.has_seen(CommandSequence::new(1)), "only a new connection repeats it");
+    }
+
+    #[test]
+    fn an_order_whose_reply_was_not_recognized_ends_after_its_time() {
+        let (mut orders, later) = (Orders::default(), NOW.plus_ms(NEXT_REPLY_MS));
+        orders.sent(command(1), token(1), Completion::NextReply, Some("A".to_owned()), NOW);
+        assert_eq!(orders.replied(None, 9, NOW, |_| false), None);
+        orders.sent(command(2), token(2), Completion::NextReply, None, NOW);
+        assert_eq!(orders.unanswered(9, NOW), None, "its reply may still come");
+        assert_eq!(orders.unanswered(1, later), None, "the device does not have it yet");
+        assert_eq!(orders.unanswered(9, later), Some(command(1)));
+        assert_eq!(orders.unanswered(9, later), None, "any reply would have ended the other");
     }
 }

@@ -11,6 +11,7 @@ use drover_cluster::wire::publication::Publication;
 use drover_cluster::{Cluster, Error};
 use drover_core::change::{Refusal, Sender};
 use drover_core::ids::{DeviceId, ShardId};
+use drover_core::mailbox::Remark;
 use drover_core::operations::PatchShadow;
 use drover_core::twin::check_reported;
 use tokio::time::Instant;
@@ -19,6 +20,7 @@ use super::courier::Courier;
 use super::hub::{patiently, together};
 use super::link::Link;
 use super::marks::Marks;
+use super::orders::Origin;
 use super::queues::{OWN, Serial};
 use super::roster::{self, Refused};
 use super::uplink::{Reader, Share, Uplink, Verdict, Writes};
@@ -38,6 +40,13 @@ impl Worker {
         marks: &Marks,
     ) -> Result<Vec<Verdict>, Error> {
         let catalog = self.catalog();
+        if self.dialect.is_some() && !publications.is_empty() {
+            let (cluster, untaken) = (&self.hub.cluster, self.hub.queues.first_untaken());
+            while let Some(origin) = self.own.orders.unanswered(untaken, cluster.now()) {
+                let Origin::Command(sequence) = origin else { continue };
+                Box::pin(self.own.settle(cluster, sequence, Some(Remark::Unconfirmed))).await?;
+            }
+        }
         self.prepare().await?;
         if self.kind.needs_variables() {
             self.own.refresh_tags(&self.hub.cluster).await?;
