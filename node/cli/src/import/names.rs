@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use drover_core::document::Value;
 use drover_core::json::{parse_value, render_value};
 use drover_core::query::{Path, Segment};
-use drover_core::readings::{NAME_BYTES_MAX, written};
+use drover_core::readings::{NAME_BYTES_MAX, TEXT_CHARACTERS_MAX, is_reading, written};
 
 /// A name with a larger index is a plain key, because all elements before it would have to be written.
 const INDEX_MAX: usize = 1_000;
@@ -28,6 +28,24 @@ pub(super) fn nested(path: &[Segment], json: String) -> String {
         Segment::Member(key) => format!("{{{}:{inner}}}", quoted(key)),
         Segment::Item(index) => format!("[{}{inner}]", "null,".repeat(*index)),
     })
+}
+
+/// Describes the first part of a value that is too long to be a reading.
+pub(super) fn overlong(name: &str, value: &Value) -> Option<String> {
+    if name.len() > NAME_BYTES_MAX {
+        return Some(format!("the name {name:.40} has more than {NAME_BYTES_MAX} bytes"));
+    }
+    match value {
+        Value::Null => None,
+        Value::Object(members) => {
+            members.iter().find_map(|(key, it)| overlong(&format!("{name}.{key}"), it))
+        }
+        Value::Array(items) => items.iter().find_map(|it| overlong(name, it)),
+        Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) | Value::Text(_) => {
+            let problem = || format!("{name:.40} has more than {TEXT_CHARACTERS_MAX} characters");
+            (!is_reading(value)).then(problem)
+        }
+    }
 }
 
 /// Where the cells of a column go.

@@ -137,12 +137,11 @@ fn value(field: &Field) -> Value {
             let member = |(key, it): &(Field, Field)| Some((text(key)?.to_owned(), value(it)));
             Value::Object(map.entries().iter().filter_map(member).collect())
         }
-        Field::Null
-        | Field::Date(_)
-        | Field::TimeMillis(_)
-        | Field::TimeMicros(_)
-        | Field::TimestampMillis(_)
-        | Field::TimestampMicros(_) => Value::Null,
+        Field::TimeMillis(_) | Field::TimeMicros(_) => Value::Text(field.to_string()),
+        Field::Date(_) | Field::TimestampMillis(_) | Field::TimestampMicros(_) => {
+            Value::Text(cell(field, None).text().into_owned())
+        }
+        Field::Null => Value::Null,
     }
 }
 
@@ -181,4 +180,15 @@ fn add_message(number: u64, row: &[(String, Field)], batches: &mut Batches) -> R
         let values = render_value(&sample.values);
         batches.add(number, Row { device, time: sample.time, values, is_single: false })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_of_day_and_a_nested_timestamp_are_texts() {
+        assert_eq!(cell(&Field::TimeMillis(3_600_500), None).text(), "01:00:00.500");
+        assert_eq!(value(&Field::TimestampMillis(1_000)).as_text(), Some("1970-01-01T00:00:01Z"));
+    }
 }

@@ -13,7 +13,7 @@ use jiff::civil::DateTime;
 
 use super::batches::{Batches, Row};
 use super::columns::Columns;
-use super::names::{nested, object, path, quoted};
+use super::names::{nested, object, overlong, path, quoted};
 use super::numbers::{Guess, Numbers};
 use super::options::Options;
 use super::times::{Series, Times, since_1970};
@@ -28,7 +28,7 @@ pub(super) enum Cell<'a> {
 }
 
 impl Cell<'_> {
-    fn text(&self) -> Cow<'_, str> {
+    pub(super) fn text(&self) -> Cow<'_, str> {
         match self {
             Self::Untyped(text) => Cow::Borrowed(text),
             Self::Value(Value::Text(text)) => Cow::Borrowed(text),
@@ -104,6 +104,11 @@ impl Table {
                 others.push((place, json));
             }
         }
+        for column in columns.readings.iter().map(|place| place.column).chain(columns.value) {
+            if let Cell::Value(inner @ (Value::Object(_) | Value::Array(_))) = &cells[column] {
+                problems.extend(overlong(&columns.titles[column], inner));
+            }
+        }
         // One object cannot have both `flow` and `flow.unit`, so they are two samples.
         let others = (!others.is_empty()).then(|| object(&others)).transpose()?;
         for json in value.map(Cow::into_owned).into_iter().chain(others) {
@@ -125,7 +130,8 @@ impl Table {
         if let Some(date) = columns.date
             && matches!(cell.text().find(':'), Some(1 | 2))
         {
-            let text = format!("{} {}", cells[date].text(), cell.text());
+            let day = cells[date].text();
+            let text = format!("{} {}", day.trim_end_matches("T00:00:00"), cell.text());
             return Ok((self.times.of_text(&text, series)?, Some(date)));
         }
         let time = match cell {

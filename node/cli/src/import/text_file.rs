@@ -10,6 +10,7 @@ use super::batches::{Batches, Row};
 use super::columns::{Columns, Header, NAME, VALUE, device_names, find, time_names};
 use super::csv::Parser;
 use super::lines::Lines;
+use super::names::overlong;
 use super::options::Options;
 use super::table::{Cell, Table};
 use super::utf16;
@@ -181,12 +182,14 @@ fn add_json(
         (Some(_) | None, None) => return Err("it names no device: give --device".to_owned()),
     };
     let time = take(&mut members, &time_names(options)).unwrap_or(Value::Null);
-    let values = match members.get("values") {
-        Some(Value::Object(values)) if members.len() == 1 => render_object(values),
-        Some(_) | None => render_object(&members),
+    let readings = match members.get("values") {
+        Some(Value::Object(values)) if members.len() == 1 => values,
+        Some(_) | None => &members,
     };
     let time = table.times.of_value(&time, (&device, ""))?;
-    batches.add(number, Row { device: &device, time, values, is_single: false })
+    let values = render_object(readings);
+    batches.add(number, Row { device: &device, time, values, is_single: false })?;
+    readings.iter().find_map(|(name, value)| overlong(name, value)).map_or(Ok(()), Err)
 }
 
 fn key<'a>(members: &'a Object, names: &[&str]) -> Option<&'a String> {
@@ -264,5 +267,15 @@ mod tests {
             {"device":"a","ts":@1,"air":{"p":3}}
             {"device":"a","ts":@2000,"values":{"t":4}}"#;
         assert_eq!(imported(json), (expected.map(str::to_owned).into(), 1));
+    }
+
+    #[test]
+    fn an_overlong_text_or_name_in_json_is_reported() {
+        let json = r#"{"device":"a","ts":@1,"t":1,"note":"LONG"}
+            {"device":"a","ts":@2,"values":{"air":{"LONG":1}}}
+            {"device":"a","ts":@3,"name":"notes","value":["short","LONG"]}
+            {"device":"a","ts":@4,"t":null,"notes":["short"]}"#;
+        let (samples, broken) = imported(&json.replace("LONG", &"x".repeat(300)));
+        assert_eq!((samples.len(), broken), (4, 3));
     }
 }
