@@ -200,15 +200,16 @@ impl Session {
         let cancellation = Cancellation { deadline, token: CancellationToken::new() };
         let token = cancellation.token.clone().drop_guard();
         let task = threads.spawn(async move {
+            let current = cancellation.clone();
             let computing = async {
                 let permit = timeout_at(deadline, permits.acquire()).await;
                 let _permit = permit.map_err(|_| too_many(budget.queries))?;
                 compute(&engine.0, plan, cancellation, &sender).await
             };
-            let computing = AssertUnwindSafe(watched(computing)).catch_unwind();
+            let computing = AssertUnwindSafe(current.scope(watched(computing))).catch_unwind();
             let error = match timeout_at(deadline, computing).await {
                 Ok(Ok(Ok(()))) => return,
-                // A join has noticed the deadline.
+                // A join or a function has noticed the deadline.
                 Ok(Ok(Err(error))) if error.code == CANCELLED => too_long(budget.time),
                 Ok(Ok(Err(error))) => error,
                 Ok(Err(_)) => Error::panicked(),

@@ -225,7 +225,7 @@ fn candidates() -> Vec<Tuning> {
     let mut all = Vec::new();
     for of_value in [0.025, 0.05, 0.1, 0.2] {
         for of_mean in [0.05, 0.1, 0.2, 0.4] {
-            for mean_readings in [16, 32, 64] {
+            for mean_readings in [12, 24, 48] {
                 for settle_readings in [32, 64, 128] {
                     let margins = [of_value, of_mean];
                     all.push(Tuning { margins, mean_readings, settle_readings });
@@ -290,9 +290,29 @@ fn faults_of_a_pump_are_found_after_minutes_on_skab() {
         eprintln!("| {condition} | {found} of {} | {disturbed} | {early} |", files.len());
         assert!(2 * found > files.len());
     }
+    let f1 = f1_on_skab(&files);
+    assert!(f1 >= 0.75, "{f1}");
     let healthy = text(&data.join("anomaly-free/anomaly-free.csv"));
     for name in healthy.lines().next().expect("a header").split(';').skip(1) {
         let rows = raised(&holds("unusual(x)", &column(&healthy, name)));
         eprintln!("healthy {name}: alarms at the rows {rows:?}");
     }
+}
+
+/// SKAB's own measure. Each row after the first 400 counts, and is a detection if any sensor is unusual.
+fn f1_on_skab(files: &[String]) -> f64 {
+    let mut rows = [[0.0_f64; 2]; 2];
+    for csv in files {
+        let sensors = csv.lines().next().expect("a header").split(';').skip(1).take(8);
+        let sensors: Vec<_> = sensors.map(|name| holds("unusual(x)", &column(csv, name))).collect();
+        for (row, (_, label)) in column(csv, "anomaly").into_iter().enumerate().skip(400) {
+            let is_detected = sensors.iter().any(|sensor| sensor[row]);
+            rows[usize::from(label > 0.0)][usize::from(is_detected)] += 1.0;
+        }
+    }
+    let [[quiet, wrong], [missed, found]] = rows;
+    let f1 = 2.0 * found / (2.0 * found + wrong + missed);
+    let (wrong, missed) = (wrong / (wrong + quiet), missed / (missed + found));
+    eprintln!("F1 {f1:.3}, healthy rows in alarm {wrong:.3}, faulty rows missed {missed:.3}");
+    f1
 }

@@ -25,7 +25,7 @@ use crate::shard::methods;
 use crate::shard::reply::Caller;
 use crate::shard::serve::change_of_peer;
 use crate::shard::shared::Shared;
-use crate::shard::summary::summary;
+use crate::shard::summary::{Lockouts, summary};
 use crate::wire::delivery::HeartbeatAnswer;
 use crate::wire::record::{self, Record};
 use crate::wire::request::{Failure, Reported, Request, decode_request};
@@ -86,7 +86,10 @@ pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
             Incoming::Announce { group: GroupId::Meta, from, reply, .. } => {
                 let wanted = shared.liveness.wanted(from);
                 let disk = shared.peers.disks().spaces.lock().get(&shared.config.node).copied();
-                let answer = HeartbeatAnswer { wanted, clock: Some(shared.clock.wall()), disk };
+                let has_expired =
+                    shared.state::<Lockouts>().has(shared.config.node).then_some(true);
+                let answer =
+                    HeartbeatAnswer { wanted, clock: Some(shared.clock.wall()), disk, has_expired };
                 drop(reply.send(record::encode(&answer)));
             }
             Incoming::Artifact { request, reply, .. } => {

@@ -288,8 +288,10 @@ impl Session {
         let closed = self.cluster.shared.sessions.close(self.shard, &self.device, self.epoch);
         if self.is_interrupted.load(Ordering::Relaxed) {
             // `closed` stays unsettled, so the leader learns from an announcement that the connection is gone.
-            let noted =
-                Box::pin(timeout(INTERRUPT_WAIT_MAX, self.ask(Interrupt { epoch: self.epoch })));
+            let noted = Box::pin(timeout(
+                INTERRUPT_WAIT_MAX,
+                self.ask(Interrupt { epoch: self.epoch, survived: None }),
+            ));
             return noted.await.unwrap_or(Err(Error::Timeout));
         }
         // From here on the change is in flight. If the caller gives up, the drop ends the session once more.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drover_core::ids::{GroupId, NodeId};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::error::unreadable;
 use crate::raft::group::Group;
@@ -16,10 +17,26 @@ use crate::wire::request::{BackupReport, GroupSummary, NodeSummary, ShardSummary
 #[derive(Default)]
 pub(crate) struct ServedCertificates(pub(crate) Mutex<BTreeMap<String, Validity>>);
 
-impl ServedCertificates {
-    /// Whether a certificate for devices has expired.
-    pub(crate) fn has_expired(&self, now_s: u64) -> bool {
-        self.0.lock().iter().any(|(name, it)| name != "peer" && it.until_s < now_s.cast_signed())
+/// When each node last said that devices must refuse its certificate. Devices of every shard may depend on that node.
+#[derive(Default)]
+pub(crate) struct Lockouts(Mutex<BTreeMap<NodeId, Instant>>);
+
+impl Lockouts {
+    /// Many reports, so that a busy node stays listed and a dead one does not.
+    const AGE_MAX: Duration = Duration::from_mins(1);
+
+    pub(crate) fn note(&self, node: NodeId, has_expired: bool) {
+        let mut nodes = self.0.lock();
+        nodes.remove(&node);
+        nodes.extend(has_expired.then(|| (node, Instant::now())));
+    }
+
+    pub(crate) fn has(&self, node: NodeId) -> bool {
+        self.0.lock().contains_key(&node)
+    }
+
+    pub(crate) fn any(&self) -> bool {
+        self.0.lock().values().any(|at| at.elapsed() < Self::AGE_MAX)
     }
 }
 

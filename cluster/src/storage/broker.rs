@@ -287,12 +287,14 @@ impl Ledger {
 
 /// Whether subscribers must wait for this message until a person resumes the hub (P12).
 pub(crate) fn is_held(stream: &Stream, retained: &Retained) -> bool {
-    stream.restore().is_some_and(Restore::is_held) && is_restored(stream, retained)
+    stream.restore().is_some_and(Restore::is_held)
+        && !stream.has_discarded(retained.offset)
+        && is_restored(stream, retained)
 }
 
 /// Whether a person has discarded this message with the held commands.
 pub(crate) fn is_discarded(stream: &Stream, retained: &Retained) -> bool {
-    stream.restore().is_some_and(|it| it.discards_until.is_some()) && is_restored(stream, retained)
+    stream.has_discarded(retained.offset) && is_restored(stream, retained)
 }
 
 /// Whether it is a publication from before the last restore. A device's own telemetry is no command.

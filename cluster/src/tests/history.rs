@@ -233,6 +233,9 @@ async fn an_erasure_removes_a_file_only_when_its_replacement_has_arrived() {
     follower.disk.set_refuses_files(true);
     leader.cluster.erase(&pump).await.expect("erased");
     assert_replaced_and_kept(follower, old).await;
+    // Other files of history are not fetched so close to the reserve.
+    follower.disk.set_reserve_bytes(1_000_000_000);
+    follower.disk.set_free_bytes(1_100_000_000);
     follower.disk.set_refuses_files(false);
     until("the removal", async || !has(follower, &old)).await;
 }

@@ -515,6 +515,7 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                         last: restore(cuts),
                         offsets: jumps(next),
                         feedback: jumps(first),
+                        formerly_discarded: Some(Offset::new(first)),
                     })
                 }),
                 holes: (at % 3 == 0).then(|| [(Source::Telemetry, Offset::new(first))].into()),

@@ -159,7 +159,8 @@ async fn the_time_while_a_device_was_disabled_is_no_silence() -> Result<()> {
 #[needs("time")]
 #[tokio::test]
 async fn an_expired_certificate_reboots_no_healthy_device() -> Result<()> {
-    only_the_dead_device_is_found(Nodes::start(1).await?, async |nodes| {
+    only_the_dead_device_is_found(Nodes::start(3).await?, async |nodes| {
+        // Only the first node reloads it, whichever nodes lead the shards of its devices.
         let path = nodes.folder().join("server.pem");
         let valid = fs::read_to_string(&path)?;
         let expired = Authority::new("old")?.sign_expired("intermediate")?.certificate;

@@ -368,6 +368,8 @@ async fn rules_configurations_and_device_types_send_no_desired_property_during_t
         let mut pump = [Device::connect(nodes.mqtt(0), "pump", &key).await?];
         send_until(&nodes, &mut pump, 9, 1).await?;
         until("the action to wait", alarms, |it| it.contains("waiting")).await;
+        let shown = nodes.drover(0, &["cluster", "resume"]).await?;
+        assert!(shown.contains("warm") && shown.contains("0 jobs"), "{shown}");
         let held = twin().await;
         assert!(!held.contains("cooling") && !held.contains("pacing"), "{held}");
         assert_eq!(plug.ping().await?, 0, "the hub is held");

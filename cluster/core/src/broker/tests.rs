@@ -157,7 +157,7 @@ fn an_interrupted_connection_has_a_will_only_if_its_client_stays_away() {
     for returns in [true, false] {
         let mut shard = Shard::of(DeviceId::client("user", "one"));
         shard.join(0, true, Terms { will: vec![post("gone")], ..Terms::default() });
-        shard.apply(1, Interrupt { epoch: shard.epoch }).expect("it is live");
+        shard.apply(1, Interrupt { epoch: shard.epoch, survived: None }).expect("it is live");
         if returns {
             shard.join(2, true, Terms::default());
         }

@@ -163,6 +163,11 @@ impl Stream {
         self.restored.as_ref().map(|it| it.last)
     }
 
+    /// Whether a publication at this offset was discarded after any restore.
+    pub fn has_discarded(&self, offset: Offset) -> bool {
+        self.restored.as_ref().is_some_and(|it| Some(offset) < it.discarded())
+    }
+
     /// The offsets that restores have skipped.
     pub fn jumps(&self) -> &Jumps {
         self.restored.as_ref().map_or(Jumps::NONE, |it| &it.offsets)

@@ -1,8 +1,9 @@
 //! Methods of the [`Cluster`] handle that show what a restored hub holds, and resume it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use drover_core::alarm::Response;
 use drover_core::definitions::{Definition, Kind};
 use drover_core::meta::MetaChange;
 use drover_core::restore::{Restore, Stage};
@@ -29,6 +30,21 @@ impl Cluster {
         };
         let kinds = [Kind::Job, Kind::Transfer, Kind::Campaign].into_iter();
         kinds.flat_map(|kind| self.all_definitions(kind)).filter(is_open).collect()
+    }
+
+    /// The rules that have an alarm whose actions wait.
+    pub async fn waiting_rules(&self) -> Result<Vec<Arc<Definition>>, Error> {
+        let (mut names, mut from) = (BTreeSet::new(), None);
+        loop {
+            let page = self.alarms(from, 1_000).await?;
+            let alarms = page.alarms.into_iter().map(|(_, alarm)| alarm);
+            names.extend(alarms.filter(|it| it.response == Response::Waiting).map(|it| it.rule));
+            from = page.next;
+            if from.is_none() {
+                let rules = self.all_definitions(Kind::Rule).into_iter();
+                return Ok(rules.filter(|it| names.contains(&it.name)).collect());
+            }
+        }
     }
 
     /// A page has whole mailboxes, so it can exceed `limit`.

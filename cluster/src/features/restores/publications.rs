@@ -173,6 +173,7 @@ impl ListHeldPublications {
                 let content = Content::decode(stored.message).unwrap_or_default();
                 if let Some(topic) = publication::topic(&content)
                     && is_old(offset)
+                    && !stream.has_discarded(offset)
                     && !seen.contains(&offset)
                     && wanted.iter().any(|it| it.has(offset, topic))
                 {

@@ -93,8 +93,10 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
             Leave { epoch: SessionEpoch::new(epoch), publish_will, expiry_s }.into()
         }),
         Just(DeviceChange::from(RunSessionTimer)),
-        any::<u64>()
-            .prop_map(|epoch| DeviceChange::from(Interrupt { epoch: SessionEpoch::new(epoch) })),
+        any::<u64>().prop_map(|epoch| DeviceChange::from(Interrupt {
+            epoch: SessionEpoch::new(epoch),
+            survived: Some(LogTime::new(epoch))
+        })),
         any::<(u64, bool)>().prop_map(|(seed, is_deleted)| {
             DeviceChange::from(RevokeLogin { login: login(seed), is_deleted })
         }),
