@@ -34,7 +34,7 @@ use crate::sockets::Sockets;
 pub use bootstrap::BOOTSTRAP_TOKEN;
 pub use check::{Findings, check};
 
-/// Runs `task` on a runtime of its own. SIGTERM and SIGINT cancel its token.
+/// Runs `task` on a runtime that lasts as long as the process. SIGTERM and SIGINT cancel its token.
 pub fn block_on<E, F>(task: impl FnOnce(CancellationToken) -> F) -> Result<(), E>
 where
     E: From<Error>,
@@ -48,8 +48,7 @@ where
         signals.abort();
         ended
     });
-    // A read of the standard input cannot be interrupted, so its thread is not waited for.
-    runtime.shutdown_background();
+    threads::keep_until_exit(runtime);
     ended
 }
 

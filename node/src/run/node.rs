@@ -29,6 +29,7 @@ use drover_http::devices::files::Files;
 use drover_http::{devices, firmware, server, service};
 use ipnet::IpNet;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -39,7 +40,7 @@ use {drover_amqp as amqp, drover_console as console, drover_grpc as grpc, drover
 use super::bootstrap;
 use super::open_files::Ports;
 use super::sql::Sql;
-use super::threads::{Purpose, Threads};
+use super::threads::{self, Purpose};
 use crate::certificates::Certificates;
 use crate::error::Error;
 use crate::sockets::Sockets;
@@ -51,8 +52,6 @@ pub(super) struct RunningNode {
     mqtt: mqtt::Server,
     amqp: amqp::Server,
     https: JoinHandle<()>,
-    _threads: [Threads; 3],
-    _sql: Sql,
     grpc: JoinHandle<Result<(), tonic::transport::Error>>,
     /// Stops the HTTPS port, the SQL port and the gRPC API.
     stop: CancellationToken,
@@ -67,8 +66,8 @@ impl RunningNode {
         let host_names = host_names(config)?;
         let bootstrap = bootstrap::open(&config.node.data)?;
         let limiter = ConnectionLimiter::new("peers", ports.peers);
-        let devices = Threads::start(Purpose::Devices)?;
-        let (cluster, certificates, background) =
+        let devices = threads::start(Purpose::Devices)?;
+        let (cluster, certificates) =
             start_cluster(config, sockets.peer, limiter, &devices).await?;
 
         let stop = CancellationToken::new();
@@ -110,9 +109,9 @@ impl RunningNode {
         let pages = console::routes(sessions, grpc::browser(services.clone()), config.node.number);
         let others =
             service::routes(back_ends, server::registrations(mqtt.authenticator()).merge(pages));
-        let downloads = Threads::start(Purpose::Downloads)?;
+        let downloads = threads::start(Purpose::Downloads)?;
         downloads.spawn(crate::backups::schedule(config, &cluster, &stop));
-        let firmware = firmware::routes(&cluster, mqtt.authenticator(), config, downloads.handle());
+        let firmware = firmware::routes(&cluster, mqtt.authenticator(), config, &downloads);
         let websockets = websocket::routes([&[mqtt.websocket()][..], &amqp.websockets()].concat());
         let all = websockets.merge(requests).merge(firmware.clone()).merge(others);
         devices.spawn(serve_http(sockets.firmware, None, firmware, &mqtt, config, &stop));
@@ -121,18 +120,8 @@ impl RunningNode {
         let tls = admin_tls(config, &certificates, &cluster)?;
         let proxies = proxies(config);
         let serving = grpc::serve(sockets.grpc, tls, proxies, services, limits, stop.clone());
-        let (grpc, threads) = (tokio::spawn(serving), [devices, downloads, background]);
-        Ok(Self {
-            cluster,
-            certificates,
-            mqtt,
-            amqp,
-            https,
-            _threads: threads,
-            _sql: sql,
-            grpc,
-            stop,
-        })
+        let grpc = tokio::spawn(serving);
+        Ok(Self { cluster, certificates, mqtt, amqp, https, grpc, stop })
     }
 
     pub(super) fn cluster(&self) -> &Cluster {
@@ -169,28 +158,26 @@ impl RunningNode {
     }
 }
 
-/// Opens the store and starts the cluster on it, with the certificates that its connections use and the threads of its
-/// background work.
+/// Opens the store and starts the cluster on it, with the certificates that its connections use.
 async fn start_cluster(
     config: &Config,
     listener: TcpListener,
     limiter: ConnectionLimiter,
-    devices: &Threads,
-) -> Result<(Cluster, Arc<Certificates>, Threads), Error> {
+    devices: &Handle,
+) -> Result<(Cluster, Arc<Certificates>), Error> {
     let storage = crate::store::open(config).await?;
     let key_file = config.storage.key_file.clone();
     tokio::spawn(crate::store::keep_encrypted(Arc::downgrade(&storage), key_file));
-    let artifacts = crate::artifacts::open(config, devices.handle().clone())?;
+    let artifacts = crate::artifacts::open(config, devices.clone())?;
     let loaded = Certificates::load(&config.tls, listener, limiter);
     let (certificates, network) = loaded.map_err(|error| Error::Failed(error.to_string()))?;
     let store = storage::identify(&*storage, rand::random()).await;
     let store = store.map_err(|error| Error::Storage(error.to_string()))?;
     let (peers, incoming) = start_peers(config, store, network);
-    let threads = Threads::start(Purpose::Background)?;
-    let background = Some(threads.handle().clone());
+    let background = Some(threads::start(Purpose::Background)?);
     let settings = cluster_config::Config { background, artifacts, ..cluster_config(config) };
     let cluster = Cluster::start(settings, storage, peers, incoming).await;
-    Ok((cluster.map_err(not_started)?, Arc::new(certificates), threads))
+    Ok((cluster.map_err(not_started)?, Arc::new(certificates)))
 }
 
 /// Nodes that join select other certificates at the admin port, by the server name.
@@ -212,7 +199,7 @@ type Listeners = (Option<TcpListener>, Option<TcpListener>);
 
 fn serve_mqtt(
     server: &mqtt::Server,
-    threads: &Threads,
+    threads: &Handle,
     (secure, plain): Listeners,
     tls: &ServerTls,
 ) {
@@ -255,7 +242,7 @@ fn amqp_server(
 
 fn serve_amqp(
     server: &amqp::Server,
-    threads: &Threads,
+    threads: &Handle,
     (secure, plain): Listeners,
     tls: &ServerTls,
 ) {

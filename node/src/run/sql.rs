@@ -8,27 +8,27 @@ use drover_cluster::admission::{self, ConnectionLimiter};
 use drover_edge::sql_engine::SqlEngine;
 use drover_sql::{Listener, Sessions};
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::node::proxies;
-use super::threads::{Purpose, Threads};
+use super::threads::{self, Purpose};
 use crate::certificates::Certificates;
 use crate::error::Error;
 
-/// SQL at this node. Queries end when this is dropped.
+/// SQL at this node.
 pub(super) struct Sql {
     pub(super) engine: SqlEngine,
-    clients: Threads,
-    _reads: Threads,
+    clients: Handle,
 }
 
 impl Sql {
     pub(super) fn start(cluster: &Cluster, config: &Config) -> Result<Self, Error> {
-        let clients = Threads::start(Purpose::SqlClients)?;
-        let reads = Threads::start(Purpose::SqlReads(config.sql.queries as usize + 1))?;
-        let engine = SqlEngine::new(cluster.clone(), config.sql.clone(), reads.handle().clone());
-        Ok(Self { engine, clients, _reads: reads })
+        let clients = threads::start(Purpose::SqlClients)?;
+        let reads = threads::start(Purpose::SqlReads(config.sql.queries as usize + 1))?;
+        let engine = SqlEngine::new(cluster.clone(), config.sql.clone(), reads);
+        Ok(Self { engine, clients })
     }
 
     /// Serves the port until `stop`.

@@ -5,7 +5,6 @@
 
 use rustix::process::setpriority_process;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::task::JoinHandle;
 use tracing::debug;
 
 use crate::error::Error;
@@ -70,34 +69,23 @@ impl Purpose {
     }
 }
 
-/// The threads end when this is dropped, without finishing their tasks.
-#[derive(Debug)]
-pub(super) struct Threads {
-    /// `None` only during the drop.
-    runtime: Option<Runtime>,
+/// Starts threads that last as long as the process.
+pub(super) fn start(purpose: Purpose) -> Result<Handle, Error> {
+    let niceness = purpose.niceness();
+    let runtime = purpose
+        .builder()
+        .thread_name(purpose.name())
+        .on_thread_start(move || give_way(niceness))
+        .enable_all()
+        .build()
+        .map_err(|error| Error::Failed(format!("cannot start threads: {error}")))?;
+    Ok(keep_until_exit(runtime))
 }
 
-impl Threads {
-    pub(super) fn start(purpose: Purpose) -> Result<Self, Error> {
-        let niceness = purpose.niceness();
-        let runtime = purpose
-            .builder()
-            .thread_name(purpose.name())
-            .on_thread_start(move || give_way(niceness))
-            .enable_all()
-            .build()
-            .map_err(|error| Error::Failed(format!("cannot start threads: {error}")))?;
-        Ok(Self { runtime: Some(runtime) })
-    }
-
-    /// Tasks that this task spawns run on the same threads.
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-        self.handle().spawn(task)
-    }
-
-    pub(super) fn handle(&self) -> &Handle {
-        self.runtime.as_ref().expect("it is there until it is dropped").handle()
-    }
+/// Tokio's shutdown does not wait for a task that is in `block_in_place`, and that task then panics at its next timer. So a node
+/// stops its tasks, and never shuts a runtime down.
+pub(super) fn keep_until_exit(runtime: Runtime) -> Handle {
+    Box::leak(Box::new(runtime)).handle().clone()
 }
 
 /// Only on Linux does each thread have its own niceness. Elsewhere the call would slow the whole node.
@@ -109,11 +97,30 @@ fn give_way(niceness: i32) {
     }
 }
 
-impl Drop for Threads {
-    fn drop(&mut self) {
-        // Waiting for them would block a thread of the cluster.
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use drover_cluster::storage::at_length;
+    use tokio::sync::oneshot;
+
+    use super::{Purpose, start};
+
+    #[tokio::test]
+    async fn a_task_that_is_blocked_while_its_node_stops_can_still_use_a_timer() {
+        let threads = start(Purpose::Background).unwrap();
+        let (block, blocked) = oneshot::channel();
+        let (stop, stopped) = oneshot::channel();
+        let task = threads.spawn(async {
+            at_length(|| {
+                block.send(()).unwrap();
+                stopped.blocking_recv().unwrap();
+            });
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        });
+        blocked.await.unwrap();
+        drop(threads);
+        stop.send(()).unwrap();
+        task.await.unwrap();
     }
 }
