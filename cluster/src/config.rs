@@ -11,6 +11,7 @@ use drover_core::shard::retention::Retention;
 use drover_core::source_limits::SourceLimit;
 use tokio::runtime::Handle;
 
+pub use crate::admission::rates::Rate;
 use crate::artifacts;
 use crate::clock::{Clock, SystemClock};
 use crate::raft::groups::Timing;
@@ -203,11 +204,4 @@ impl Default for CommandSettings {
             feedback_records_max: 1_000_000,
         }
     }
-}
-
-/// A rate limit: so many per second, and so many at once.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Rate {
-    pub per_second: f64,
-    pub burst: f64,
 }

@@ -5,8 +5,12 @@
 //! permit is given to another connection.
 
 mod guarded;
+mod holder;
 mod permits;
+mod pool;
 mod proxy;
+pub(crate) mod rates;
+mod refusals;
 pub(crate) mod requests;
 mod subnet;
 
@@ -26,8 +30,11 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tracing::{debug, warn};
 
 pub use guarded::Guarded;
+pub use holder::Holder;
 pub use permits::{Limits, Refusal};
+pub use pool::{Exhausted, Lease, Pool};
 pub use proxy::read_client;
+pub use rates::{Rate, Rates};
 pub use subnet::Subnet;
 
 use crate::backoff::Backoff;

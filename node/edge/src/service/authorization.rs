@@ -6,6 +6,7 @@ use drover_base::credentials::console::Claims;
 use drover_base::credentials::{self, Denied};
 use drover_base::tls::Proven;
 use drover_cluster::Cluster;
+use drover_cluster::admission::Holder;
 use drover_core::access::{self, Permission};
 use drover_core::definitions::{Kind, Policy, Scope, Trust, UserRole};
 use drover_core::refusal::Class;
@@ -47,6 +48,15 @@ impl Caller {
             Self::Policy { name, .. } => name,
             Self::User(user) => &user.name,
             Self::Bootstrap | Self::Joining { .. } | Self::Anyone => "",
+        }
+    }
+
+    /// The identity whose shares the caller uses. A method that needs no credential must use the client's address instead.
+    pub fn holder(&self) -> Holder {
+        match self {
+            Self::Policy { name, .. } => Holder::Policy(name.as_str().into()),
+            Self::User(_) => Holder::User(self.name().into()),
+            Self::Bootstrap | Self::Joining { .. } | Self::Anyone => Holder::Hub,
         }
     }
 

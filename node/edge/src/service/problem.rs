@@ -9,6 +9,7 @@
 //! | no answer in time, the leader was lost | timeout, unknown: read before you repeat |
 
 use drover_cluster::Error;
+use drover_cluster::admission::Exhausted;
 use drover_cluster::wire::Invalid;
 use drover_core::method::MethodFailure;
 use drover_core::refusal::{Class, Refuse};
@@ -58,6 +59,12 @@ impl From<Invalid> for Problem {
     fn from(invalid: Invalid) -> Self {
         let problem = Self::new(Class::Invalid, "INVALID_ARGUMENT", invalid.to_string());
         Self { invalid: Some(invalid), ..problem }
+    }
+}
+
+impl From<Exhausted> for Problem {
+    fn from(exhausted: Exhausted) -> Self {
+        Self::new(Class::Exhausted, "TOO_MANY_CALLS", exhausted.to_string()).again(1_000)
     }
 }
 

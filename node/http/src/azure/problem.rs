@@ -4,6 +4,7 @@ use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use drover_base::clock;
 use drover_cluster::Error;
+use drover_cluster::admission::Exhausted;
 use drover_cluster::wire::Invalid;
 use drover_core::refusal::Class;
 use drover_edge::auth::requests::RequestError;
@@ -102,6 +103,12 @@ impl From<RequestError> for Problem {
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         service::problem::Problem::from(error).into()
+    }
+}
+
+impl From<Exhausted> for Problem {
+    fn from(exhausted: Exhausted) -> Self {
+        Self::new(THROTTLED, exhausted.to_string())
     }
 }
 
