@@ -381,13 +381,7 @@ impl Cluster {
         mut messages: Vec<Message>,
     ) -> Result<Offset, Error> {
         check_rate(rate_limit, |it, now| it.take(&messages, now))?;
-        if self.shared.groups.has_layouts() {
-            messages = Box::pin(self.with_layout(shard, device, messages)).await?;
-        }
-        if self.may_repeat(mark, messages.iter()) {
-            let all = messages.iter_mut().collect();
-            Box::pin(self.mark_repeats(shard, device, mark, all)).await?;
-        }
+        self.annotate(shard, device, mark, messages.iter_mut().collect()).await?;
         let change = || Change::Device(device.clone(), Telemetry { sender, messages }.into());
         let done = self.with_permit(shard, || self.change(shard, change())).await?;
         Ok(Appended::from_done(done).ok_or_else(|| unexpected(shard))?.first)

@@ -142,14 +142,9 @@ impl Cluster {
         let shard = ShardId::of(device, shards);
         reported.retain(|patch| check_reported(patch).is_ok());
         pay(rate_limit, &posts, &reported)?;
-        if self.shared.groups.has_layouts() && !device.is_client() {
-            self.add_layout(shard, device, &mut posts).await?;
-        }
-        if self.may_repeat(mark, posts.iter().filter(|it| it.key.is_none()).map(|it| &it.message)) {
-            let own: Vec<_> =
-                posts.iter_mut().filter(|it| it.key.is_none()).map(|it| &mut it.message).collect();
-            Box::pin(self.mark_repeats(shard, device, mark, own)).await?;
-        }
+        let own: Vec<_> =
+            posts.iter_mut().filter(|it| it.key.is_none()).map(|it| &mut it.message).collect();
+        self.annotate(shard, device, mark, own).await?;
         let entries = entries.into_iter().map(|(name, value)| Entry::new(name, value)).collect();
         let publish = Publish { sender, shards, posts, reported, entries };
         let elsewhere = publish.claims(device).into_iter().filter(|(home, _)| *home != shard);
@@ -170,24 +165,6 @@ impl Cluster {
             timeout_at(self.deadline(), waits).await.map_err(|_| Error::Timeout)??;
         }
         Ok(first)
-    }
-
-    /// Adds the layout of the device's type to its telemetry.
-    async fn add_layout(
-        &self,
-        shard: ShardId,
-        device: &DeviceId,
-        posts: &mut [Post],
-    ) -> Result<(), Error> {
-        let own: Vec<_> = posts.iter_mut().filter(|post| post.key.is_none()).collect();
-        if !own.is_empty() {
-            let messages = own.iter().map(|post| post.message.clone()).collect();
-            let messages = Box::pin(self.with_layout(shard, device, messages)).await?;
-            for (post, message) in own.into_iter().zip(messages) {
-                post.message = message;
-            }
-        }
-        Ok(())
     }
 
     /// Waits until a home has committed a parcel. The parcel will arrive in any case, so no error may say that nothing changed.
