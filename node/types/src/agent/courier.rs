@@ -29,8 +29,6 @@ use crate::up::Reply;
 
 /// Calls that wait for a reply without an id to an earlier order.
 const CALLS_MAX: usize = 16;
-/// How often to look whether a restored hub is still held.
-const HELD_PAUSE: Duration = Duration::from_secs(2);
 
 pub(super) struct Courier<'a> {
     pub(super) hub: &'a Hub,
@@ -107,7 +105,7 @@ impl Courier<'_> {
     /// Sends everything that can be sent now.
     pub(super) async fn send(&mut self) -> Result<(), Error> {
         if self.link.awaits_resume && self.hub.cluster.is_held() {
-            self.remind(Some(HELD_PAUSE));
+            self.hub.queues.await_release(&self.hub.cluster);
         } else if std::mem::take(&mut self.link.awaits_resume) {
             let session = Arc::clone(&self.link.session);
             let twin = Box::pin(patiently(|| session.twin())).await?;

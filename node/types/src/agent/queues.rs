@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_cluster::Error;
+use drover_cluster::{Cluster, Error};
 use drover_core::broker::topic;
 use drover_core::delivery::{Delivery, EndReason};
 use drover_core::mailbox::Remark;
@@ -66,6 +66,8 @@ pub(super) enum Event {
     Delivery(Serial, Option<Box<Delivery>>),
     /// A command may have stopped waiting.
     Due(Serial),
+    /// A restored hub was resumed.
+    Released,
 }
 
 #[derive(Default)]
@@ -79,6 +81,7 @@ struct State {
     events: VecDeque<Event>,
     /// A task is taking the events.
     is_working: bool,
+    awaits_release: bool,
     /// The deliveries of children, and timers.
     sources: Option<Box<SelectAll<BoxStream<'static, Event>>>>,
     downlinks: VecDeque<Downlink>,
@@ -232,6 +235,16 @@ impl Queues {
 
     pub(super) fn remind(&self, serial: Serial, wait: Duration) {
         self.add_source(stream::once(sleep(wait)).map(move |()| Event::Due(serial)).boxed());
+    }
+
+    /// Asks for [`Event::Released`]. One event serves all sessions of the connection.
+    pub(super) fn await_release(&self, cluster: &Cluster) {
+        let is_first = !std::mem::replace(&mut self.0.lock().awaits_release, true);
+        if is_first {
+            let cluster = cluster.clone();
+            let released = stream::once(async move { cluster.until_released().await });
+            self.add_source(released.map(|()| Event::Released).boxed());
+        }
     }
 
     /// The first reason counts.

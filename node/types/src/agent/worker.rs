@@ -68,6 +68,10 @@ impl Worker {
         let serial = match &event {
             Event::Subscribed => return self.prepare().await,
             Event::Wake => return Box::pin(self.wake()).await,
+            Event::Released => {
+                self.hub.queues.review_filters();
+                return Ok(());
+            }
             Event::Received(serial, ..) | Event::Delivery(serial, _) | Event::Due(serial) => {
                 *serial
             }
@@ -180,7 +184,11 @@ impl Worker {
                         courier.link.report(call.id, CallReport::NotSent).await;
                     }
                 }
-                Event::Subscribed | Event::Wake | Event::Delivery(_, None) | Event::Due(_) => {}
+                Event::Subscribed
+                | Event::Wake
+                | Event::Released
+                | Event::Delivery(_, None)
+                | Event::Due(_) => {}
             }
         }
         let children = self.family.map(|family| family.links).unwrap_or_default();
@@ -193,7 +201,7 @@ impl Worker {
         let Some(mut courier) = self.courier(serial) else { return Ok(()) };
         let hub = courier.hub;
         match event {
-            Event::Subscribed | Event::Wake => {}
+            Event::Subscribed | Event::Wake | Event::Released => {}
             Event::Due(_) => courier.link.is_reminded = false,
             Event::Received(_, token, remark) => {
                 courier.link.received(&hub.cluster, token, remark).await?;
