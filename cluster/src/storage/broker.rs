@@ -226,31 +226,6 @@ impl Ledger {
         Ok((entries.collect(), is_full))
     }
 
-    /// Shows the entries of each session that has any.
-    pub(crate) fn each_session(
-        &self,
-        mut look: impl FnMut(&DeviceId, &[(Box<str>, Bytes)]),
-    ) -> Result<(), Error> {
-        let range = self.joined(3, &[])..self.joined(4, &[]);
-        let (skipped, mut entries) = (range.start.len(), Vec::<(Box<str>, Bytes)>::new());
-        let mut session: Option<DeviceId> = None;
-        scan::for_each(&*self.storage, TABLE, range, |(key, value)| {
-            let key = text(&key[skipped..]);
-            let Some((id, name)) = key.split_once("\0\u{1}") else { return Ok(()) };
-            if let Some(former) = session.take_if(|it| it.as_str() != id) {
-                look(&former, &entries);
-                entries.clear();
-            }
-            session = Some(DeviceId::from_key(id).map_err(|_| malformed())?);
-            entries.push((name.into(), value));
-            Ok(())
-        })?;
-        if let Some(last) = session {
-            look(&last, &entries);
-        }
-        Ok(())
-    }
-
     pub(crate) fn parcels_after(
         &self,
         home: ShardId,

@@ -11,6 +11,7 @@ use drover_core::restore::{Restore, Stage};
 use super::publications::{HeldPublications, ListHeldPublications, ListUnreceived};
 use super::reads::{HeldCommand, ListHeldCommands};
 use crate::error::Error;
+use crate::features::broker::subscriptions::interest::Interests;
 use crate::hub::cluster::{Cluster, PageStart};
 
 /// What becomes of the commands that a restored hub holds.
@@ -58,13 +59,14 @@ impl Cluster {
 
     /// Counts the held MQTT publications, and lists the first ones.
     pub async fn held_publications(&self) -> Result<HeldPublications, Error> {
-        let mut by_shard = BTreeMap::<_, Vec<_>>::new();
+        let mut by_shard = BTreeMap::<_, Interests>::new();
         let found = self.read_all(ListUnreceived).await?;
         let shards: Vec<_> = found.iter().map(|(shard, _)| *shard).collect();
-        for it in found.into_iter().flat_map(|(_, all)| all) {
-            by_shard.entry(it.shard).or_default().push(it);
+        let is_partial = found.iter().any(|(_, it)| it.is_partial);
+        for it in found.into_iter().flat_map(|(_, it)| it.all) {
+            by_shard.entry(it.shard).or_default().add(it);
         }
-        let mut held = HeldPublications::default();
+        let mut held = HeldPublications { is_partial, ..HeldPublications::default() };
         for shard in shards {
             let unreceived = by_shard.remove(&shard).unwrap_or_default();
             held.merge(self.read(shard, ListHeldPublications { unreceived }).await?);
