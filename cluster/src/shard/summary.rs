@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drover_core::gaps::ReaderKind;
 use drover_core::ids::{GroupId, NodeId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -11,11 +12,16 @@ use crate::error::unreadable;
 use crate::raft::group::Group;
 use crate::shard::shared::Shared;
 use crate::storage::{Usage, state};
+use crate::wire::consumer::Loss;
 use crate::wire::request::{BackupReport, GroupSummary, NodeSummary, ShardSummary, Validity};
 
 /// The certificates that this node serves, as the program has last reported them.
 #[derive(Default)]
 pub(crate) struct ServedCertificates(pub(crate) Mutex<BTreeMap<String, Validity>>);
+
+/// The losses of readers in the shards that this node leads, as last measured.
+#[derive(Default)]
+pub(crate) struct Losses(pub(crate) Mutex<BTreeMap<ReaderKind, Loss>>);
 
 /// When each node last said that devices must refuse its certificate. Devices of every shard may depend on that node.
 #[derive(Default)]
@@ -54,11 +60,13 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
     let replicas = shared.router.replicas();
     let actors: usize = replicas.values().map(|replica| replica.group.held().actors()).sum();
     let backups = shared.state::<Mutex<Option<BackupReport>>>().lock().clone();
+    let losses = shared.state::<Losses>().0.lock().clone();
     NodeSummary {
         version: shared.config.version.clone(),
         sessions: u32::try_from(shared.sessions.count()).unwrap_or(u32::MAX),
         actors: u32::try_from(actors).unwrap_or(u32::MAX),
         backups,
+        losses,
         started: shared.started,
         certificates: shared.state::<ServedCertificates>().0.lock().clone(),
         disk_free_bytes: usage.map_or(0, |usage| usage.free_bytes),

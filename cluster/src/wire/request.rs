@@ -5,10 +5,12 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use drover_core::change::Done;
+use drover_core::gaps::ReaderKind;
 use drover_core::ids::{DeviceId, Etag, GroupId, LogTime, NodeId, Offset, ShardId};
 use drover_core::meta::Meta;
 use minicbor::{Decode, Encode};
 
+use super::consumer::Loss;
 pub use super::method::{Invoke, Reported};
 pub use super::problem::Failure;
 use super::record::{self, Record};
@@ -120,6 +122,9 @@ pub struct NodeSummary {
     /// `None`: it has no schedule.
     #[n(18)]
     pub backups: Option<BackupReport>,
+    /// The sums over the shards that it leads.
+    #[n(19)]
+    pub losses: BTreeMap<ReaderKind, Loss>,
 }
 
 /// A node's report about its scheduled backups.

@@ -202,12 +202,13 @@ pub(super) async fn read_retained(
 /// Reads the first of these messages again.
 pub(super) async fn read_resends(
     node: Arc<Node>,
+    reader: DeviceId,
     allowance: Arc<Allowance>,
     addresses: Vec<Address>,
 ) -> Result<Fetched, Error> {
     let (mut items, mut bytes) = (Vec::new(), 0);
     for address in addresses {
-        let item = read_again(&node, &allowance, &address).await?;
+        let item = read_again(&node, &reader, &allowance, &address).await?;
         bytes += item.as_ref().map_or(0, |item| item.bytes);
         items.push(item);
         if bytes >= RESEND_BYTES_MAX {
@@ -219,6 +220,7 @@ pub(super) async fn read_resends(
 
 async fn read_again(
     node: &Node,
+    reader: &DeviceId,
     allowance: &Allowance,
     address: &Address,
 ) -> Result<Option<Arc<Item>>, Error> {
@@ -230,6 +232,10 @@ async fn read_again(
     let all = Selection { keys: Vec::new(), sources: Sources::ALL, filter: None };
     let offset = place.offset();
     let page = read_page(node, shard, &(offset..offset.next()), &all).await?;
+    if page.first > offset {
+        let missed = Gap::before(offset.next(), offset, Reader::session(reader));
+        patiently(|| node.cluster.record_gap(shard, missed.clone())).await?;
+    }
     let item = if place == Place::of(offset) { Item::published } else { Item::of_hub };
     Ok(page.messages.first().and_then(item))
 }

@@ -165,7 +165,8 @@ impl Subscriber {
                 let first =
                     resends.due.iter().take(RESENDS_MAX).filter_map(|it| it.message.clone());
                 let (node, allowance) = (Arc::clone(&self.node), Arc::clone(&self.allowance));
-                let read = read_resends(node, allowance, first.collect());
+                let read =
+                    read_resends(node, self.session.device().clone(), allowance, first.collect());
                 self.fetch = Some(AbortOnDropHandle::new(tokio::spawn(read)));
             }
             return Pulled::Nothing;
