@@ -23,7 +23,7 @@ pub(crate) struct ServedCertificates(pub(crate) Mutex<BTreeMap<String, Validity>
 #[derive(Default)]
 pub(crate) struct Losses(pub(crate) Mutex<BTreeMap<ReaderKind, Loss>>);
 
-/// When each node last said that devices must refuse its certificate. Devices of every shard may depend on that node.
+/// When each node last said that devices refuse its expired certificate. Devices of every shard may depend on that node.
 #[derive(Default)]
 pub(crate) struct Lockouts(Mutex<BTreeMap<NodeId, Instant>>);
 

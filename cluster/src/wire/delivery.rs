@@ -74,7 +74,7 @@ pub struct HeartbeatAnswer {
     pub clock: Option<LogTime>,
     #[n(2)]
     pub disk: Option<DiskSpace>,
-    /// Whether its certificate for devices has expired. Absent if not.
+    /// Whether devices refuse its expired certificate. Absent if not.
     #[n(3)]
     pub has_expired: Option<bool>,
 }

@@ -12,6 +12,7 @@
 //! | [`websocket`] | carries MQTT and AMQP over the HTTPS port |
 //! | [`routed_properties`] | the properties that routes and the broker's own topics give a message |
 //! | [`peer`], [`origin`] | where a connection and a request come from |
+//! | [`refusals`] | notices clients that refuse the node's certificate |
 //! | [`properties`], [`api_version`], [`azure_error`] | the parts of Azure's dialect that all device protocols have |
 
 pub mod api_version;
@@ -24,6 +25,7 @@ pub mod origin;
 pub mod peer;
 pub mod properties;
 pub mod provisioning;
+pub mod refusals;
 pub mod routed_properties;
 pub mod service;
 pub mod sql_engine;

@@ -17,7 +17,7 @@ const CERTIFICATE_EXPIRING: Check = Check {
     name: "certificate-expiring",
     severity: Severity::High,
     advice: "Replace the files, and reload the node. If the node should renew the certificate itself, read its log. \
-             While a server or ACME certificate is expired, rules find no silent device.",
+             While clients refuse an expired certificate, rules find no silent device.",
 };
 const CA_EXPIRING: Check = Check {
     name: "ca-expiring",
@@ -33,17 +33,21 @@ const MONTH_S: i64 = 30 * 86_400;
 const YEAR_S: i64 = 365 * 86_400;
 
 impl Cluster {
-    /// Sets the chains that this node serves, each with its purpose.
-    pub fn report_certificates(&self, chains: &[(&str, Vec<CertificateDer<'_>>)]) {
+    /// Sets the chains that this node serves, each with its purpose. Returns whether one for devices has expired.
+    pub fn report_certificates(&self, chains: &[(&str, Vec<CertificateDer<'_>>)]) -> bool {
         let all =
             chains.iter().filter_map(|(name, chain)| Some(((*name).to_owned(), validity(chain)?)));
         *self.shared.state::<ServedCertificates>().0.lock() = all.collect();
         let (meta, now_s) = (self.meta(), self.now_s().cast_signed());
         let roots: Vec<_> = meta.iter().flat_map(|it| it.membership.authorities()).collect();
-        let has_expired = chains.iter().any(|(name, chain)| {
+        chains.iter().any(|(name, chain)| {
             *name != "peer" && path_validity(chain, &roots).is_some_and(|it| it.until_s < now_s)
-        });
-        self.shared.state::<Lockouts>().note(self.shared.config.node, has_expired);
+        })
+    }
+
+    /// Says whether devices refuse an expired certificate of this node. While they do, all shards have an outage.
+    pub fn report_lockout(&self, is_locked_out: bool) {
+        self.shared.state::<Lockouts>().note(self.shared.config.node, is_locked_out);
     }
 }
 
