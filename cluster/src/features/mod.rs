@@ -118,4 +118,5 @@ reads! {
     80 => audit::reads::ReadAudit,
     81 => audit::reads::ListVersions,
     90 => scopes::Covered,
+    215 => scopes::AreTopicsUsed,
 }

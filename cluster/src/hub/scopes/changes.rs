@@ -13,6 +13,7 @@ use drover_core::operations::UpdateTwin;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::reads::scopes::AreTopicsUsed;
 
 /// How often a write of tags is checked and tried while others write the same twin.
 const ATTEMPTS_MAX: usize = 8;
@@ -106,7 +107,7 @@ impl Cluster {
         Box::pin(self.check_topics(scope, id)).await
     }
 
-    /// A new device gets the topics below its id. Refuses an id that back ends already use as a first level.
+    /// A new device gets the topics of its id. Refuses an id whose topics back ends already use, even through a grant of `#`.
     async fn check_topics(&self, scope: &Scope, id: &DeviceId) -> Result<(), Error> {
         let is_granted = self.trust().mqtt_users.values().any(|user| {
             let Some(Role::BackEnd(grants)) = user.mqtt_user().map(|it| &it.role) else {
@@ -115,13 +116,11 @@ impl Cluster {
             let mut filters = grants.publish.iter().chain(&grants.subscribe);
             filters.any(|filter| filter.split('/').next() == Some(id.as_str()))
         });
-        let (shard, filter) = (self.shard_of(id)?, format!("{id}/#"));
-        let unscoped = self.unscoped();
-        let retained = unscoped.retained(shard, &filter, None).await?;
-        let is_used = is_granted || retained.messages.iter().any(|message| message.key == *id);
+        let (shard, unscoped) = (self.shard_of(id)?, self.unscoped());
+        let is_used = is_granted || unscoped.read(shard, AreTopicsUsed(id.clone())).await?;
         // Apply refuses an existing id in its usual words.
         if is_used && unscoped.credentials(id).await?.is_none() {
-            return Err(reaches_beyond(scope, format!("back ends use the topics {filter}")));
+            return Err(reaches_beyond(scope, format!("back ends use the topics of {id}")));
         }
         Ok(())
     }
