@@ -220,6 +220,63 @@ fn the_core_knows_no_clock_no_chance_no_socket_and_no_disk() {
     assert_none("the core names what it must not know", &breaches);
 }
 
+/// The ways in which code parses JSON without `drover_core::json`.
+fn other_parsers(code: &str) -> Vec<String> {
+    let entries = ["from_slice", "from_str", "from_reader", "from_value", "Deserializer", "de"];
+    let mut found: Vec<_> = entries.iter().map(|entry| format!("serde_json::{entry}")).collect();
+    found.extend(["Value::from_str", "Json::from_str", "Json::from_bytes"].map(str::to_owned));
+    found.retain(|path| names(code, path));
+    let imports = code.split("use serde_json").skip(1).filter_map(|rest| rest.split(';').next());
+    let hides = |it: &&str| {
+        it.starts_with(" as ") || it.contains('*') || entries.iter().any(|entry| names(it, entry))
+    };
+    found.extend(imports.filter(hides).map(|import| format!("use serde_json{import}")));
+    let targets = ["Value>", "Json>", "Members>", "Map<", "serde_json::Value", "serde_json::Map"];
+    let calls = targets.iter().map(|target| format!(".parse::<{target}"));
+    // These are the extractors of axum.
+    let extractors = [": Json<", ": axum::Json<"].map(str::to_owned);
+    found.extend(calls.chain(extractors).filter(|pattern| code.contains(pattern.as_str())));
+    // `str::parse` can infer a JSON value as its result.
+    let is_inferred = |statement: &&str| {
+        let hints = [": Value =", ": Json =", "::Value =", "Value::is_", "Json::is_"];
+        statement.contains(".parse()") && hints.iter().any(|hint| statement.contains(hint))
+    };
+    found.extend(code.split([';', '{']).filter(is_inferred).map(|it| it.trim().to_owned()));
+    found
+}
+
+#[test]
+fn only_the_bounded_parser_reads_json() {
+    for code in [
+        "serde_json::from_slice(body)",
+        "use serde_json::{Value, from_str};",
+        "text.parse::<Value>()",
+        "let body: Value = text.parse()?;",
+        "fn put(Json(body): Json<Body>)",
+    ] {
+        assert_eq!(other_parsers(code).len(), 1, "{code}");
+    }
+    let exempt = [
+        "cluster/core/src/json.rs",
+        // SQL's types must accept what PostgreSQL accepts. They read one level at a time, in a process with a memory limit.
+        "cluster/analytics/src/values/json.rs",
+        "/tests/",
+        "tests.rs",
+        "/testing",
+        "/fuzz/",
+        "/examples/",
+    ];
+    let mut breaches = Vec::new();
+    for file in ["cluster", "node"].map(|tree| files(&checkout().join(tree), &[".rs"])).concat() {
+        let name = shown(&file);
+        if !exempt.iter().any(|part| name.contains(part)) {
+            let found = other_parsers(&product_code(&text(&file)));
+            breaches.extend(found.iter().map(|parser| format!("{name}: {parser}")));
+        }
+    }
+    assert_none("parse JSON with drover_core::json, which has a budget (decision 85)", &breaches);
+}
+
 #[test]
 fn protocols_know_no_storage_and_no_raft() {
     let below = ["rocksdb", "openraft", "drover_cluster::storage", "drover_cluster::raft"];

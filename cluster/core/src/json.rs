@@ -19,6 +19,8 @@ use crate::document::{Object, Value};
 
 /// The budget of one parsed text. A gateway's batch of 1 MiB, with one reading in each sample, takes 43 MiB.
 pub const FOOTPRINT_MAX: usize = 48 << 20;
+/// The budget of a patch, a definition, or the answer of another server. It has room for a full twin with its metadata.
+pub const DOCUMENT_FOOTPRINT_MAX: usize = 12 << 20;
 /// The largest footprint of one byte of text. Objects that have one member each reach it.
 pub const EXPANSION_MAX: usize = 132;
 /// A text of this length is within the budget, whatever it contains.
@@ -58,6 +60,14 @@ pub fn parse_object(text: &[u8]) -> Result<Object, Invalid> {
     }
 }
 
+/// Like [`parse_object`], within [`DOCUMENT_FOOTPRINT_MAX`].
+pub fn parse_document(text: &[u8]) -> Result<Object, Invalid> {
+    if text.len() > DOCUMENT_FOOTPRINT_MAX / EXPANSION_MAX {
+        check_footprint(footprint(text), DOCUMENT_FOOTPRINT_MAX)?;
+    }
+    parse_object(text)
+}
+
 /// Parses any JSON value, like [`parse_object`].
 pub fn parse_value(text: &[u8]) -> Result<Value, Invalid> {
     if text.len() > ALWAYS_PARSED_BYTES {
@@ -86,14 +96,31 @@ pub fn from_slice_within<'a, T: Deserialize<'a>>(
     text: &'a [u8],
     budget: usize,
 ) -> serde_json::Result<T> {
-    let Survey { footprint, has_reserved_key } = Survey::of(text);
-    if has_reserved_key {
-        return Err(de::Error::custom(format!("the key {RESERVED_KEY} is reserved: rename it")));
-    }
-    match check_footprint(footprint, budget) {
+    match check(text, budget) {
         Ok(()) => serde_json::from_slice(text),
         Err(invalid) => Err(de::Error::custom(invalid)),
     }
+}
+
+/// Checks a text before a library parses it.
+pub fn check(text: &[u8], budget: usize) -> Result<(), Invalid> {
+    let Survey { footprint, has_reserved_key } = Survey::of(text);
+    if has_reserved_key {
+        return Err(Invalid { problem: format!("the key {RESERVED_KEY} is reserved: rename it") });
+    }
+    check_footprint(footprint, budget)
+}
+
+/// Refuses the body of a message if it looks like JSON, and rules and routes could not parse it. A short body is not read.
+pub fn check_body(body: &[u8]) -> Result<(), Invalid> {
+    if body.len() <= ALWAYS_PARSED_BYTES {
+        return Ok(());
+    }
+    let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    if !matches!(text.trim_ascii_start().first(), Some(b'{' | b'[')) {
+        return Ok(());
+    }
+    check_footprint(footprint(text), FOOTPRINT_MAX)
 }
 
 /// An upper bound of the memory that a text takes once it is parsed, in bytes. The text need not be JSON.
@@ -108,8 +135,8 @@ pub fn value_footprint(value: &Value) -> usize {
         Value::Decimal(number) => string_footprint(number.as_str()),
         Value::Text(text) => string_footprint(text),
         Value::Array(items) => {
-            let slots = items.len().saturating_sub(1) * SLOT_BYTES;
-            ARRAY_BYTES + slots + items.iter().map(value_footprint).sum::<usize>()
+            let Some(further) = items.len().checked_sub(1) else { return 0 };
+            ARRAY_BYTES + further * SLOT_BYTES + items.iter().map(value_footprint).sum::<usize>()
         }
         Value::Object(members) => object_footprint(members),
     }
@@ -412,7 +439,51 @@ mod tests {
         let nested = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
         assert!(parse_value(nested(127).as_bytes()).is_ok());
         assert!(problem(&nested(128)).contains("recursion limit"));
-        assert!(problem(&nested(1_000_000)).contains("recursion limit"));
+        assert!(problem(&nested(100_000)).contains("recursion limit"));
+        assert!(problem(&nested(1_000_000)).contains("of memory"));
+    }
+
+    fn array_of(item: &str, bytes: usize) -> String {
+        format!("[{}]", vec![item; (bytes - 1) / (item.len() + 1)].join(","))
+    }
+
+    #[test]
+    fn the_budget_counts_memory_and_not_text() {
+        let honest = array_of(r#"{"ts":1700000000000,"values":{"t":1}}"#, 1 << 20);
+        assert!(parse_value(honest.as_bytes()).is_ok());
+        let fat = array_of(r#"{"":{"":{"":{"":{"":""}}}}}"#, 1 << 19);
+        assert!(problem(&fat).contains("the limit is 49152 KiB: send it in parts"));
+        assert!(from_str::<serde_json::Value>(&fat).is_err_and(|error| error.is_data()));
+        assert!(check_body(fat.as_bytes()).is_err());
+        assert_eq!(check_body(format!("no JSON: {fat}").as_bytes()), Ok(()));
+        assert!(parse_value(render_value(&Value::Text(fat)).as_bytes()).is_ok());
+    }
+
+    #[test]
+    fn any_message_of_256_kib_is_within_the_budget() {
+        let worst = array_of(&format!("{}0{}", r#"{"":"#.repeat(120), "}".repeat(120)), 256 << 10);
+        assert!(value_footprint(&value(&worst)) <= footprint(worst.as_bytes()));
+        assert_eq!(check(worst.as_bytes(), FOOTPRINT_MAX), Ok(()));
+    }
+
+    #[test]
+    fn the_sizes_cover_those_of_this_build() {
+        // A node of a B-tree has eleven members, and a vector begins with four items.
+        for bytes in [size_of::<Value>(), size_of::<serde_json::Value>()] {
+            assert!(16 + 11 * (size_of::<String>() + bytes) <= OBJECT_BYTES);
+            assert!(4 * bytes <= ARRAY_BYTES && 2 * bytes <= SLOT_BYTES);
+        }
+    }
+
+    #[test]
+    fn json_cannot_hide_in_a_string() {
+        for key in [RESERVED_KEY, r"\u0024serde_json::private::RawValu\u0065"] {
+            let text = format!(r#"{{"{key}" : "[1]"}}"#);
+            assert!(serde_json::from_str::<serde_json::Value>(&text).unwrap().is_array());
+            let error = from_str::<serde_json::Value>(&text).unwrap_err();
+            assert!(error.to_string().contains("is reserved"));
+            from_str::<serde_json::Value>(&format!(r#"{{"a":"{key}","b":1}}"#)).unwrap();
+        }
     }
 
     #[test]
@@ -440,6 +511,7 @@ mod tests {
         #[test]
         fn any_bytes_are_answered(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
             let _answered = parse_value(&bytes);
+            prop_assert!(footprint(&bytes) <= bytes.len() * EXPANSION_MAX);
         }
     }
 }

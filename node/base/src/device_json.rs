@@ -19,6 +19,9 @@ pub const BULK_MAX: usize = 100;
 /// Room for a full twin with its metadata. Parsed JSON takes many times the memory of its text.
 pub const ENTRY_BYTES_MAX: usize = 1024 * 1024;
 
+/// The budget of a bulk call, all of whose entries are in memory together.
+pub const BULK_FOOTPRINT_MAX: usize = 2 * json::FOOTPRINT_MAX;
+
 /// What is to be done with an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {

@@ -179,7 +179,7 @@ async fn carry_out(device: &Device, request: &Message<'_>) -> Result<Done, Failu
         ("PATCH", "/properties/reported") => {
             let body = request.body().map_err(|problem| Failure::Invalid(problem.to_string()))?;
             let patch =
-                json::parse_object(&body).map_err(|invalid| Failure::Invalid(invalid.problem))?;
+                json::parse_document(&body).map_err(|invalid| Failure::Invalid(invalid.problem))?;
             let expected = request.annotations.get("version").uint().map(Version::new);
             let version = device.session.patch_reported(expected, patch).await;
             Ok((Some(version.map_err(Failure::Cluster)?), Vec::new()))

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{DefaultBodyLimit, Extension, Request, State};
-use axum::http::header::{AUTHORIZATION, CACHE_CONTROL};
+use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
@@ -109,11 +109,19 @@ async fn enter(
     State(sessions): State<Sessions>,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
-    Json(entry): Json<Entry>,
+    body: axum::body::Bytes,
 ) -> Response {
     if !is_from_here(&headers) {
         return refuse(StatusCode::FORBIDDEN, "Web pages of other hosts cannot sign in.");
     }
+    // A form of another host cannot send this type.
+    if headers.get(CONTENT_TYPE).is_none_or(|it| !it.as_bytes().starts_with(b"application/json")) {
+        return refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, "Send Content-Type: application/json.");
+    }
+    let Ok(entry) = drover_core::json::from_slice::<Entry>(&body) else {
+        let text = "Send JSON with user and password, with policy and key, or with link.";
+        return refuse(StatusCode::BAD_REQUEST, text);
+    };
     if sessions.cluster.meta().is_none() {
         let text = "There is no cluster yet. `drover cluster init` creates one.";
         return refuse(StatusCode::CONFLICT, text);

@@ -30,7 +30,7 @@ pub fn open(trust: &Trust, id: &RegistrationId, operation: &str) -> Option<Value
     let mut bytes = URL_SAFE_NO_PAD.decode(operation).ok()?;
     let (nonce, sealed) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
     let (nonce, owner) = (Nonce::assume_unique_for_key(*nonce), Aad::from(id.folded()));
-    serde_json::from_slice(key(trust)?.open_in_place(nonce, owner, sealed).ok()?).ok()
+    drover_core::json::from_slice(key(trust)?.open_in_place(nonce, owner, sealed).ok()?).ok()
 }
 
 /// Derived from the key of an administrator's policy: every node has it, and a cluster always has one.

@@ -231,7 +231,7 @@ async fn ask(
     let http = Http { ca: provider.ca.clone() };
     let response = http.call(request).await.map_err(|error| error.to_string())?;
     let status = response.status();
-    let answer: Map<String, Value> = serde_json::from_slice(response.body())
+    let answer: Map<String, Value> = drover_core::json::from_slice(response.body())
         .map_err(|_| format!("it has answered {status} without a JSON object"))?;
     if status.is_success() && text(&answer, "error").is_none() {
         return Ok(answer);

@@ -283,7 +283,7 @@ impl Live {
                 Some(Request::ReadTwin)
             }
             Work::PatchReported { request, expected, payload } => {
-                match json::parse_object(&payload) {
+                match json::parse_document(&payload) {
                     Ok(patch) => {
                         self.in_flight = InFlight::PatchReported { request, bytes: payload.len() };
                         Some(Request::PatchReported { expected, patch })

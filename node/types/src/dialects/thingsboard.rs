@@ -101,11 +101,11 @@ fn children(verb: &str, body: Members) -> Result<Vec<Part>, String> {
             body.into_iter().map(part).collect()
         }
         "attributes" => {
-            let part = |(child, it): (&String, &Json)| Part {
-                reported: it.as_object().cloned(),
-                ..Part::of(child)
+            let part = |(child, mut it): (String, Json)| Part {
+                reported: it.as_object_mut().map(std::mem::take),
+                ..Part::of(&child)
             };
-            body.iter().map(part).collect()
+            body.into_iter().map(part).collect()
         }
         _ => Vec::new(),
     })
@@ -115,7 +115,7 @@ fn reply(body: &Members) -> Option<Reply> {
     let id = body.get("id").map(text)?;
     let data = body.get("data").cloned().unwrap_or_default();
     // The gateway sends its errors as JSON in a string.
-    let inner = data.as_str().and_then(|it| it.parse().ok()).filter(Json::is_object);
+    let inner = data.as_str().and_then(|it| values::embedded(it.as_bytes()));
     let data = inner.unwrap_or(data);
     // Its connectors put theirs under `result`.
     let has_failed = |it: &&Json| it["success"] == false || !it["error"].is_null();

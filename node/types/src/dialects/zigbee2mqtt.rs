@@ -97,8 +97,8 @@ impl Zigbee2mqtt {
 
     /// Replaces the list of devices. Those that have left the network go offline.
     fn list(&mut self, payload: &[u8]) -> Result<Vec<Part>, String> {
-        let listed: Vec<Json> =
-            serde_json::from_slice(payload).map_err(|_| "the list of devices is no JSON array")?;
+        let listed: Vec<Json> = drover_core::json::from_slice(payload)
+            .map_err(|_| "the list of devices is no JSON array")?;
         let former = std::mem::take(&mut self.nodes).into_values();
         let mut former: BTreeMap<_, _> = former.map(|it| (it.address, it.availability)).collect();
         self.names.clear();

@@ -114,7 +114,7 @@ impl Runner {
         let input = format!(
             r#"{{"call":"{function}","now":{now},"input":{{{members},"variables":{variables}}}}}"#
         );
-        let output: Output = serde_json::from_slice(&self.run(script, &input).await?)
+        let output: Output = drover_core::json::from_slice(&self.run(script, &input).await?)
             .map_err(|error| format!("the result of {function} cannot be read: {error}"))?;
         if output.errors.is_empty() { Ok(output) } else { Err(output.errors.join("; ")) }
     }

@@ -96,7 +96,8 @@ fn command(publication: &Publication) -> Result<SendCommand, Error> {
 }
 
 fn patch(publication: &Publication) -> Result<UpdateTwin, Error> {
-    let desired = json::parse_object(&publication.payload).map_err(|it| invalid("payload", it))?;
+    let desired =
+        json::parse_document(&publication.payload).map_err(|it| invalid("payload", it))?;
     Ok(UpdateTwin {
         if_match: Condition::Any,
         expected_desired: None,
