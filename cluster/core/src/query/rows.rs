@@ -101,7 +101,8 @@ impl Groups {
     fn partials(&mut self, key: Vec<Option<Value>>, columns: usize) -> &mut Vec<Partial> {
         let bytes = &mut self.bytes;
         self.by_key.entry(key).or_insert_with_key(|key| {
-            let values = key.iter().flatten().map(json_size_of).sum::<usize>();
+            let size = |value: &Value| json_size_of(value).max(crate::json::value_footprint(value));
+            let values = key.iter().flatten().map(size).sum::<usize>();
             *bytes += values + (key.len() + columns) * size_of::<Partial>();
             vec![Partial::default(); columns]
         })
