@@ -332,6 +332,9 @@ impl ShardState {
         if let Some(owner) = owner {
             self.records.put_owner(owner)?;
         }
+        if change.facts().twin {
+            self.records.weigh_twin(id);
+        }
         let mut effects = applied.effects;
         for (id, change) in applied.follows {
             effects.extend(self.apply_device(chunk, &id, &change, at)?.1);
