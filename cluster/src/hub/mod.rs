@@ -20,6 +20,7 @@ pub mod imports;
 pub mod initial;
 mod members;
 pub mod methods;
+mod parsed_json;
 mod past;
 pub mod positions;
 pub mod queries;

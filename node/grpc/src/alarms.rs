@@ -107,6 +107,7 @@ impl Alarms for Service {
 
     async fn test_rule(&self, request: Request<TestRuleRequest>) -> Reply<TestRuleResponse> {
         let TestRuleRequest { name, document, since } = request.into_inner();
+        let _memory = self.lease_json(&[&document]).await?;
         let since = convert::required_time("since", since).map_err(status::of)?;
         let document = self.given_rule(&name, &document)?;
         let _turn = TESTS.acquire().await;
@@ -119,6 +120,7 @@ impl Alarms for Service {
         request: Request<CompareRuleRequest>,
     ) -> Reply<CompareRuleResponse> {
         let CompareRuleRequest { name, document, since } = request.into_inner();
+        let _memory = self.lease_json(&[&document]).await?;
         let since = convert::optional_time("since", since).map_err(status::of)?;
         let draft = documents::object("document", &document).map_err(status::of)?;
         let _turn = TESTS.acquire().await;
@@ -128,6 +130,7 @@ impl Alarms for Service {
 
     async fn check_rule(&self, request: Request<CheckRuleRequest>) -> Reply<CheckRuleResponse> {
         let CheckRuleRequest { name, document } = request.into_inner();
+        let _memory = self.lease_json(&[&document]).await?;
         let checked = self.cluster.check_rule(&self.given_rule(&name, &document)?).await;
         Ok(Response::new(alarms::name_check(checked.map_err(status::of)?)))
     }

@@ -39,6 +39,7 @@ impl Types for Service {
     async fn put_type(&self, request: Request<PutTypeRequest>) -> Reply<DeviceType> {
         let (caller, wanted) = (caller(&request).clone(), wanted_secrets(&request));
         let PutTypeRequest { name, document, if_match, force } = request.into_inner();
+        let _memory = self.lease_json(&[&document]).await?;
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let document = documents::object("document", &document).map_err(status::of)?;
         let (kind, document) = (Kind::DeviceType, document.unwrap_or_default());

@@ -18,6 +18,7 @@ use drover_cluster::Error;
 use drover_cluster::hub::audit::acting;
 use drover_core::access::Permission;
 use drover_core::audit::{Actor, Protocol, Record};
+use drover_core::json::footprint;
 use drover_edge::peer::Peer;
 use drover_edge::service::audit::actor;
 use drover_edge::service::authorization::{Caller, Presented};
@@ -125,6 +126,10 @@ async fn call(
         ENTRY_BYTES_MAX
     };
     let body = read_body(body, bytes_max).await?;
+    // A method's payload stays text, and its call may wait for minutes.
+    let is_method = operation.path.ends_with("/methods") || operation.path.ends_with("/{command}");
+    let bytes = if is_method { 0 } else { footprint(&body) };
+    let _memory = server.cluster.lease_json(|| caller.holder(), bytes).await?;
     (operation.answer)(Call { server, caller, parts, names, body }).await
 }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use drover_cluster::admission::Holder;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::{Cluster, Error};
 use drover_core::access::ProvenDevice;
@@ -14,7 +15,7 @@ use drover_core::ids::DeviceId;
 
 use super::hub::together;
 use super::roster::{self, Refused, Roster};
-use super::uplink::{Reader, Tags, Uplink, Verdict, Writes};
+use super::uplink::{Reader, Tags, Uplink, Verdict, Writes, footprint};
 use crate::catalogs::Catalogs;
 use crate::device_type::Type;
 use crate::dialects;
@@ -29,6 +30,8 @@ pub async fn ingest(
     device_type: &Arc<Type>,
     publication: Publication,
 ) -> Result<Verdict, Error> {
+    let bytes = footprint(device_type, std::slice::from_ref(&publication));
+    let _memory = cluster.lease_json(|| Holder::device(&proven.device), bytes).await?;
     let (catalog, device) = (catalogs.current(cluster), &proven.device);
     let reader = Reader { catalog: &catalog, decoders, now: cluster.now() };
     let mut tags = Tags::default();

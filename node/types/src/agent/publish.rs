@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drover_cluster::admission::Holder;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::{Cluster, Error};
@@ -23,7 +24,7 @@ use super::marks::Marks;
 use super::orders::Origin;
 use super::queues::{OWN, Serial};
 use super::roster::{self, Refused};
-use super::uplink::{Reader, Share, Uplink, Verdict, Writes};
+use super::uplink::{Reader, Share, Uplink, Verdict, Writes, footprint};
 use super::worker::Worker;
 use crate::catalog::Catalog;
 use crate::dialects::{Dialect, Response};
@@ -51,6 +52,8 @@ impl Worker {
         if self.kind.needs_variables() {
             self.own.refresh_tags(&self.hub.cluster).await?;
         }
+        let (device, memory) = (self.own.session.device(), footprint(&self.kind, &publications));
+        let _memory = self.hub.cluster.lease_json(|| Holder::device(device), memory).await?;
         let (mut verdicts, mut part) = (Vec::new(), Vec::with_capacity(publications.len()));
         let (now, mut bytes, mut turn) = (self.hub.cluster.now(), 0, Instant::now());
         for publication in publications {

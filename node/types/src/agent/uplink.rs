@@ -8,14 +8,16 @@ use drover_core::broker::Post;
 use drover_core::definitions::DeviceType;
 use drover_core::document::{Object, Value};
 use drover_core::ids::{DeviceId, LogTime};
+use drover_core::json;
 use drover_core::twin::Twin;
 use metrics::counter;
 
 use crate::catalog::Catalog;
 use crate::device_type::Type;
 use crate::dialects::{Dialect, Outgoing, Part, Radio, values};
-use crate::formats::{Context, Decoders};
+use crate::formats::{Context, Decoders, Format};
 use crate::metrics::{CHILDREN_REFUSED, DECODE_ERRORS};
+use crate::rows::Target;
 use crate::up::{PORT, Reply, Up, shortened};
 
 /// The largest JSON that a dialect makes of one message for one device.
@@ -104,6 +106,10 @@ impl Reader<'_> {
         let Publication { sender, topic, payload, .. } = &uplink.publication;
         if !self.catalog.may_publish(kind, sender, topic) {
             uplink.meaning.is_denied = true;
+            return uplink;
+        }
+        if let Err(invalid) = json::check_body(payload) {
+            uplink.fail(&invalid.problem);
             return uplink;
         }
         match dialect.as_mut().map_or(Ok(None), |dialect| dialect.hear(topic, payload, self.now)) {
@@ -205,6 +211,10 @@ impl Uplink {
         if readings.take_if(|json| json.len() > READINGS_BYTES_MAX).is_some() {
             self.fail(&format!("the readings are larger than {READINGS_BYTES_MAX} bytes"));
         }
+        if let Some(Err(invalid)) = readings.as_deref().map(json::check_body) {
+            readings = None;
+            self.fail(&invalid.problem);
+        }
         if child.is_none() && readings.is_some() {
             (self.meaning.decoded, self.meaning.has_readings) = (readings.take(), true);
         }
@@ -231,6 +241,21 @@ impl Uplink {
     fn fail(&mut self, error: &str) {
         counter!(DECODE_ERRORS).increment(1);
         self.meaning.error = Some(shortened(error));
+    }
+}
+
+/// About the memory of the values that the uplinks of these publications keep. Readings stay text, and count nothing.
+pub(super) fn footprint(kind: &Type, publications: &[Publication]) -> usize {
+    let mut keeping = kind.up.iter().filter(|row| row.to != [Target::Readings]).peekable();
+    if kind.dialect.is_none() && keeping.peek().is_none() {
+        return 0;
+    }
+    let payloads = publications.iter().map(|publication| &publication.payload[..]);
+    if keeping.all(|row| matches!(row.format, Format::Json | Format::Text | Format::String)) {
+        payloads.map(json::footprint).sum()
+    } else {
+        // Another format cannot be measured before it is decoded.
+        payloads.map(|payload| payload.len() * json::EXPANSION_MAX).sum()
     }
 }
 
