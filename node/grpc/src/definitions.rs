@@ -21,7 +21,7 @@ use super::status::{self, Invalid};
 
 /// A page ends at this size, so that a page of codecs stays below the 4 MiB that gRPC clients accept by default.
 const PAGE_BYTES_MAX: usize = 3 * 1024 * 1024;
-/// Twice the size of all codecs. A check holds its types, codecs and problems in memory.
+/// As much as all large definitions may take. A check holds its types, codecs and problems in memory.
 const CHECKED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 #[tonic::async_trait]

@@ -16,6 +16,8 @@ use super::values::{self, Json, Members};
 const SETTABLE: u64 = 2;
 /// The first state of a device that is back may precede its `online` by this long.
 const EARLY_MS_MAX: u64 = 2_000;
+/// The memory of such a state, which may be kept as long as the connection lasts.
+const WITHHELD_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) struct Zigbee2mqtt {
     /// Its base topic.
@@ -143,7 +145,8 @@ impl Dialect for Zigbee2mqtt {
         if let Some(node) = self.nodes.get_mut(path) {
             let state = node.state(payload, now);
             if node.availability == Availability::Offline {
-                self.withheld = state.ok().map(|state| (now, state));
+                let is_small = drover_core::json::footprint(payload) <= WITHHELD_BYTES_MAX;
+                self.withheld = state.ok().filter(|_| is_small).map(|state| (now, state));
                 return Ok(Some(Heard::of([node.presence()])));
             }
             let heard = Heard::of([state?]);
