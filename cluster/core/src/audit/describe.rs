@@ -122,7 +122,7 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         | D::Leave(_)
         | D::RunSessionTimer(_)
         | D::Interrupt(_)
-        | D::HoldCommand(_)
+        | D::HandOverCommand(_)
         | D::PatchShadow(_)
         | D::ConcludeCommand(_)
         | D::RevokeLogin(_)

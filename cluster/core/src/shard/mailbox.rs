@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
 
 pub use crate::command::{
-    ATTEMPTS_MAX, Ack, Attempt, Command, Expiry, Limits, NewCommand, Settlement, State,
+    ATTEMPTS_MAX, Ack, Attempt, Command, Expiry, Handover, Limits, NewCommand, Settlement, State,
 };
 use crate::device::Device;
 use crate::event::Event;
@@ -228,25 +228,32 @@ impl<'a> Mailbox<'a> {
         if command.epoch() != Some(epoch) {
             return Err(Refusal::CommandNotLocked);
         }
-        if let Some(command) = self.commands.loaded.get_mut(&sequence) {
-            command.remark = remark.cloned();
-        }
         // Even if its lock has run out, the device has the command.
-        self.conclude(sequence, settlement);
+        self.conclude(sequence, settlement, remark);
         Ok(())
     }
 
-    /// Keeps a command locked until it expires.
-    pub(crate) fn hold(
+    /// Lets a connection write a command that is still locked for it.
+    pub(crate) fn hand_over(
         &mut self,
         epoch: SessionEpoch,
         sequence: CommandSequence,
+        handover: Handover,
     ) -> Result<(), Refusal> {
+        self.check_waiting(self.commands.get(sequence).ok_or(Refusal::CommandNotLocked)?)?;
         let command = self.commands.loaded.get_mut(&sequence);
         let command = command.filter(|it| it.is_locked() && it.epoch() == Some(epoch));
         let command = command.ok_or(Refusal::CommandNotLocked)?;
-        command.lock_ms = command.expires.since_ms(self.at);
-        command.state = State::Locked { until: command.expires };
+        if handover != Handover::Expiring {
+            command.remark = Some(Remark::Unconfirmed);
+        }
+        if handover == Handover::Once {
+            command.deliveries_max = command.deliveries;
+        }
+        if handover != Handover::Repeatable {
+            command.lock_ms = command.expires.since_ms(self.at);
+            command.state = State::Locked { until: command.expires };
+        }
         self.writes.touched.insert(sequence);
         Ok(())
     }
@@ -280,7 +287,7 @@ impl<'a> Mailbox<'a> {
         if !holds || command.epoch().is_some() || command.deliveries != deliveries {
             return Err(Refusal::CommandNotLocked);
         }
-        self.conclude(sequence, settlement);
+        self.conclude(sequence, settlement, None);
         Ok(())
     }
 
@@ -320,7 +327,8 @@ impl<'a> Mailbox<'a> {
             match command.state {
                 State::Ended { .. } => self.forget(sequence),
                 State::Queued | State::Locked { .. } if command.expires <= at => {
-                    self.end(sequence, Ending::Expired);
+                    let ending = command.ending_at_expiry();
+                    self.end(sequence, ending);
                 }
                 State::Locked { .. } => self.unlock(sequence),
                 State::Queued => {}
@@ -346,7 +354,15 @@ impl<'a> Mailbox<'a> {
 
     // ------------------------------------------------------------ steps
 
-    fn conclude(&mut self, sequence: CommandSequence, settlement: Settlement) {
+    fn conclude(
+        &mut self,
+        sequence: CommandSequence,
+        settlement: Settlement,
+        remark: Option<&Remark>,
+    ) {
+        if let Some(command) = self.commands.loaded.get_mut(&sequence) {
+            command.remark = remark.cloned();
+        }
         match settlement {
             Settlement::Complete if is_planted(Mutation::CompletedAgain) => self.unlock(sequence),
             Settlement::Complete => self.end(sequence, Ending::Completed),
@@ -486,7 +502,7 @@ impl<'a> Mailbox<'a> {
             State::Ended { ending, .. } => Err(Refusal::CommandEnded { ending }),
             // It has expired, though no timer has run yet.
             State::Queued | State::Locked { .. } if command.expires <= self.at => {
-                Err(Refusal::CommandEnded { ending: Ending::Expired })
+                Err(Refusal::CommandEnded { ending: command.ending_at_expiry() })
             }
             State::Queued | State::Locked { .. } => Ok(()),
         }

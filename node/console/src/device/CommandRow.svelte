@@ -32,7 +32,7 @@
       case EXPIRED:
         return 'expired';
       case DEAD:
-        return `failed after ${command.deliveryCount} deliveries`;
+        return command.unconfirmed ? 'sent, never answered' : `failed after ${command.deliveryCount} deliveries`;
       case PURGED:
       case CANCELLED:
         return 'cancelled';

@@ -11,15 +11,16 @@ use drover_cluster::wire::message::Content;
 use drover_core::delivery::SentCommand;
 use drover_core::document::{Object, Value};
 use drover_core::ids::{CommandSequence, DeviceId, LogTime};
+use drover_core::mailbox::Handover;
 use drover_core::method::{Call, CallReport};
-use drover_core::operations::HoldCommand;
+use drover_core::operations::HandOverCommand;
 use drover_core::twin::Twin;
 
 use super::encoder::Encoder;
 use super::hub::{Hub, patiently};
 use super::link::{self, Link};
 use super::orders::Origin;
-use super::queues::End;
+use super::queues::{Carried, End};
 use crate::device_type::Type;
 use crate::dialects::{Change, Completion, Dialect, Outgoing, values};
 use crate::down::command_value;
@@ -178,29 +179,41 @@ impl Courier<'_> {
             encoded = Err(format!("the device has not subscribed to {}", unheard.topic));
         }
         self.link.commands.pop();
-        match encoded {
-            Err(error) => {
-                self.link.orders.ended(sequence);
-                let reply = Reply { id: None, value: Value::Null, error: Some(error) };
-                self.link.finish(cluster, origin, &reply).await?;
-            }
-            Ok(outgoing) if outgoing.completion == Completion::LateReply => {
-                let session = &self.link.session;
-                let hold = HoldCommand { epoch: session.epoch(), sequence };
-                let held = patiently(|| cluster.ask(session.device(), hold)).await;
-                if !is_settled(&held) {
-                    held?;
-                }
-            }
-            Ok(_) => {}
+        if let Err(error) = encoded {
+            self.link.orders.ended(sequence);
+            let reply = Reply { id: None, value: Value::Null, error: Some(error) };
+            self.link.finish(cluster, origin, &reply).await?;
         }
         Ok(true)
     }
 
+    /// Lets the connection take its first downlink, unless that command has ended.
+    pub(super) async fn hand_over(&mut self, carried: Carried) -> Result<(), Error> {
+        let Carried { sequence, handover, .. } = carried;
+        let (hub, session) = (self.hub, &self.link.session);
+        let request = HandOverCommand { epoch: session.epoch(), sequence, handover };
+        let handed = patiently(|| hub.cluster.ask(session.device(), request)).await;
+        if handed.is_ok() {
+            self.link.orders.handed_over(sequence, hub.cluster.now());
+            hub.queues.release_first();
+            return Ok(());
+        }
+        self.link.orders.withdrawn(sequence);
+        hub.queues.withdraw_first();
+        if is_settled(&handed) { self.send().await } else { handed }
+    }
+
+    fn carried(&self, origin: Origin, outgoing: &Outgoing) -> Option<Carried> {
+        let Origin::Command(sequence) = origin else { return None };
+        let handover =
+            self.dialect.as_deref().map_or(Handover::Repeatable, |it| it.handover(outgoing));
+        Some(Carried { serial: self.link.serial, sequence, handover })
+    }
+
     /// `false`: no subscription matches.
     fn queue(&mut self, origin: Origin, outgoing: &Outgoing) -> bool {
-        let command_of = matches!(origin, Origin::Command(_)).then_some(self.link.serial);
-        let Some(token) = self.hub.queues.send(outgoing, command_of) else { return false };
+        let command = self.carried(origin, outgoing);
+        let Some(token) = self.hub.queues.send(outgoing, command) else { return false };
         let subject = self.dialect.as_deref().and_then(|dialect| dialect.subject(outgoing));
         self.link.orders.sent(origin, token, outgoing.completion, subject, self.hub.cluster.now());
         true

@@ -8,12 +8,13 @@ use bytes::Bytes;
 use drover_cluster::{Cluster, Error};
 use drover_core::broker::topic;
 use drover_core::delivery::{Delivery, EndReason};
-use drover_core::mailbox::Remark;
+use drover_core::ids::CommandSequence;
+use drover_core::mailbox::{Handover, Remark};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, SelectAll, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::dialects::{Completion, Outgoing};
 
@@ -21,6 +22,8 @@ use crate::dialects::{Completion, Outgoing};
 const EVENTS_MAX: usize = 64;
 /// A device that leaves more unread is cut off.
 const DOWNLINK_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A connection that has not taken a command this long after its handover must ask again.
+const HANDOVER_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Numbers the sessions of a connection: 0 is the device's own, and a child gets a new number each time it connects.
 pub(super) type Serial = u64;
@@ -46,6 +49,21 @@ pub struct Token {
     pub(super) completes: Option<Serial>,
 }
 
+/// The command that a downlink carries.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Carried {
+    pub(super) serial: Serial,
+    pub(super) sequence: CommandSequence,
+    pub(super) handover: Handover,
+}
+
+/// Whether the mailbox has agreed to the handover of a command.
+enum Consent {
+    Missing,
+    Asked,
+    Given(Instant),
+}
+
 /// Why the connection must be closed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum End {
@@ -60,6 +78,8 @@ pub(super) enum Event {
     Subscribed,
     /// A downlink was acknowledged or, with a remark, only written or refused.
     Received(Serial, Token, Option<Remark>),
+    /// The connection has room for the first downlink, which is this command.
+    HandOver(Carried),
     /// The gateway may have new children.
     Wake,
     /// `None`: the queue of the session was dropped.
@@ -84,7 +104,7 @@ struct State {
     awaits_release: bool,
     /// The deliveries of children, and timers.
     sources: Option<Box<SelectAll<BoxStream<'static, Event>>>>,
-    downlinks: VecDeque<Downlink>,
+    downlinks: VecDeque<(Downlink, Option<(Carried, Consent)>)>,
     downlink_bytes: usize,
     last_token: u64,
     end: Option<End>,
@@ -145,14 +165,26 @@ impl Queues {
         needs
     }
 
+    /// A command may have ended while it waited. So it holds up the queue until the worker has asked its mailbox.
     pub(super) fn next_downlink(&self) -> Option<Downlink> {
-        let mut state = self.0.lock();
-        let downlink = state.downlinks.pop_front()?;
-        state.downlink_bytes -= downlink.bytes();
-        if state.downlinks.is_empty() {
-            state.downlinks = VecDeque::new();
+        let mut guard = self.0.lock();
+        let state = &mut *guard;
+        if let Some((carried, consent)) = &mut state.downlinks.front_mut()?.1 {
+            match *consent {
+                Consent::Given(at) if at.elapsed() < HANDOVER_AGE_MAX => {}
+                Consent::Asked => return None,
+                Consent::Missing | Consent::Given(_) => {
+                    *consent = Consent::Asked;
+                    state.events.push_back(Event::HandOver(*carried));
+                    return None;
+                }
+            }
         }
-        Some(downlink)
+        state.pop_downlink()
+    }
+
+    pub(super) fn has_downlinks(&self) -> bool {
+        !self.0.lock().downlinks.is_empty()
     }
 
     pub(super) fn take_events(&self) -> VecDeque<Event> {
@@ -195,13 +227,14 @@ impl Queues {
         self.0.lock().filters.iter().any(|(known, _)| topic::overlaps(known, filter))
     }
 
-    /// Queues a downlink. `command_of` is the session whose command it carries. `None`: no subscription matches.
-    pub(super) fn send(&self, outgoing: &Outgoing, command_of: Option<Serial>) -> Option<Token> {
+    /// Queues a downlink. `None`: no subscription matches.
+    pub(super) fn send(&self, outgoing: &Outgoing, command: Option<Carried>) -> Option<Token> {
         let mut state = self.0.lock();
         let matching = state.filters.iter().filter(|(it, _)| topic::matches(it, &outgoing.topic));
         let qos = matching.map(|(_, qos)| *qos).max()?.min(outgoing.qos);
         state.last_token += 1;
-        let completes = command_of.filter(|_| outgoing.completion == Completion::Receipt);
+        let completes =
+            command.filter(|_| outgoing.completion == Completion::Receipt).map(|it| it.serial);
         let token = Token { number: state.last_token, completes };
         let (topic, payload) = (outgoing.topic.clone(), outgoing.payload.clone());
         let downlink = Downlink { topic, payload, qos, token };
@@ -209,10 +242,26 @@ impl Queues {
             state.end.get_or_insert(End::Unread);
         } else {
             state.downlink_bytes += downlink.bytes();
-            state.downlinks.push_back(downlink);
+            state.downlinks.push_back((downlink, command.map(|it| (it, Consent::Missing))));
         }
         state.wake();
         Some(token)
+    }
+
+    /// Answers [`Event::HandOver`]: the connection may take the command.
+    pub(super) fn release_first(&self) {
+        let mut state = self.0.lock();
+        if let Some((_, Some((_, consent)))) = state.downlinks.front_mut() {
+            *consent = Consent::Given(Instant::now());
+        }
+        state.wake();
+    }
+
+    /// Answers [`Event::HandOver`]: the command is not sent.
+    pub(super) fn withdraw_first(&self) {
+        let mut state = self.0.lock();
+        state.pop_downlink();
+        state.wake();
     }
 
     /// Queues answers. Those that no subscription matches are dropped, as by any broker.
@@ -224,7 +273,7 @@ impl Queues {
 
     /// The number of the first downlink that the connection has not taken.
     pub(super) fn first_untaken(&self) -> u64 {
-        self.0.lock().downlinks.front().map_or(u64::MAX, |first| first.token.number)
+        self.0.lock().downlinks.front().map_or(u64::MAX, |(first, _)| first.token.number)
     }
 
     pub(super) fn add_child(&self, serial: Serial, mut deliveries: Deliveries) {
@@ -262,6 +311,15 @@ impl Queues {
 }
 
 impl State {
+    fn pop_downlink(&mut self) -> Option<Downlink> {
+        let (downlink, _) = self.downlinks.pop_front()?;
+        self.downlink_bytes -= downlink.bytes();
+        if self.downlinks.is_empty() {
+            self.downlinks = VecDeque::new();
+        }
+        Some(downlink)
+    }
+
     fn review_filters(&mut self) {
         if !std::mem::replace(&mut self.has_new_filters, true) {
             self.events.push_back(Event::Subscribed);

@@ -12,7 +12,7 @@ use super::courier::Courier;
 use super::family::Family;
 use super::hub::{Hub, patiently, together};
 use super::link::{self, Link};
-use super::queues::{End, Event, OWN, Serial};
+use super::queues::{Carried, End, Event, OWN, Serial};
 use super::roster::Refused;
 use crate::catalog::Catalog;
 use crate::device_type::Type;
@@ -72,6 +72,7 @@ impl Worker {
                 self.hub.queues.review_filters();
                 return Ok(());
             }
+            Event::HandOver(carried) => return self.hand_over(*carried).await,
             Event::Received(serial, ..) | Event::Delivery(serial, _) | Event::Due(serial) => {
                 *serial
             }
@@ -187,6 +188,7 @@ impl Worker {
                 Event::Subscribed
                 | Event::Wake
                 | Event::Released
+                | Event::HandOver(_)
                 | Event::Delivery(_, None)
                 | Event::Due(_) => {}
             }
@@ -197,11 +199,22 @@ impl Worker {
         Ok(())
     }
 
+    /// The command of a child that has gone offline stays in its mailbox.
+    async fn hand_over(&mut self, carried: Carried) -> Result<(), Error> {
+        let queues = Arc::clone(&self.hub.queues);
+        let Some(mut courier) = self.courier(carried.serial) else {
+            queues.withdraw_first();
+            return Ok(());
+        };
+        let handed = Box::pin(courier.hand_over(carried)).await;
+        self.tolerate(carried.serial, handed)
+    }
+
     async fn handle_for(&mut self, serial: Serial, event: Event) -> Result<(), Error> {
         let Some(mut courier) = self.courier(serial) else { return Ok(()) };
         let hub = courier.hub;
         match event {
-            Event::Subscribed | Event::Wake | Event::Released => {}
+            Event::Subscribed | Event::Wake | Event::Released | Event::HandOver(_) => {}
             Event::Due(_) => courier.link.is_reminded = false,
             Event::Received(_, token, remark) => {
                 courier.link.received(&hub.cluster, token, remark).await?;

@@ -7,6 +7,7 @@ use drover_core::change::Refusal;
 use drover_core::device::Channel;
 use drover_core::document::Object;
 use drover_core::ids::{LogTime, Version};
+use drover_core::mailbox::Handover;
 use drover_core::twin::Twin;
 
 use super::values::{Json, Members};
@@ -26,6 +27,11 @@ pub(crate) trait Dialect: Send + Sync {
     /// Encodes a command or a method call. An error rejects it.
     fn command(&self, _order: &Order<'_>) -> Result<Outgoing, String> {
         Err("the type has no row for this command".to_owned())
+    }
+
+    /// The terms on which the device gets this command.
+    fn handover(&self, _command: &Outgoing) -> Handover {
+        Handover::Repeatable
     }
 
     /// Whether the device never answers this command, even if its row expects a reply.
@@ -169,8 +175,6 @@ pub(crate) enum Completion {
     NextReply,
     /// At the reply with its id.
     Reply,
-    /// The same, but the reply may take until the command expires.
-    LateReply,
 }
 
 #[derive(Debug, PartialEq)]

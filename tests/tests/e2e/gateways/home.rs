@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use drover_proto::admin::CommandState;
-use drover_tests::clients::broker::{self, Client, Publish};
+use drover_tests::clients::broker::{self, Client, Property, Publish, RECEIVE_MAXIMUM};
 use drover_tests::nodes::Nodes;
 use drover_tests::{needs, until};
 use serde_json::json;
@@ -20,6 +20,27 @@ async fn an_esphome_device_announces_only_itself() -> Result<()> {
         let topic = format!("homeassistant/switch/{device}/relay/config");
         assert_eq!(lamp.send(Publish::new(&topic, "{}").retained()).await?, code, "{topic}");
     }
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_command_that_ends_while_it_waits_for_a_slow_device_is_not_sent() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let admin = nodes.admin(0)?;
+    let login = broker::create_device(&nodes, "d", "generic").await?;
+    let login = login.with(Property::Number(RECEIVE_MAXIMUM, 1));
+    let mut device = Client::connect(nodes.mqtt(0), &login).await?;
+    device.subscribe("d/set/#", 1).await?;
+    send(&admin, "d", "pump", "first").await?;
+    let first = device.receive_unacknowledged().await?;
+    nodes.drover(0, &["commands", "send", "d", "x", "--message-id", "late", "--ttl", "2s"]).await?;
+    send(&admin, "d", "pump", "wrong").await?;
+    send(&admin, "d", "pump", "last").await?;
+    nodes.drover(0, &["commands", "cancel", "d", "wrong"]).await?;
+    until_state(&admin, "d", "late", CommandState::Expired).await;
+    device.acknowledge(&first).await?;
+    assert_eq!(next(&mut device).await?, "d/set/pump last");
     Ok(())
 }
 

@@ -28,7 +28,7 @@ pub use commands::{
 };
 pub use configure::Configure;
 pub use connection::{Connect, Connected, Disconnect, Interrupt, Subscribe, Unsubscribe};
-pub use dialects::{ConcludeCommand, HoldCommand, PatchShadow};
+pub use dialects::{ConcludeCommand, HandOverCommand, PatchShadow};
 pub use end_connection::EndConnection;
 pub use firmware::{ActionStep, MoveAction, NewOffer};
 pub use import::{Import, ImportVersion};
@@ -216,7 +216,7 @@ operations! {
     33 => Leave(Leave),
     170 => Interrupt(Interrupt),
     34 => RunSessionTimer(RunSessionTimer),
-    35 => HoldCommand(HoldCommand),
+    35 => HandOverCommand(HandOverCommand),
     36 => PatchShadow(PatchShadow),
     37 => ConcludeCommand(ConcludeCommand),
     38 => RevokeLogin(RevokeLogin),
