@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use drover_core::document::Value;
 use drover_core::ids::LogTime;
+use drover_core::mailbox::Handover;
 
 use super::dialect::{Dialect, Heard, Outgoing};
 use crate::up::Reply;
@@ -47,7 +48,21 @@ impl Dialect for Tasmota {
         Ok(None)
     }
 
-    /// A forced restart ends the connection first. Each new connection would get it again.
+    /// Many commands restart the device or toggle something. Only those that are known to be idempotent are repeated.
+    fn handover(&self, command: &Outgoing) -> Handover {
+        let name = capitals(command.topic.rsplit('/').next().unwrap_or_default());
+        let value = capitals(&String::from_utf8_lossy(command.payload.trim_ascii()));
+        let is_idempotent = match indexed(&name).0 {
+            "POWER" => ["", "0", "1", "OFF", "ON"].contains(&value.as_str()),
+            "CT" | "DIMMER" | "SHUTTERPOSITION" | "STATE" | "STATUS" => {
+                value.bytes().all(|it| it.is_ascii_digit())
+            }
+            _ => false,
+        };
+        if is_idempotent { Handover::Repeatable } else { Handover::Once }
+    }
+
+    /// A forced restart ends the connection first.
     fn is_silent(&self, command: &Outgoing) -> bool {
         let name = capitals(command.topic.rsplit('/').next().unwrap_or_default());
         let is_forced = matches!(command.payload.trim_ascii(), b"99" | b"-1" | b"-2" | b"-3");
@@ -169,6 +184,22 @@ mod tests {
             let value = Value::Object([(key.to_owned(), Value::Text(text.to_owned()))].into());
             let failure = Tasmota.failure(&Reply { id: None, value, error: None });
             assert_eq!(failure.is_some(), expected, "{key}: {text}");
+        }
+    }
+
+    #[test]
+    fn only_idempotent_commands_are_repeated() {
+        for (name, payload, expected) in [
+            ("Power2", "on", Handover::Repeatable),
+            ("Dimmer", "40", Handover::Repeatable),
+            ("Power", "2", Handover::Once),
+            ("Dimmer", "+", Handover::Once),
+            ("Restart", "1", Handover::Once),
+            ("Backlog", "Power on; Restart 99", Handover::Once),
+        ] {
+            let command = Outgoing::json(format!("cmnd/d/{name}"), &Json::Null);
+            let command = Outgoing { payload: payload.into(), ..command };
+            assert_eq!(Tasmota.handover(&command), expected, "{name} {payload}");
         }
     }
 

@@ -87,6 +87,16 @@ async fn tasmota_reports_its_state_and_each_command_gets_its_own_reply() -> Resu
     plug.publish("stat/plug/RESULT", r#"{"Command":"Unknown"}"#).await?;
     until_state(&admin, "plug", "0", CommandState::Completed).await;
     until_state(&admin, "plug", "40", CommandState::Rejected).await;
+
+    // The device restarts without an answer, and does not close its connection.
+    send(&admin, "plug", "Restart", "1").await?;
+    assert_eq!(next(&mut plug).await?, "cmnd/plug/Restart 1");
+    let mut restarted = Client::connect(nodes.mqtt(0), &login).await?;
+    restarted.subscribe("cmnd/plug/#", 0).await?;
+    send(&admin, "plug", "Dimmer", "50").await?;
+    assert_eq!(next(&mut restarted).await?, "cmnd/plug/Dimmer 50");
+    let restart = admin.command("plug", "1").await?;
+    assert_eq!((restart.state(), restart.unconfirmed), (CommandState::Dead, true));
     Ok(())
 }
 
