@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use drover_core::broker::topic::has_wildcard;
 use drover_core::definitions::{Members, violation};
 use drover_core::document::{Object, Value, Violation};
 use drover_core::ids::DeviceId;
@@ -137,6 +138,14 @@ impl Type {
     /// The device that has a will on this topic. `None`: it is not the will of this type.
     pub fn device_of_will(&self, topic: &str) -> Option<DeviceId> {
         self.will.as_ref()?.read(topic)?.device().or_else(|| self.owner.clone())
+    }
+
+    /// Whether only a wildcard grants this common topic to a device. It then belongs to the client that retains a message on it.
+    pub fn is_claimable(&self, device: &DeviceId, topic: &str) -> bool {
+        let mut grants =
+            self.common.publish.iter().filter(|it| it.allows(device, topic)).peekable();
+        grants.peek().is_some()
+            && grants.all(|it| it.place().is_none() && has_wildcard(it.filter()))
     }
 
     /// The templates of its own topics, then of the private ones.

@@ -1,5 +1,6 @@
 //! The broker: methods of the [`Cluster`] handle to publish, and to read retained messages, sessions, children and hints.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,8 +20,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::reads::{
-    AwaitParcel, CheckQuota, GetHint, ListChildren, ListClients, ReadEntries, ReadRetained,
-    RetainedPage,
+    AwaitParcel, CheckQuota, FindRetainers, GetHint, ListChildren, ListClients, ReadEntries,
+    ReadRetained, RetainedPage,
 };
 use crate::error::Error;
 use crate::hub::cluster::{Cluster, PageStart};
@@ -193,6 +194,27 @@ impl Cluster {
     ) -> Result<RetainedPage, Error> {
         let read = ReadRetained { filter: filter.to_owned(), after: after.map(str::to_owned) };
         self.read(shard, read).await
+    }
+
+    /// Those topics of a key on which a back end, or another device that still exists, retains a message.
+    pub async fn retained_by_others(
+        &self,
+        device: &DeviceId,
+        key: &DeviceId,
+        topics: Vec<String>,
+    ) -> Result<Vec<String>, Error> {
+        let mut found = self.read(self.shard_of(key)?, FindRetainers { topics }).await?;
+        let own = Account::of(device, false).name;
+        found.retain(|(_, account)| *account != own);
+        let accounts: BTreeSet<_> = found.iter().map(|(_, account)| account.clone()).collect();
+        for account in accounts {
+            // The account of a back end is no device id.
+            let Ok(other) = account.parse::<DeviceId>() else { continue };
+            if self.credentials(&other).await?.is_none() {
+                found.retain(|(_, name)| *name != account);
+            }
+        }
+        Ok(found.into_iter().map(|(topic, _)| topic).collect())
     }
 
     /// All entries of the session of a device or of a hidden identity, sorted by name.

@@ -13,6 +13,7 @@ use drover_core::change::{Refusal, Sender};
 use drover_core::device::Status;
 use drover_core::ids::DeviceId;
 
+use super::claims;
 use super::hub::together;
 use super::roster::{self, Refused, Roster};
 use super::uplink::{Reader, Tags, Uplink, Verdict, Writes, footprint};
@@ -38,8 +39,13 @@ pub async fn ingest(
     if device_type.needs_variables() {
         tags = Tags::of(&cluster.twin(device).await?);
     }
+    let (sender, one) = ((device, &**device_type), std::slice::from_ref(&publication));
+    let claimed = claims::of_others(cluster, &catalog, sender, one).await?;
     let mut dialect = dialects::start(device_type, device);
     let mut uplinks = [reader.read(device_type, &tags, &mut dialect, publication).await];
+    if !claimed.is_empty() {
+        uplinks[0].deny();
+    }
     let gateway = (device, Sender::Request(proven.credentials), &**device_type);
     let children = children(cluster, reader, gateway, &mut uplinks).await?;
     // The gateway comes first, because its entry checks its credential.

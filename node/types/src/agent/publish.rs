@@ -17,6 +17,7 @@ use drover_core::operations::PatchShadow;
 use drover_core::twin::check_reported;
 use tokio::time::Instant;
 
+use super::claims;
 use super::courier::Courier;
 use super::hub::{patiently, together};
 use super::link::Link;
@@ -52,6 +53,8 @@ impl Worker {
         if self.kind.needs_variables() {
             self.own.refresh_tags(&self.hub.cluster).await?;
         }
+        let sender = (self.own.session.device(), &*self.kind);
+        let claimed = claims::of_others(&self.hub.cluster, &catalog, sender, &publications).await?;
         let (device, memory) = (self.own.session.device(), footprint(&self.kind, &publications));
         let _memory = self.hub.cluster.lease_json(|| Holder::device(device), memory).await?;
         let (mut verdicts, mut part) = (Vec::new(), Vec::with_capacity(publications.len()));
@@ -68,8 +71,11 @@ impl Worker {
                 turn = Instant::now();
             }
             let reader = Reader { catalog: &catalog, decoders: &self.hub.decoders, now };
-            let uplink =
+            let mut uplink =
                 reader.read(&self.kind, &self.own.tags, &mut self.dialect, publication).await;
+            if claimed.contains(&uplink.publication.topic) {
+                uplink.deny();
+            }
             bytes += uplink.bytes();
             part.push(uplink);
         }

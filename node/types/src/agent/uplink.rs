@@ -27,7 +27,7 @@ const READINGS_BYTES_MAX: usize = 1024 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Accepted,
-    /// The type does not grant its topic. It is stored and marked, but neither decoded nor delivered.
+    /// The device may not use its topic. It is stored and marked, but neither decoded nor delivered.
     Denied,
     /// It is not stored, because the device retains too many messages.
     OverQuota,
@@ -198,6 +198,13 @@ impl Uplink {
         writes.posts.extend(catalog.posts(&publication.sender, true, publication, meaning));
         let own = shares.iter().filter(|share| share.child.is_none());
         writes.reported.extend(own.filter_map(|share| share.reported.clone()));
+    }
+
+    /// Withdraws its meaning, because its topic belongs to another client.
+    pub(super) fn deny(&mut self) {
+        self.meaning = Meaning { is_denied: true, ..Meaning::default() };
+        self.shares.clear();
+        self.answers.clear();
     }
 
     pub(super) fn verdict(&self) -> Verdict {

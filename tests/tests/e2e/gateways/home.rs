@@ -46,6 +46,33 @@ async fn a_command_that_ends_while_it_waits_for_a_slow_device_is_not_sent() -> R
 
 #[needs("time")]
 #[tokio::test]
+async fn a_discovery_topic_belongs_to_the_device_that_retains_it() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    for (kind, topic) in [
+        ("tasmota", "tasmota/discovery/A4CF12/config"),
+        ("zigbee2mqtt", "homeassistant/light/0x1/light/config"),
+    ] {
+        let ids = [1, 2].map(|number| format!("{kind}-{number}"));
+        let login = broker::create_device(&nodes, &ids[0], kind).await?;
+        let mut first = Client::connect(nodes.mqtt(0), &login).await?;
+        let login = broker::create_device(&nodes, &ids[1], kind).await?;
+        let mut second = Client::connect(nodes.mqtt(0), &login).await?;
+        let retained = |payload: &str| Publish::new(topic, payload).retained();
+        assert_eq!(first.send(retained("{}")).await?, 0);
+        for foreign in [retained("{}"), retained(""), Publish::new(topic, "{}")] {
+            assert_eq!(second.send(foreign).await?, 0x87, "{kind}");
+        }
+        assert_eq!(first.send(retained("")).await?, 0);
+        assert_eq!(second.send(retained("{}")).await?, 0, "it was cleared");
+        assert_eq!(first.send(retained("{}")).await?, 0x87);
+        nodes.drover(0, &["devices", "delete", &ids[1]]).await?;
+        assert_eq!(first.send(retained("{}")).await?, 0, "its owner was deleted");
+    }
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
 async fn the_mode_off_of_esphome_clears_an_alarm_about_heat() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let when = "climate_hall_mode = 'heat'";
