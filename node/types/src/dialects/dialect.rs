@@ -39,7 +39,7 @@ pub(crate) trait Dialect: Send + Sync {
         false
     }
 
-    /// The error in a reply that its row has taken for a success.
+    /// The error in a reply that looks like a success.
     fn failure(&self, _reply: &Reply) -> Option<String> {
         None
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drover_core::ids::{DeviceId, LogTime};
 
-use super::dialect::{Heard, Part};
+use super::dialect::{Dialect, Heard, Part};
 use crate::catalog::Catalog;
 use crate::formats::{Context, Decoders, Input};
 use crate::up::{Reply, Up};
@@ -21,11 +21,11 @@ async fn check(name: &str, device: &str, prefix: &str, table: &str) {
         let effects = match dialect.as_mut().map_or(Ok(None), |it| it.hear(&topic, &payload, now)) {
             _ if !catalog.may_publish(&kind, &device, &topic) => vec!["denied".to_owned()],
             Err(_) => vec!["error".to_owned()],
-            Ok(Some(heard)) => of_dialect(&heard),
+            Ok(Some(heard)) => of_dialect(&heard, dialect.as_deref()),
             Ok(None) => {
                 let context = Context { device: &device, now, variables: None };
                 let input = Input { topic: &topic, payload: &payload, port: None };
-                of_row(&decoders.interpret(&kind, context, input).await)
+                of_row(&decoders.interpret(&kind, context, input).await, dialect.as_deref())
             }
         };
         let effects = if effects.is_empty() { "stored".to_owned() } else { effects.join(" ") };
@@ -33,34 +33,40 @@ async fn check(name: &str, device: &str, prefix: &str, table: &str) {
     }
 }
 
-fn of_dialect(heard: &Heard) -> Vec<String> {
+fn of_dialect(heard: &Heard, dialect: Option<&dyn Dialect>) -> Vec<String> {
     let answers = heard.answers.iter().map(|_| "answered".to_owned());
-    heard.parts.iter().flat_map(of_part).chain(answers).collect()
+    heard.parts.iter().flat_map(|part| of_part(part, dialect)).chain(answers).collect()
 }
 
-fn of_part(part: &Part) -> Vec<String> {
+fn of_part(part: &Part, dialect: Option<&dyn Dialect>) -> Vec<String> {
     let flags = [
         (part.child.is_some(), if part.is_offline { "offline" } else { "online" }),
         (part.reported.as_ref().is_some_and(|it| !it.is_empty()), "reported"),
         (part.radio.is_some(), "codec"),
         (part.asks, "twin"),
     ];
-    let mut all = words(&flags, part.reply.as_ref());
+    let mut all = words(&flags, part.reply.as_ref(), dialect);
     all.extend(part.readings.as_ref().map(ToString::to_string));
     all
 }
 
-fn of_row(up: &Up) -> Vec<String> {
+fn of_row(up: &Up, dialect: Option<&dyn Dialect>) -> Vec<String> {
     let flags = [
         (up.meaning.error.is_some(), "error"),
         (up.reported.is_some(), "reported"),
         (up.meaning.has_readings, "readings"),
     ];
-    words(&flags, up.reply.as_ref())
+    words(&flags, up.reply.as_ref(), dialect)
 }
 
-fn words(flags: &[(bool, &'static str)], reply: Option<&Reply>) -> Vec<String> {
-    let reply = reply.map(|it| if it.error.is_some() { "rejects" } else { "completes" });
+fn words(
+    flags: &[(bool, &'static str)],
+    reply: Option<&Reply>,
+    dialect: Option<&dyn Dialect>,
+) -> Vec<String> {
+    let is_error =
+        |reply: &Reply| reply.error.is_some() || dialect.and_then(|it| it.failure(reply)).is_some();
+    let reply = reply.map(|it| if is_error(it) { "rejects" } else { "completes" });
     flags.iter().filter(|it| it.0).map(|it| it.1).chain(reply).map(str::to_owned).collect()
 }
 
@@ -144,7 +150,7 @@ async fn every_message_of_sparkplug_has_its_effect() {
     check("sparkplug", "g:n", "spBv1.0/", table).await;
 }
 
-/// The topics of `tb-mqtt-client`, which the gateway also uses.
+/// The topics of `tb-mqtt-client`, which the gateway also uses, and the replies of the connectors of `thingsboard-gateway` 3.8.
 #[tokio::test]
 async fn every_message_of_thingsboard_has_its_effect() {
     let table = r#"
@@ -156,6 +162,10 @@ async fn every_message_of_thingsboard_has_its_effect() {
         v1/devices/me/rpc/response/1 | done | completes
         v1/devices/me/rpc/response/1 | {"success":false} | rejects
         v1/devices/me/rpc/response/1 | {"error":"no"} | rejects
+        v1/devices/me/rpc/response/1 | {"result":{"error":"no"}} | rejects
+        v1/devices/me/rpc/response/1 | {"error":null,"result":1} | completes
+        v1/devices/me/rpc/response/1 | {"code":200,"resp":"pong"} | completes
+        /provision/request | {} | denied
         v1/devices/me/claim | {"durationMs":1} | stored
         v1/gateway/connect | {"device":"a"} | online
         v1/gateway/telemetry | {"a":[{"t":1}]} | online [{"t":1}]
@@ -165,6 +175,19 @@ async fn every_message_of_thingsboard_has_its_effect() {
         v1/gateway/rpc | {"device":"a","id":1,"data":{"success":false}} | online rejects
         v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"value":1}}} | online completes
         v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"error":"BadNotWritable"}}} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"{'error': 'write-access-denied'}"}} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"set":"METHOD NOT FOUND!"}} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"set":"Error during sending message to CANbus"}} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"get":"No node","code":400}} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"Expected 2 arguments, but got 1"}} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"Failed to write value 1 to device a"}} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"[Errno 111] Connection refused"}} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"response":{"error":"TimeoutError()"}}}} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":"{\"error\":\"Request timeout\", \"code\": 408}"} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":"\"{\\\"error\\\": \\\"550\\\"}\""} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"{'value': '1'}"}} | online completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"code":451}} | online completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"21.5"}} | online completes
         v1/gateway/claim | {"a":{"durationMs":1}} | stored
         v1/gateway/disconnect | {"device":"a"} | offline
         v2/fw/request/1/chunk/0 | 1024 | denied

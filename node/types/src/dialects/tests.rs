@@ -121,7 +121,7 @@ fn a_thingsboard_gateway_names_its_children_in_bodies() {
     for (data, error) in [(json!({"value": 3}), None), (json!(r#"{"error":"no"}"#), Some("no"))] {
         let heard = hear(dialect, "v1/gateway/rpc", json!({"device": "A", "id": 7, "data": data}));
         let reply = heard.parts[0].reply.as_ref().unwrap();
-        assert_eq!((reply.id.as_deref(), reply.error.as_deref()), (Some("7"), error));
+        assert_eq!((reply.id.as_deref(), dialect.failure(reply).as_deref()), (Some("7"), error));
     }
 }
 

@@ -4,7 +4,9 @@
 
 use bytes::Bytes;
 use drover_core::device::Channel;
+use drover_core::document::Value;
 use drover_core::ids::LogTime;
+use drover_core::json::{parse_value, render_value};
 use drover_core::twin::{Section, Twin};
 use serde_json::json;
 
@@ -17,6 +19,32 @@ const ATTRIBUTES_REQUEST: &str = "v1/devices/me/attributes/request/";
 const RPC_REQUEST: &str = "v1/devices/me/rpc/request/";
 const CHILD_ATTRIBUTES: &str = "v1/gateway/attributes";
 const CHILD_RPC: &str = "v1/gateway/rpc";
+/// The gateway wraps a result in objects, and in strings of JSON.
+const WRAPPERS_MAX: usize = 5;
+/// How the errors begin that connectors send as plain results. The first three are Python's own forms.
+const FAILURES: [&str; 19] = [
+    "[Errno ",
+    "{'error':",
+    "{'response': {'error':",
+    "Converted data is empty",
+    "Device with name ",
+    "Error during ",
+    "Error processing ",
+    "Failed to ",
+    "Invalid priority value",
+    "METHOD NOT FOUND",
+    "Method name not found",
+    "Neither of configured ",
+    "No 'params' found",
+    "Not enough ",
+    "Param \"port\"",
+    "RPC params are empty",
+    "The arguments must ",
+    "Unsupported function code",
+    "You must either define ",
+];
+/// Parts of other such errors.
+const FAILURE_PARTS: [&str; 2] = [" arguments, but got ", " cannot be None"];
 
 pub(super) struct Thingsboard;
 
@@ -51,6 +79,10 @@ impl Dialect for Thingsboard {
         let data = json!({"id": order.id, "method": method, "params": params});
         let outgoing = Outgoing::json(CHILD_RPC, &json!({"device": child, "data": data}));
         Ok(Outgoing { completion: Completion::Reply, ..outgoing })
+    }
+
+    fn failure(&self, reply: &Reply) -> Option<String> {
+        failure(&reply.value, WRAPPERS_MAX)
     }
 
     fn desired(&mut self, change: &Change<'_>) -> Vec<Outgoing> {
@@ -117,11 +149,32 @@ fn reply(body: &Members) -> Option<Reply> {
     // The gateway sends its errors as JSON in a string.
     let inner = data.as_str().and_then(|it| values::embedded(it.as_bytes()));
     let data = inner.unwrap_or(data);
-    // Its connectors put theirs under `result`.
-    let has_failed = |it: &&Json| it["success"] == false || !it["error"].is_null();
-    let failure = [&data, &data["result"]].into_iter().find(has_failed);
-    let error = failure.map(|it| text(it.get("error").unwrap_or(it)));
-    Some(Reply { id: Some(id), value: values::value(data), error })
+    Some(Reply { id: Some(id), value: values::value(data), error: None })
+}
+
+/// The error in a result. Each connector of the gateway has its own forms.
+fn failure(result: &Value, wrappers: usize) -> Option<String> {
+    let wrappers = wrappers.checked_sub(1)?;
+    if let Some(text) = result.as_text() {
+        if FAILURES.iter().any(|start| text.starts_with(*start))
+            || FAILURE_PARTS.iter().any(|part| text.contains(*part))
+        {
+            return Some(text.to_owned());
+        }
+        return failure(&parse_value(text.as_bytes()).ok()?, wrappers);
+    }
+    let Value::Object(members) = result else { return None };
+    let shown = |it: &Value| it.as_text().map_or_else(|| render_value(it), str::to_owned);
+    let member = |key: &str| members.get(key).map(shown);
+    let error = member("error").filter(|it| !["", "0", "false", "null"].contains(&it.as_str()));
+    let has_bad_code = matches!(members.get("code"), Some(Value::Integer(400..=599)))
+        && members.values().any(|it| it.as_text().is_some());
+    if error.is_some() || has_bad_code || member("success").as_deref() == Some("false") {
+        return error.or_else(|| Some(render_value(result)));
+    }
+    // The only member can have the name of the method.
+    let only = members.values().next().filter(|it| members.len() == 1 && it.as_text().is_some());
+    failure(members.get("result").or_else(|| members.get("response")).or(only)?, wrappers)
 }
 
 fn text(json: &Json) -> String {
