@@ -14,7 +14,7 @@ use crate::device_type::Type;
 use crate::formats::{Context, Decoders, Format, Input};
 use crate::keys;
 use crate::metrics::DECODE_ERRORS;
-use crate::rows::{CHILD, ID, NAME, Target, UpRow};
+use crate::rows::{CHILD, Faults, ID, NAME, Target, UpRow};
 use crate::template::Captures;
 
 /// The user property with LoRaWAN's port.
@@ -151,7 +151,11 @@ impl Fit<'_> {
 
     fn apply(&self, mut body: Body) -> Result<Up, String> {
         let (row, mut up) = (self.row, Up::default());
-        let reshapes = row.pick.is_some() || !row.omit.is_empty() || !row.map.is_empty();
+        let reshapes = row.pick.is_some()
+            || !row.omit.is_empty()
+            || !row.map.is_empty()
+            || !row.invalid.is_empty()
+            || row.faults.is_some();
         if reshapes || row.to != [Target::Readings] {
             let whole = body.parse()?;
             up.reply = row.goes_to(Target::Reply).then(|| self.reply(whole));
@@ -180,6 +184,12 @@ impl Fit<'_> {
         };
         for member in &self.row.omit {
             member.remove(&mut value);
+        }
+        if !self.row.invalid.is_empty() {
+            drop_invalid(&mut value, &self.row.invalid);
+        }
+        if let (Some(faults), Value::Object(components)) = (&self.row.faults, &mut value) {
+            join_faults(components, faults);
         }
         Some(value)
     }
@@ -246,6 +256,42 @@ fn mapped(value: Value, map: &Object) -> Value {
             Value::Object(members.into_iter().map(|(key, it)| (key, mapped(it, map))).collect())
         }
         Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) => value,
+    }
+}
+
+/// Replaces each object that has one of these members with null, at any depth.
+fn drop_invalid(value: &mut Value, marks: &Object) {
+    let is_mark = |(key, member): (&String, &Value)| match (marks.get(key), member) {
+        (Some(Value::Integer(mark)), Value::Decimal(number)) => {
+            number.as_str().trim_end_matches('0') == format!("{mark}.")
+        }
+        (mark, _) => mark == Some(member),
+    };
+    if matches!(&*value, Value::Object(members) if members.iter().any(is_mark)) {
+        *value = Value::Null;
+    } else if let Value::Object(members) = value {
+        for member in members.values_mut() {
+            drop_invalid(member, marks);
+        }
+    } else if let Value::Array(items) = value {
+        for item in items {
+            drop_invalid(item, marks);
+        }
+    }
+}
+
+/// Makes one text of each list of faults. An empty list would give no reading, so it could not clear an alarm.
+fn join_faults(components: &mut Object, faults: &Faults) {
+    for component in components.values_mut() {
+        let Value::Object(members) = component else { continue };
+        let texts: Vec<_> = match members.get(&faults.key) {
+            Some(Value::Array(items)) => items.iter().filter_map(Value::as_text).collect(),
+            Some(Value::Null) => Vec::new(),
+            None if faults.is_complete && !members.is_empty() => Vec::new(),
+            Some(_) | None => continue,
+        };
+        let joined = Value::Text(texts.join(","));
+        members.insert(faults.key.clone(), joined);
     }
 }
 
