@@ -163,6 +163,12 @@ impl<'a> Request<'a> {
     }
 
     fn rejected(&self, (code, message): (u16, &str)) -> Outgoing {
+        // The service for jobs names its codes.
+        let code = match (self.topic.split('/').nth(3), code) {
+            (Some("jobs"), 404) => json!("ResourceNotFound"),
+            (Some("jobs"), _) => json!("InvalidJson"),
+            _ => json!(code),
+        };
         self.answer("rejected", json!({"code": code, "message": message}))
     }
 

@@ -195,7 +195,7 @@ async fn every_message_of_thingsboard_has_its_effect() {
     check("thingsboard", "gw", "", table).await;
 }
 
-/// The services that the hub lacks are rejected, or their topics are denied.
+/// The requests of `awsiotsdk`. The services that the hub lacks are rejected, or their topics are denied.
 #[tokio::test]
 async fn every_message_of_an_aws_thing_has_its_effect() {
     let table = r#"
@@ -203,12 +203,18 @@ async fn every_message_of_an_aws_thing_has_its_effect() {
         things/d/shadow/update | {"state":{}} | twin
         things/d/shadow/delete | | twin
         things/d/shadow/name/n/get | {} | answered
+        things/d/shadow/name/n/update | {"state":{}} | answered
+        things/d/shadow/name/n/delete | {} | answered
+        things/d/shadow/update | {"state | answered
+        things/other/shadow/get | | denied
+        things/d/jobs/j/get | {} | answered
         things/d/jobs/get | {} | answered
         things/d/jobs/start-next | {} | answered
         things/d/jobs/j/update | {"status":"FAILED"} | answered
         things/d/defender/metrics/json | {} | answered
         rules/r | {"t":1} | readings
         certificates/create/json | {} | denied
+        certificates/create-from-csr/json | {} | denied
         provisioning-templates/t/provision/json | {} | denied
     "#;
     check("aws", "d", "$aws/", table).await;
@@ -246,4 +252,20 @@ async fn every_message_of_a_first_shelly_has_its_effect() {
         sensor/temperature | 21.5 | readings
     "#;
     check("shelly-gen1", "s", "shellies/s/", table).await;
+}
+
+/// It has no program of its own, so these are the forms that its guide names.
+#[tokio::test]
+async fn every_message_of_a_generic_device_has_its_effect() {
+    let table = r#"
+        d | 21.5 | readings
+        d/telemetry | {"t":1} | readings
+        d/telemetry | {"t | error
+        d/state | {"pump":true} | reported readings
+        d/state/pump | ON | reported readings
+        d/tank/level | nan | stored
+        d/tank/level | | stored
+        other/telemetry | 1 | denied
+    "#;
+    check("generic", "d", "", table).await;
 }

@@ -163,6 +163,8 @@ fn a_shadow_is_the_twin_with_a_delta_and_one_version() {
     let named = sent(&hear(dialect, &format!("{shadow}/name/n/get"), json!({})).answers);
     assert_eq!(named[0][0], format!("{shadow}/name/n/get/rejected"));
     assert_eq!(named[0][1]["code"], 404);
+    let jobs = sent(&hear(dialect, "$aws/things/d/jobs/get", json!({})).answers);
+    assert_eq!(jobs[0][1]["code"], "ResourceNotFound");
 }
 
 #[test]
