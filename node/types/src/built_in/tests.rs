@@ -106,6 +106,8 @@ async fn the_messages_of_shelly_have_their_meanings() {
         shellies/d/sensor/tilt | -1
         shellies/d/sensor/flood | false | {"sensor_flood":false}
         shellies/d/sensor/gas | heavy | {"sensor_gas":"heavy"}
+        shellies/d/sensor/gas | unknown | {"sensor_gas":null}
+        shellies/d/info | {"accel":{"tilt":-1}} | {"info":{"accel":null}}
         shellies/d/sensor/gas | none | {"sensor_gas":"none"}
     "#;
     check("shelly-gen1", first).await;
