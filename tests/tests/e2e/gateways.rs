@@ -225,6 +225,7 @@ async fn a_gateway_has_children_within_its_limit_and_their_commands_end_as_their
     until_state(&admin, "gw~a", "s", CommandState::Completed).await;
 
     successor.publish("bus/gw/online/a", "offline").await?;
+    successor.publish("bus/gw/re/a", r#"{"id":9,"error":"timeout"}"#).await?;
     assert_eq!(is_connected(&admin, "gw~a").await, Some(false));
     successor.publish("bus/gw/online/a", "online").await?;
     assert_eq!(is_connected(&admin, "gw~a").await, Some(true));

@@ -221,7 +221,8 @@ impl Worker {
                     (Some(name), family) => family.as_ref().and_then(|family| family.serial(name)),
                 };
                 let Some(serial) = serial else { continue };
-                is_offline.insert(serial, share.is_offline && serial != OWN);
+                let was_offline = share.is_only_reply() && is_offline.get(&serial) == Some(&true);
+                is_offline.insert(serial, was_offline || (share.is_offline && serial != OWN));
                 let Some(courier) = self.courier(serial) else { continue };
                 let acted = act(courier, share, publication).await;
                 self.tolerate(serial, acted)?;

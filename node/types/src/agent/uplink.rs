@@ -87,6 +87,12 @@ impl Tags {
 }
 
 impl Share {
+    /// A gateway also replies for a child that it has lost, such as with a timeout.
+    pub(super) fn is_only_reply(&self) -> bool {
+        let has_data = self.meaning.is_some() || self.readings.is_some() || self.reported.is_some();
+        self.reply.is_some() && !has_data
+    }
+
     /// Whether the type of the child decides how it is read.
     pub(super) fn needs_codec(&self) -> bool {
         self.radio.is_some()
@@ -182,7 +188,7 @@ impl Uplink {
 
     /// The children that it shows to be online.
     pub(super) fn children(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
-        let online = self.shares.iter().filter(|share| !share.is_offline);
+        let online = self.shares.iter().filter(|share| !share.is_offline && !share.is_only_reply());
         online.filter_map(|share| Some((share.child.as_deref()?, share.profile.as_deref())))
     }
 

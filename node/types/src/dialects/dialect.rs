@@ -116,7 +116,7 @@ pub(crate) struct Part {
     pub(crate) readings: Option<Json>,
     pub(crate) radio: Option<Radio>,
     pub(crate) reported: Option<Members>,
-    /// The gateway declares the child offline. Any other part shows that it is online.
+    /// The gateway declares the child offline. Any other part shows that it is online, unless it has only a reply.
     pub(crate) is_offline: bool,
     pub(crate) reply: Option<Reply>,
     /// The message asks for this device's twin: see [`Dialect::answer`].

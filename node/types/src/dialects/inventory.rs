@@ -39,8 +39,12 @@ fn of_dialect(heard: &Heard, dialect: Option<&dyn Dialect>) -> Vec<String> {
 }
 
 fn of_part(part: &Part, dialect: Option<&dyn Dialect>) -> Vec<String> {
+    let is_only_reply = part.reply.is_some() && part.reported.is_none();
     let flags = [
-        (part.child.is_some(), if part.is_offline { "offline" } else { "online" }),
+        (
+            part.child.is_some() && !is_only_reply,
+            if part.is_offline { "offline" } else { "online" },
+        ),
         (part.reported.as_ref().is_some_and(|it| !it.is_empty()), "reported"),
         (part.radio.is_some(), "codec"),
         (part.asks, "twin"),
@@ -171,23 +175,23 @@ async fn every_message_of_thingsboard_has_its_effect() {
         v1/gateway/telemetry | {"a":[{"t":1}]} | online [{"t":1}]
         v1/gateway/attributes | {"a":{"fw":1}} | online reported
         v1/gateway/attributes/request | {"device":"a","id":1} | online twin
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"success":true}} | online completes
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"success":false}} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"value":1}}} | online completes
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"error":"BadNotWritable"}}} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"{'error': 'write-access-denied'}"}} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"set":"METHOD NOT FOUND!"}} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"set":"Error during sending message to CANbus"}} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"get":"No node","code":400}} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"Expected 2 arguments, but got 1"}} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"Failed to write value 1 to device a"}} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"[Errno 111] Connection refused"}} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"response":{"error":"TimeoutError()"}}}} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":"{\"error\":\"Request timeout\", \"code\": 408}"} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":"\"{\\\"error\\\": \\\"550\\\"}\""} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"{'value': '1'}"}} | online completes
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"code":451}} | online completes
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"21.5"}} | online completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"success":true}} | completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"success":false}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"value":1}}} | completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"error":"BadNotWritable"}}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"{'error': 'write-access-denied'}"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"set":"METHOD NOT FOUND!"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"set":"Error during sending message to CANbus"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"get":"No node","code":400}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"Expected 2 arguments, but got 1"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"Failed to write value 1 to device a"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"[Errno 111] Connection refused"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"response":{"error":"TimeoutError()"}}}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":"{\"error\":\"Request timeout\", \"code\": 408}"} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":"\"{\\\"error\\\": \\\"550\\\"}\""} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"{'value': '1'}"}} | completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"code":451}} | completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"21.5"}} | completes
         v1/gateway/claim | {"a":{"durationMs":1}} | stored
         v1/gateway/disconnect | {"device":"a"} | offline
         v2/fw/request/1/chunk/0 | 1024 | denied
