@@ -21,6 +21,8 @@ const CHILD_ATTRIBUTES: &str = "v1/gateway/attributes";
 const CHILD_RPC: &str = "v1/gateway/rpc";
 /// The gateway wraps a result in objects, and in strings of JSON.
 const WRAPPERS_MAX: usize = 5;
+/// Longer strings are not searched for an error, because no lease counts their JSON.
+const WRAPPED_BYTES_MAX: usize = 4096;
 /// How the errors begin that connectors send as plain results. The first three are Python's own forms.
 const FAILURES: [&str; 19] = [
     "[Errno ",
@@ -161,7 +163,8 @@ fn failure(result: &Value, wrappers: usize) -> Option<String> {
         {
             return Some(text.to_owned());
         }
-        return failure(&parse_value(text.as_bytes()).ok()?, wrappers);
+        let json = (text.len() <= WRAPPED_BYTES_MAX).then_some(text.as_bytes())?;
+        return failure(&parse_value(json).ok()?, wrappers);
     }
     let Value::Object(members) = result else { return None };
     let shown = |it: &Value| it.as_text().map_or_else(|| render_value(it), str::to_owned);
