@@ -4,16 +4,16 @@
 //! until [`Place::key`] has passed them.
 
 use std::collections::{BTreeMap, btree_map};
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 use std::time::Duration;
 
 use drover_core::alarm::Alarm;
 use drover_core::event::Event;
 use drover_core::ids::{DeviceId, LogTime, Offset};
 use drover_core::message::{Source, Sources, StoredMessage};
+use drover_core::readings::Reading;
 use drover_core::readings::clock::AHEAD_MS_MAX;
-use drover_core::readings::rollup::{DAY_MS, Day, Hours};
-use drover_core::readings::{self, Reading};
+use drover_core::readings::rollup::{DAY_MS, Day, OpenDay};
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
@@ -31,6 +31,8 @@ const TIME_MAX: Duration = Duration::from_millis(3);
 const ENTRIES_MAX: usize = 2_048;
 /// Days with rollups in one step.
 const DAYS_AT_ONCE: usize = 8;
+/// A step ends with the day or the message that brings its memory to this.
+const STEP_BYTES: usize = 4 << 20;
 const EVENTS_AT_ONCE: PageLimit = PageLimit {
     messages: 512,
     bytes: 1024 * 1024,
@@ -134,7 +136,7 @@ impl Entry {
     /// Its share of a page, in units of about a kilobyte at most.
     pub fn weight(&self) -> usize {
         match self {
-            Self::Day(_, day) => day.names().count(),
+            Self::Day(_, day) => day.names().count().max(day.bytes() / 1_024),
             Self::Latest(_) | Self::Alarm(_) | Self::Deleted(_) => 1,
         }
     }
@@ -215,11 +217,17 @@ impl ReadSummary {
         if times.is_empty() {
             return Ok((Vec::new(), None));
         }
-        let days =
-            rollups::some(store, shard, &place.device, &times, Order::Ascending, DAYS_AT_ONCE)?;
-        if let Some(last) = days.get(DAYS_AT_ONCE - 1) {
-            times.end = times.end.min(last.midnight.plus_ms(DAY_MS));
-        }
+        let measure = |(count, bytes, end): &mut (usize, usize, Option<LogTime>),
+                       stored: rollups::Stored| {
+            (*count, *bytes) = (*count + 1, *bytes + stored.day.bytes());
+            let is_full = *count >= DAYS_AT_ONCE || *bytes >= STEP_BYTES;
+            *end = is_full.then(|| stored.midnight.plus_ms(DAY_MS));
+            !is_full
+        };
+        let (device, order) = (&place.device, Order::Ascending);
+        let ((.., end), _) =
+            rollups::fold_while(store, shard, device, &times, order, DAYS_AT_ONCE, measure)?;
+        times.end = times.end.min(end.unwrap_or(times.end));
         let subject = Subject::new(store, shard, &place.device)?;
         let add = |entries: &mut Vec<Entry>, rollups::Stored { midnight, generation, mut day }| {
             day.retain(|name| self.wants(name));
@@ -245,7 +253,8 @@ impl ReadSummary {
             let subject = Subject::new(view.store, view.shard, &place.device)?;
             messages.retain(|stored| subject.has(stored.generation));
         }
-        let entries = self.days(view, &place.device, &messages, &wanted.times)?;
+        let (entries, last) = self.days(view, &place.device, &messages, &wanted.times)?;
+        let after = last.or(after);
         let next = if after.is_some() {
             Some(Place { after, ..place })
         } else if source == Source::Telemetry {
@@ -261,48 +270,41 @@ impl ReadSummary {
     }
 
     /// The rollups that sealing will add. So it takes the names that the stored day has, or has room for.
+    ///
+    /// If it stops for lack of memory, it also returns the last message that it has read.
     fn days(
         &self,
         view: &ShardView<'_>,
         device: &DeviceId,
         messages: &[StoredMessage],
         times: &Range<LogTime>,
-    ) -> Result<Vec<Entry>, Error> {
-        let mut days = BTreeMap::<LogTime, (Day, BTreeMap<String, Hours>)>::new();
-        for sample in
-            messages.iter().flat_map(samples).filter(|sample| times.contains(&sample.time))
-        {
-            let midnight = LogTime::new(sample.time.get() / DAY_MS * DAY_MS);
-            let (stored, names) = match days.entry(midnight) {
-                btree_map::Entry::Occupied(known) => known.into_mut(),
-                btree_map::Entry::Vacant(place) => {
-                    let day = midnight..midnight.next();
-                    let stored =
-                        rollups::some(view.store, view.shard, device, &day, Order::Descending, 1)?
-                            .pop();
-                    place.insert((
-                        stored.map(|stored| stored.day).unwrap_or_default(),
-                        BTreeMap::new(),
-                    ))
-                }
-            };
-            readings::visit(&sample.values, &mut |name, value| {
-                if let Some(hours) = names.get_mut(name) {
-                    hours.add(sample.time, value);
-                } else if stored.admit(name) && self.wants(name) {
-                    names.entry(name.to_owned()).or_default().add(sample.time, value);
-                }
-                ControlFlow::Continue(())
-            });
-        }
-        let entry = |(midnight, (_, names)): (LogTime, (Day, BTreeMap<String, Hours>))| {
-            let mut day = Day::default();
-            for (name, hours) in names {
-                day.merge(&name, hours);
+    ) -> Result<(Vec<Entry>, Option<Offset>), Error> {
+        let (mut days, mut bytes, mut last) = (BTreeMap::<LogTime, OpenDay>::new(), 0, None);
+        for message in messages {
+            for sample in samples(message).iter().filter(|sample| times.contains(&sample.time)) {
+                let midnight = LogTime::new(sample.time.get() / DAY_MS * DAY_MS);
+                let day = match days.entry(midnight) {
+                    btree_map::Entry::Occupied(known) => known.into_mut(),
+                    btree_map::Entry::Vacant(place) => {
+                        let (day, order) = (midnight..midnight.next(), Order::Descending);
+                        let stored =
+                            rollups::some(view.store, view.shard, device, &day, order, 1)?.pop();
+                        let day = OpenDay::after(stored.map(|it| it.day).unwrap_or_default());
+                        bytes += day.bytes();
+                        place.insert(day)
+                    }
+                };
+                bytes += day.add(sample, |name| self.wants(name));
             }
-            Entry::Day(midnight, day)
+            if bytes >= STEP_BYTES {
+                last = Some(message.offset);
+                break;
+            }
+        }
+        let entry = |(midnight, day): (LogTime, OpenDay)| {
+            Entry::Day(midnight, day.close(Offset::default()))
         };
-        Ok(days.into_iter().map(entry).collect())
+        Ok((days.into_iter().map(entry).collect(), last))
     }
 
     fn latest(&self, view: &ShardView<'_>, device: &DeviceId) -> Result<Vec<Entry>, Error> {

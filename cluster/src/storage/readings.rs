@@ -119,18 +119,24 @@ impl<'a> Subject<'a> {
                         self.owns(&run).then_some(limit),
                     )?;
                     bytes += messages.iter().map(|stored| stored.message.bytes()).sum::<u64>();
-                    self.for_samples(&messages, |stored, sample| {
-                        let is_next = (sample.time, Some(stored.offset)) > (times.start, after)
-                            && sample.time < end;
-                        let value = readings::find(&sample.values, path).filter(|_| is_next);
-                        page.readings
-                            .extend(value.map(|value| reading(stored, sample, name, value)));
-                    });
-                    page.readings.sort_by_key(place);
-                    if let Some(last) = page.readings.get(limit.max(1) - 1).map(place) {
-                        page.readings.retain(|reading| place(reading) <= last);
-                        end = end.min(last.0.next());
-                        runs.wanted.times.end = end;
+                    for (number, stored) in messages.iter().enumerate() {
+                        self.for_samples(std::slice::from_ref(stored), |stored, sample| {
+                            let is_next = (sample.time, Some(stored.offset)) > (times.start, after)
+                                && sample.time < end;
+                            let value = readings::find(&sample.values, path).filter(|_| is_next);
+                            page.readings
+                                .extend(value.map(|value| reading(stored, sample, name, value)));
+                        });
+                        // A run can have far more readings than the page.
+                        if number + 1 < messages.len() && page.readings.len() / 2 < limit {
+                            continue;
+                        }
+                        page.readings.sort_by_key(place);
+                        if let Some(last) = page.readings.get(limit.max(1) - 1).map(place) {
+                            page.readings.retain(|reading| place(reading) <= last);
+                            end = end.min(last.0.next());
+                            runs.wanted.times.end = end;
+                        }
                     }
                 }
             }
@@ -168,24 +174,22 @@ impl<'a> Subject<'a> {
                 ControlFlow::Continue(())
             });
         });
-        let days = rollups::some(storage, shard, device, &EVER, Order::Descending, NEWEST_DAYS)?;
-        for stored in days.iter().filter(|stored| self.has(stored.generation)) {
-            let next_day = stored.midnight.plus_ms(readings::rollup::DAY_MS);
-            for name in stored.day.names() {
-                let known = newest.get(name).map(|known| known.at);
-                if known.map_or(newest.len() < NAMES_MAX, |known| known < next_day)
-                    && let Some(hours) = stored.day.total(name)
-                    && let Some(day) =
-                        hours.buckets(stored.midnight, &EVER, |_| stored.midnight).pop()
-                    && let Some(((_, at), value)) = day.times.zip(day.last)
-                    && known < Some(at)
-                {
-                    let (name, offset) = (name.to_owned(), Offset::default());
-                    newest.insert(name.clone(), Reading { at, offset, name, value, clock: None });
-                }
+        let add = |all: &mut Option<BTreeMap<String, Reading>>, stored: rollups::Stored| {
+            if self.has(stored.generation) {
+                add_last(all.get_or_insert_with(|| newest.clone()), &stored);
             }
-        }
-        Ok(newest.into_values().collect())
+            true
+        };
+        let (all, _) = rollups::fold_while(
+            storage,
+            shard,
+            device,
+            &EVER,
+            Order::Descending,
+            NEWEST_DAYS,
+            add,
+        )?;
+        Ok(all.unwrap_or(newest).into_values().collect())
     }
 
     /// The last messages that are not sealed. A backlog does not crowd out the present, which may have come before it.
@@ -219,6 +223,23 @@ impl<'a> Subject<'a> {
             }
         }
         Ok(messages)
+    }
+}
+
+/// Adds the last readings of a day, unless later ones are known.
+fn add_last(newest: &mut BTreeMap<String, Reading>, stored: &rollups::Stored) {
+    let next_day = stored.midnight.plus_ms(readings::rollup::DAY_MS);
+    for name in stored.day.names() {
+        let known = newest.get(name).map(|known| known.at);
+        if known.map_or(newest.len() < NAMES_MAX, |known| known < next_day)
+            && let Some(hours) = stored.day.total(name)
+            && let Some(day) = hours.buckets(stored.midnight, &EVER, |_| stored.midnight).pop()
+            && let Some(((_, at), value)) = day.times.zip(day.last)
+            && known < Some(at)
+        {
+            let (name, offset) = (name.to_owned(), Offset::default());
+            newest.insert(name.clone(), Reading { at, offset, name, value, clock: None });
+        }
     }
 }
 
