@@ -234,6 +234,13 @@ impl ReadSummary {
             entries.extend(subject.has(generation).then_some(Entry::Day(midnight, day)));
         };
         let (entries, first) = rollups::fold(store, shard, &place.device, &times, add)?;
+        // Horizons only rise, so the days above were read with this one or an earlier one.
+        let horizon = state::stream(store, shard)?.horizon(device);
+        if times.start < horizon {
+            let (until, first) = (horizon.min(self.times.end), Offset::default());
+            let unrolled = Unrolled { until, first, source: Source::Telemetry };
+            return Ok((Vec::new(), Some(Place { unrolled: Some(unrolled), ..place })));
+        }
         let unrolled = Unrolled { until: times.end, first, source: Source::Telemetry };
         Ok((entries, Some(Place { unrolled: Some(unrolled), ..place })))
     }

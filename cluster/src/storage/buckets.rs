@@ -29,18 +29,18 @@ pub struct Chart<'a> {
 }
 
 impl Chart<'_> {
-    /// The whole hours of its period, if its buckets consist of whole hours.
-    fn hours(&self) -> Option<Range<LogTime>> {
+    /// The whole hours of its period from `horizon` on, if its buckets consist of whole hours.
+    fn hours(&self, horizon: LogTime) -> Option<Range<LogTime>> {
         let (start, end) =
-            (self.times.start.get().div_ceil(HOUR_MS), self.times.end.get() / HOUR_MS);
+            (self.times.start.max(horizon).get().div_ceil(HOUR_MS), self.times.end.get() / HOUR_MS);
         let hours = LogTime::new(start.saturating_mul(HOUR_MS))..LogTime::new(end * HOUR_MS);
         (self.grid.every_ms().is_multiple_of(HOUR_MS) && !hours.is_empty()).then_some(hours)
     }
 
     /// What the rollups lack: periods, each with a source and its first offset.
-    fn passes(&self, rolled: Option<Offset>) -> Vec<(Range<LogTime>, Source, Offset)> {
+    fn passes(&self, progress: Progress) -> Vec<(Range<LogTime>, Source, Offset)> {
         let (Range { start, end }, zero) = (self.times.clone(), Offset::default());
-        let periods = match self.hours().zip(rolled) {
+        let periods = match self.hours(progress.horizon).zip(progress.rolled) {
             Some((hours, rolled)) => {
                 vec![(start..hours.start, zero), (hours.end..end, zero), (hours, rolled)]
             }
@@ -69,11 +69,12 @@ impl Subject<'_> {
                 page.kept_from = self.kept_from(view, &chart.times)?;
                 if let Some((rolled, until)) = self.rolled(view, chart, &name, page.kept_from)? {
                     (buckets, progress.rolled) = (rolled, Some(until));
+                    progress.horizon = view.stream.horizon(self.device);
                 }
             }
             let (mut after, mut cost) = (after, 0);
             for (times, source, from) in
-                chart.passes(progress.rolled).into_iter().skip(progress.pass.into())
+                chart.passes(progress).into_iter().skip(progress.pass.into())
             {
                 let mut runs =
                     self.runs(view, source, times.clone(), view.following(after.take()).max(from))?;
@@ -104,7 +105,8 @@ impl Subject<'_> {
         name: &str,
         kept_from: Option<LogTime>,
     ) -> Result<Option<(Buckets, Offset)>, Error> {
-        let Some(hours) = chart.hours().filter(|_| view.sealed.until > Offset::default()) else {
+        let hours = chart.hours(view.stream.horizon(self.device));
+        let Some(hours) = hours.filter(|_| view.sealed.until > Offset::default()) else {
             return Ok(None);
         };
         let add = |(buckets, is_lacking): &mut (Buckets, bool), stored: rollups::Stored| {

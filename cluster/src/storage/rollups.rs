@@ -10,6 +10,7 @@ use bytes::Bytes;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
 use drover_core::mutants::{Mutation, is_planted};
+use drover_core::readings::horizons::{Horizons, Weigh};
 use drover_core::readings::rollup::{DAY_MS, Day, OpenDay};
 use drover_core::readings::samples::Sample;
 use drover_core::shard_operations::{Replace, Replacement};
@@ -18,7 +19,7 @@ use prost::Message as _;
 
 use super::files::{self, Checked, blocks};
 use super::segments::seal::Encoded;
-use super::state::decoded;
+use super::state::{self, decoded};
 use super::stream::between_cuts;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, extents, keys};
 use crate::wire::history::{FileKind, FileName};
@@ -29,6 +30,8 @@ const OPEN_BYTES_MAX: usize = 24 << 20;
 /// Limits of the days that a reader holds at a time. It holds one day of any size.
 const DAYS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 4 << 20;
+/// [`weigh`] reads the records of a file up to this size, and only the directory of a larger one.
+const WEIGHED_BYTES_MAX: u64 = 1 << 20;
 
 /// The number of a day since 1970, and a generation of the device.
 type Place = (u32, u64);
@@ -54,6 +57,32 @@ fn parts_of(key: &[u8]) -> (&[u8], Place) {
     let (rest, generation) = key.split_last_chunk().unwrap_or((key, &[0; 8]));
     let (rest, [_, day @ ..]) = rest.split_last_chunk().unwrap_or((rest, &[0; 5]));
     (rest, (u32::from_be_bytes(*day), u64::from_be_bytes(*generation)))
+}
+
+fn device_in(key: &[u8]) -> Option<DeviceId> {
+    DeviceId::from_key(str::from_utf8(parts_of(key).0).ok()?).ok()
+}
+
+/// Shows how the disk of a file is divided. In a large file, each block counts for its last record. An unreadable file has nothing.
+pub(super) fn weigh(storage: &dyn Storage, shard: ShardId, record: &Rollups, look: Weigh<'_>) {
+    let file = file_of(shard, record);
+    let sizes = if record.day_bytes > WEIGHED_BYTES_MAX {
+        file.block_sizes(storage.files()).unwrap_or_default()
+    } else {
+        let all = file.all(storage.files()).unwrap_or_default();
+        all.into_iter().map(|pair| (pair.key, pair.value.len() as u64)).collect()
+    };
+    let total = sizes.iter().map(|(_, size)| size).sum::<u64>().max(1);
+    let (mut passed, mut shown) = (0_u64, 0);
+    for (key, size) in sizes {
+        // Rounding the running total keeps the sum exact.
+        passed += size;
+        let bytes = passed * file.listed.bytes / total - shown;
+        shown += bytes;
+        if let Some(device) = device_in(&key) {
+            look(&device, parts_of(&key).1.0, bytes);
+        }
+    }
 }
 
 pub(super) fn decode(value: Bytes) -> Result<Rollups, Error> {
@@ -176,7 +205,7 @@ impl Reader<'_> {
 }
 
 /// Folds the days of a device that overlap a period, oldest first. Also returns the offset from which the device's samples of
-/// these days are not in them.
+/// these days are not in them. There are no days before the device's horizon.
 pub fn fold<T: Default>(
     storage: &dyn Storage,
     shard: ShardId,
@@ -203,7 +232,8 @@ pub fn fold_while<T: Default>(
 ) -> Result<(T, Offset), Error> {
     between_cuts(storage, shard, |view| {
         let (mut folded, mut seen) = (T::default(), 0);
-        Reader { storage, shard, device }.visit(times, order, count, &mut |day| {
+        let times = times.start.max(view.stream.horizon(device))..times.end;
+        Reader { storage, shard, device }.visit(&times, order, count, &mut |day| {
             seen += 1;
             let has_room = add(&mut folded, day) && seen < count;
             if has_room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -259,7 +289,7 @@ pub(crate) fn erase<'a>(
     Ok(changed.into_values().map(write).collect())
 }
 
-/// Makes one file of adjacent ones, without erased devices and without the days before `first_day`.
+/// Makes one file of adjacent ones, without erased devices and without the days before `first_day` or a horizon.
 pub(super) fn merge(
     storage: &dyn Storage,
     shard: ShardId,
@@ -270,13 +300,14 @@ pub(super) fn merge(
     let Some((first, last)) = sources.first().zip(sources.last()) else {
         return Ok(Encoded::default());
     };
-    let mut days = Vec::new();
+    let (horizons, mut days) = (state::stream(storage, shard)?.horizons, Vec::new());
     for source in sources.iter().filter(|source| source.last_day >= first_day) {
         let erased: BTreeSet<_> = source.erased.iter().map(String::as_bytes).collect();
         for pair in file_of(shard, source).all(storage.files())? {
             let (device, (day, _)) = parts_of(&pair.key);
             let is_erased = erased.contains(device) && !is_planted(Mutation::ErasedRollupsStay);
-            if day >= first_day && !is_erased {
+            let horizon = horizons.as_ref().and_then(|it| Some(it.day(&device_in(&pair.key)?)));
+            if day >= first_day.max(horizon.unwrap_or(0)) && !is_erased {
                 days.push(pair);
             }
         }
@@ -347,6 +378,7 @@ pub(super) struct Roller<'a> {
     /// The messages that are not in the rollups yet.
     offsets: Range<Offset>,
     earlier: Vec<Rollups>,
+    horizons: Option<Box<Horizons>>,
     device: Option<DeviceId>,
     /// Days of that device. Each has the error if its earlier files could not be read, which matters only if a name has no room.
     open: BTreeMap<Place, (OpenDay, Option<Error>)>,
@@ -374,6 +406,7 @@ impl<'a> Roller<'a> {
             shard,
             offsets,
             earlier,
+            horizons: state::stream(storage, shard)?.horizons,
             device: None,
             open: BTreeMap::new(),
             open_bytes: 0,
@@ -394,7 +427,11 @@ impl<'a> Roller<'a> {
             self.device = Some(stored.device.clone());
         }
         let place = (day_of(sample.time), stored.generation.get());
-        if !self.open.contains_key(&place) {
+        let is_open = self.open.contains_key(&place);
+        if !is_open {
+            if self.horizons.as_ref().is_some_and(|it| place.0 < it.day(&stored.device)) {
+                return;
+            }
             let day = self.open_day(&stored.device, place);
             self.open_bytes += day.0.bytes();
             self.open.insert(place, day);

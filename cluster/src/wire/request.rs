@@ -235,6 +235,9 @@ pub struct Occupancy {
     /// The shard may not grow, because its disks are short of space.
     #[n(7)]
     pub is_capped: bool,
+    /// Not a part of `stored_bytes`.
+    #[n(8)]
+    pub rollup_bytes: u64,
 }
 
 impl Occupancy {

@@ -455,6 +455,7 @@ fn sealing(Config { retention, storage, .. }: &Config) -> Sealing {
         // Retention deletes whole segments, so a merged one must be short compared with the age.
         merge_ms_max: age_ms / 8,
         rollups_ms: retention.rollups_age.as_millis(),
+        rollups_percent: retention.rollups_percent.into(),
         ..Sealing::default()
     }
 }

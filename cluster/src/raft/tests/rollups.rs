@@ -13,7 +13,7 @@ use prost::Message as _;
 
 use super::changes::create;
 use super::sealed::Replica;
-use crate::storage::segments::plan::Sealing;
+use crate::storage::segments::plan::{self, Sealing};
 use crate::storage::{Order, ScanLimit, Storage as _, Table, keys, rollups};
 use crate::wire::message::Content;
 
@@ -129,4 +129,34 @@ fn days_that_do_not_fit_into_memory_together_are_written_and_read_in_parts() {
         let buckets = replica.buckets("flood", &name, &EVER, DAY_MS);
         assert_eq!(buckets.iter().map(|it| it.count).collect::<Vec<_>>(), [count; 88]);
     }
+}
+
+#[test]
+fn the_largest_sender_loses_its_oldest_rollups_and_its_charts_stay_right() {
+    let mut replica = replica();
+    // Each day is in two files.
+    for _ in 0..2 {
+        for (device, elements) in [("flood", 100), ("room", 1)] {
+            let shape = Shape { days: 40, key: "k".to_owned(), element: "1", elements };
+            send(&mut replica, device, &shape);
+        }
+        seal(&mut replica);
+    }
+    let size = |replica: &Replica| -> u64 {
+        files(replica).into_iter().filter_map(|it| it.file).map(|file| file.bytes).sum()
+    };
+    let charts = |replica: &Replica| DEVICES.map(|it| replica.buckets(it, "a", &EVER, 7 * DAY_MS));
+    let (before, bytes, now) = (charts(&replica), size(&replica), LogTime::new(replica.at));
+    let planned =
+        plan::trimming(&replica.storage, ShardId::FIRST, bytes / 2, now).expect("readable");
+    replica.commit(planned.replace.expect("the rollups do not fit"));
+    for file in planned.files {
+        assert_eq!(charts(&replica), before);
+        let job = plan::rewrite_of(&replica.storage, file).expect("readable");
+        replica.put(&job.expect("it is listed"));
+    }
+    assert_eq!(charts(&replica), before);
+    assert!(size(&replica) < bytes * 3 / 4, "{} of {bytes} bytes are left", size(&replica));
+    let [flood, room] = DEVICES.map(|device| days(&replica, device, Order::Ascending).len());
+    assert!((10..22).contains(&flood) && room == 42, "{flood} and {room} days");
 }

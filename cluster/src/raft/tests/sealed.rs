@@ -208,7 +208,7 @@ impl Replica {
         assert!(self.stream().history_version() > job.version, "nothing has changed it");
     }
 
-    fn commit(&mut self, change: impl Into<StreamChange>) {
+    pub(super) fn commit(&mut self, change: impl Into<StreamChange>) {
         self.apply(Change::Stream(change.into())).now_or_never().expect("apply never waits");
     }
 

@@ -94,6 +94,9 @@ impl Config {
         if !(1..=90).contains(&self.retention.disk_percent) {
             problems.push("retention.disk_percent must be between 1 and 90".to_owned());
         }
+        if self.retention.rollups_percent == 0 {
+            problems.push("retention.rollups_percent must be at least 1".to_owned());
+        }
         let sources = Source::ALL.map(Source::name);
         for name in self.retention.sources.keys().filter(|name| !sources.contains(&name.as_str())) {
             let known = sources.join(", ");

@@ -252,6 +252,9 @@ settings! {
         bytes: ByteSize = ByteSize::kib(0),
         /// How long hourly rollups of readings are kept.
         rollups_age: Span = Span::days(3_653),
+        /// The disk that rollups may take in addition to messages, in percent of the limit of messages. Beyond that
+        /// the largest senders lose their oldest days.
+        rollups_percent: u32 = 50,
         /// How long deleted devices and routes can be [undeleted](../guides/undelete.md).
         deleted_age: Span = Span::days(7),
         /// Stricter limits for single sources, each with `age`, `bytes` or both: `telemetry`, `twin-changes`,
