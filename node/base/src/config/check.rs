@@ -91,18 +91,7 @@ impl Config {
         if self.audit.bytes.bytes() < 1 << 20 || self.audit.age.as_millis() < 3_600_000 {
             problems.push("audit.bytes must be at least 1 MiB, and audit.age 1 hour".to_owned());
         }
-        if !(1..=90).contains(&self.retention.disk_percent) {
-            problems.push("retention.disk_percent must be between 1 and 90".to_owned());
-        }
-        if self.retention.rollups_percent == 0 {
-            problems.push("retention.rollups_percent must be at least 1".to_owned());
-        }
-        let sources = Source::ALL.map(Source::name);
-        for name in self.retention.sources.keys().filter(|name| !sources.contains(&name.as_str())) {
-            let known = sources.join(", ");
-            problems
-                .push(format!("retention.sources.{name}: there is no such source, only {known}"));
-        }
+        problems.extend(self.retention_problems());
         problems.extend(self.key_file_problem());
         let span = self.storage.segment_span.as_millis();
         if span == 0 || !Span::days(1).as_millis().is_multiple_of(span) {
@@ -131,6 +120,23 @@ impl Config {
                 "raft.election_max is not above raft.election_min: nodes would campaign together"
                     .to_owned(),
             );
+        }
+        problems
+    }
+
+    fn retention_problems(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        if !(1..=90).contains(&self.retention.disk_percent) {
+            problems.push("retention.disk_percent must be between 1 and 90".to_owned());
+        }
+        if self.retention.rollups_percent == 0 {
+            problems.push("retention.rollups_percent must be at least 1".to_owned());
+        }
+        let sources = Source::ALL.map(Source::name);
+        for name in self.retention.sources.keys().filter(|name| !sources.contains(&name.as_str())) {
+            let known = sources.join(", ");
+            problems
+                .push(format!("retention.sources.{name}: there is no such source, only {known}"));
         }
         problems
     }
