@@ -78,6 +78,7 @@ mod repeats;
 mod restored;
 mod revocation;
 mod rights;
+mod rollups;
 mod routes;
 mod rules;
 mod rules_device_time;
