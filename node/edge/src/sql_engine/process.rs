@@ -10,7 +10,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use drover_cluster::socket_pair::{self, MESSAGE_BYTES_MAX};
-use drover_cluster::this_program;
+use drover_cluster::{confinement, this_program};
 use drover_proto::engine::engine_client::EngineClient;
 use drover_proto::engine::store_server::StoreServer;
 use drover_proto::engine::{Empty, Failure};
@@ -121,11 +121,12 @@ impl Process {
 fn spawn(queries: u32) -> io::Result<(Child, UnixStream, UnixStream)> {
     let ((requests, input), (reads, output)) = (UnixStream::pair()?, UnixStream::pair()?);
     // The memory limit counts mapped pages, so the allocator must unmap what it frees and must not spread it over many arenas.
-    let has_thread = cfg!(target_os = "linux");
-    let allocator = format!("retain:false,background_thread:{has_thread},narenas:{queries}");
+    let allocator = format!("retain:false,narenas:{queries}");
     let child = Command::new(other_program().map_or_else(this_program::path, Ok)?)
         .arg0("drover")
         .arg(ENGINE_COMMAND)
+        .env_clear()
+        .envs(confinement::environment(&["TZDIR", "DROVER_PANIC_FILE"]))
         .env("_RJEM_MALLOC_CONF", allocator)
         .stdin(OwnedFd::from(input.into_std()?))
         .stdout(OwnedFd::from(output.into_std()?))

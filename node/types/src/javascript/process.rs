@@ -6,14 +6,16 @@
 use std::io;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
+use std::sync::Once;
 use std::time::Duration;
 
-use drover_cluster::this_program;
+use drover_cluster::{confinement, this_program};
 use metrics::counter;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
 
 use super::frames::{OUTPUT_BYTES_MAX, OVERRUN, RETURNED, frame};
 use crate::metrics::DECODER_STARTS;
@@ -57,9 +59,8 @@ impl Process {
         let child = Command::new(this_program::path()?)
             .arg0("drover")
             .args(ARGUMENTS)
-            // The environment may have secrets.
             .env_clear()
-            .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"))
+            .envs(confinement::environment(&[]))
             .env("TZ", "UTC0")
             .stdin(OwnedFd::from(theirs))
             .stdout(Stdio::null())
@@ -70,7 +71,12 @@ impl Process {
             .spawn()?;
         counter!(DECODER_STARTS).increment(1);
         // The CPU time of its start must not count for the first codec.
-        timeout(SILENCE_MAX, socket.read_u32()).await??;
+        let mut warning = vec![0; timeout(SILENCE_MAX, socket.read_u32()).await?? as usize];
+        if !warning.is_empty() {
+            static WARNED: Once = Once::new();
+            timeout(SILENCE_MAX, socket.read_exact(&mut warning)).await??;
+            WARNED.call_once(|| warn!("the decoder is {}", String::from_utf8_lossy(&warning)));
+        }
         Ok(Self { child, socket })
     }
 
