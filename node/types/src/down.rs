@@ -55,6 +55,9 @@ impl Decoders {
         let topic = topic.transpose()?.unwrap_or_default();
         let body = row.body.as_ref().map(|body| command.filled(body, device));
         let value = body.as_ref().unwrap_or(command.value);
+        // An overrun of the codec counts against the child, so that its siblings still get their commands.
+        let child = command.child.and_then(|name| context.device.child(name).ok());
+        let context = Context { device: child.as_ref().unwrap_or(context.device), ..context };
         let Encoded { payload, port } = self.encode(&row.format, value, context).await?;
         Ok(Down { topic, payload, qos: row.qos, port, expects: row.expects })
     }

@@ -28,7 +28,7 @@ const ARGUMENTS: [&str; 1] = [DECODER_COMMAND];
 #[cfg(test)]
 const ARGUMENTS: [&str; 2] = ["a_codec_has_the_globals_of_node_and_a_fixed_clock", "--nocapture"];
 
-const CPU_MS_MAX: u64 = 200;
+pub(super) const CPU_MS_MAX: u64 = 200;
 /// The unit of times in `/proc`, on every Linux.
 const TICK_MS: u64 = 10;
 const CHECK_EVERY: Duration = Duration::from_millis(20);
