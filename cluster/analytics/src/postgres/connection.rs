@@ -130,6 +130,7 @@ impl Connection {
         let mut done = Done {
             state: None,
             can_resume: state.encoded_len() <= STATE_BYTES_MAX,
+            has_portals: !self.client.store.portals.is_empty(),
             transaction: self.client.transaction.status as u32,
             awaits_sync: self.awaits_sync,
             is_closed: self.is_closed,

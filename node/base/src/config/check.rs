@@ -202,9 +202,10 @@ impl Config {
     }
 
     fn sql_problems(&self) -> Vec<String> {
-        let Sql { connections, queries, cpu_percent, memory, rows, .. } = self.sql;
+        let Sql { connections, engines, queries, cpu_percent, memory, rows, .. } = self.sql;
         let least = [
             ("connections", u64::from(connections), 1),
+            ("engines", u64::from(engines), 1),
             ("queries", u64::from(queries), 1),
             ("cpu_percent", u64::from(cpu_percent), 1),
             // Less is not enough for the system tables that clients ask for.

@@ -339,7 +339,9 @@ settings! {
     sql: Sql {
         /// Clients of `listen.sql` that can be connected at once. One address can have half of them.
         connections: u32 = 64,
-        /// Maximum number of concurrent queries at this node. Further queries wait. Their threads give way to devices.
+        /// Users and policies that can run queries at this node at once. Each has an engine process of its own.
+        engines: u32 = 4,
+        /// Maximum number of concurrent queries of one user or policy at this node. Further queries wait. Their threads give way to devices.
         queries: u32 = 2,
         /// Part of the cores that all scans together may use while devices send, in percent. Higher values make long
         /// queries quicker, and some acknowledgements slower. 100: no limit.
