@@ -21,6 +21,7 @@ mod budgets;
 mod campaigns;
 mod catch_up;
 mod certificates;
+mod child_processes;
 mod cli;
 mod clock;
 mod commands;
