@@ -21,8 +21,12 @@ pub(super) fn load(
     shard: ShardId,
     device: &Device,
     change: &DeviceChange,
+    refusing: Vec<DeviceId>,
     at: LogTime,
 ) -> Result<Option<Box<BrokerRecords>>, Error> {
+    if !refusing.is_empty() {
+        return Ok(Some(BrokerRecords { refusing, ..BrokerRecords::default() }.into()));
+    }
     if let DeviceChange::Publish(publish) = change {
         let Some(claims) = publish.claims(&device.id).remove(&shard) else { return Ok(None) };
         let holdings = ledger.holdings(&device.account(), &claims)?;

@@ -131,6 +131,22 @@ impl WorkingSet {
         (loaded.twin_bytes, loaded.twin_excess) = (0, 0);
     }
 
+    /// The children that do not accept their parts of a gateway's change.
+    pub(super) fn refusing(
+        &mut self,
+        gateway: &DeviceId,
+        change: &DeviceChange,
+    ) -> Result<Vec<DeviceId>, Error> {
+        let mut refusing = Vec::new();
+        let DeviceChange::Publish(publish) = change else { return Ok(refusing) };
+        for part in publish.children.iter().flatten() {
+            if !part.is_accepted(gateway, self.loaded(&part.child)?.records.device.as_ref()) {
+                refusing.push(part.child.clone());
+            }
+        }
+        Ok(refusing)
+    }
+
     /// Stores the device's record after a change of one of its modules.
     pub(super) fn put_owner(&mut self, owner: Box<Device>) -> Result<(), Error> {
         self.loaded(&owner.id)?.records.device.set(Some(*owner));

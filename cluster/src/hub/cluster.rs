@@ -457,6 +457,8 @@ impl Cluster {
 /// The size limit of a change, in usual entries. The largest MQTT packet fills one, and is stored twice and with its decoded body.
 fn entries_allowed(change: &Change) -> usize {
     match change {
+        // The children get the same data once more.
+        Change::Device(_, DeviceChange::Publish(publish)) if publish.children.is_some() => 8,
         Change::Device(_, DeviceChange::Publish(_) | DeviceChange::Join(_)) => 4,
         // It may end with the largest parcel.
         Change::Stream(StreamChange::Relay(_)) => 5,

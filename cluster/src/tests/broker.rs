@@ -9,6 +9,7 @@ use drover_core::operations::Delete;
 
 use super::history::{sealing_soon, until_sealed};
 use super::*;
+use crate::features::broker::Writes;
 use crate::storage::{Order, ScanLimit, Table, keys, state};
 use crate::wire::message::Content;
 use crate::wire::publication::{Meaning, Publication};
@@ -260,6 +261,42 @@ async fn a_child_is_fenced_by_the_connection_of_its_gateway() {
         );
     }
     child.close(None).await.expect("its end is accepted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateways_message_its_mark_and_the_parts_of_children_are_stored_all_or_none() {
+    let Node { cluster, .. } = hub(1).await.remove(0);
+    let [gateway, lamp, fan] = ["hall", "hall~lamp", "hall~fan"].map(id);
+    for device in [&gateway, &lamp, &fan] {
+        create(&cluster, device).await;
+    }
+    let terms = Terms { expiry_s: 60, ..Terms::default() };
+    let (session, _queue) = join(&cluster, &gateway, terms.clone()).await;
+    let writes = |posts| Writes { posts, reported: Vec::new() };
+    let ((deliveries, _children_queue), mut children) = (mpsc::channel(DELIVERIES_MAX), Vec::new());
+    for child in [&lamp, &fan] {
+        let opened = session.open_child(child, deliveries.clone()).await.expect("a session");
+        children.push((Arc::new(opened), writes(vec![post(None, "part")])));
+    }
+    let send = async |posts: Vec<Post>, count: usize| {
+        let marks = vec![("q/1".into(), Some(Bytes::new()))];
+        session.publish_with_children(writes(posts), marks, &children[..count]).await
+    };
+    let stored = async || {
+        let limits = ReadLimits { sources: Sources::TELEMETRY, ..PAGE };
+        let page = cluster.read_stream(shard(&cluster, &gateway), Offset::new(0), limits).await;
+        let marks = cluster.session_entries(&gateway).await.expect("entries");
+        (page.expect("a page").messages.len(), marks.len())
+    };
+    let too_many = (0..1_001).map(|number| retaining(None, &format!("hall/{number}"), "x"));
+    send(too_many.collect(), 2).await.expect_err("beyond the quota");
+    cluster.ask(&fan, Delete::new(Condition::Any)).await.expect("deleted");
+    assert_eq!(send(vec![post(None, "whole")], 2).await, Ok(vec![fan.clone()]));
+    assert_eq!(stored().await, (0, 0));
+    assert_eq!(send(vec![post(None, "whole")], 1).await, Ok(Vec::new()));
+    let _successor = join(&cluster, &gateway, terms).await;
+    send(vec![post(None, "whole")], 1).await.expect_err("it was replaced");
+    assert_eq!(stored().await, (2, 1));
 }
 
 #[tokio::test(start_paused = true)]

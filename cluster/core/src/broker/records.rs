@@ -15,6 +15,8 @@ pub struct BrokerRecords {
     pub will: Vec<Post>,
     /// For the messages that the change retains in this shard.
     pub holdings: Holdings,
+    /// The children that do not accept their parts of the change.
+    pub refusing: Vec<DeviceId>,
 }
 
 /// A change of the broker's records. Sessions are those of the changed identity.

@@ -244,6 +244,7 @@ fn a_patch_that_is_refused_or_changes_nothing_does_not_stop_the_message() {
         posts: vec![post("on")],
         reported: ["{a:1}", "{a:1}", "{$version:1}", "{b:null}"].map(object).into(),
         entries: Vec::new(),
+        children: None,
     };
     shard.apply(1, publish).expect("accepted");
     let reported = &shard.records[&shard.id].twin.as_ref().expect("a twin").reported;

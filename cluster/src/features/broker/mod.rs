@@ -6,7 +6,7 @@ pub(crate) mod reads;
 pub(crate) mod subscriptions;
 mod tasks;
 
-pub use api::ClientSession;
+pub use api::{ClientSession, Writes};
 pub use reads::{RetainedMessage, RetainedPage};
 pub use subscriptions::StreamFollower;
 

@@ -7,7 +7,8 @@ use drover_core::broker::{
 use drover_core::change::{DeviceChange, StreamChange};
 use drover_core::ids::{Etag, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId};
 use drover_core::operations::{
-    Connect, CreateChild, Interrupt, Join, JoinChild, Leave, Publish, RevokeLogin, RunSessionTimer,
+    ChildPart, Connect, CreateChild, Interrupt, Join, JoinChild, Leave, Publish, RevokeLogin,
+    RunSessionTimer,
 };
 use drover_core::shard_operations::{
     PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes,
@@ -78,10 +79,18 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
             shards: shards(),
         })
     });
+    let child = (device_id(), sender(), vec(message(), 0..2), vec(object(), 0..2));
+    let child = child.prop_map(|(child, sender, messages, reported)| ChildPart {
+        child,
+        sender,
+        messages,
+        reported,
+    });
+    let children = option::of(vec(child, 1..2)).boxed();
     prop_oneof![
-        (sender(), posts(), vec(object(), 0..2), vec(entry, 0..2)).prop_map(
-            |(sender, posts, reported, entries)| {
-                Publish { sender, shards: shards(), posts, reported, entries }.into()
+        (sender(), posts(), vec(object(), 0..2), vec(entry, 0..2), children).prop_map(
+            |(sender, posts, reported, entries, children)| {
+                Publish { sender, shards: shards(), posts, reported, entries, children }.into()
             }
         ),
         parcel().prop_map(DeviceChange::from),

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drover_cluster::admission::Holder;
+use drover_cluster::features::broker::Writes;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::{Cluster, Error};
 use drover_core::access::ProvenDevice;
@@ -16,13 +17,13 @@ use drover_core::ids::DeviceId;
 use super::claims;
 use super::hub::together;
 use super::roster::{self, Refused, Roster};
-use super::uplink::{Reader, Tags, Uplink, Verdict, Writes, footprint};
+use super::uplink::{Reader, Tags, Uplink, Verdict, footprint};
 use crate::catalogs::Catalogs;
 use crate::device_type::Type;
 use crate::dialects;
 use crate::formats::Decoders;
 
-/// Success: the message and the shares of its children are durable. After an error some of them may be stored.
+/// Success: the message and the shares of its children are durable. They are one change.
 pub async fn ingest(
     cluster: &Cluster,
     catalogs: &Catalogs,
@@ -47,16 +48,18 @@ pub async fn ingest(
         uplinks[0].deny();
     }
     let gateway = (device, Sender::Request(proven.credentials), &**device_type);
-    let children = children(cluster, reader, gateway, &mut uplinks).await?;
-    // The gateway comes first, because its entry checks its credential.
-    let mut writes = Writes::default();
-    uplinks[0].write(&catalog, &mut writes);
-    commit(cluster, proven, writes).await?;
-    let mut commits = Vec::new();
-    for (child, writes) in children {
-        commits.push(commit(cluster, child, writes));
+    let mut children = children(cluster, reader, gateway, &mut uplinks).await?;
+    // Each round has fewer children.
+    loop {
+        let mut writes = Writes::default();
+        uplinks[0].write(&catalog, &mut writes);
+        let refusing = cluster.publish(&proven, writes, &children).await?;
+        if refusing.is_empty() {
+            return Ok(uplinks[0].verdict());
+        }
+        children.retain(|(child, _)| !refusing.contains(&child.device));
+        roster::mark_refusing(&mut uplinks, &refusing);
     }
-    together(commits).await.into_iter().collect::<Result<(), _>>().map(|()| uplinks[0].verdict())
 }
 
 /// Creates the children of the uplink and decodes their shares. Marks it if one is refused.
@@ -109,11 +112,4 @@ async fn children(
     }
     roster::mark(uplinks, &refused, |name| stored.contains(name));
     Ok(all)
-}
-
-async fn commit(cluster: &Cluster, proven: ProvenDevice, writes: Writes) -> Result<(), Error> {
-    if writes.posts.is_empty() && writes.reported.is_empty() {
-        return Ok(());
-    }
-    cluster.publish(&proven, writes.posts, writes.reported).await.map(drop)
 }

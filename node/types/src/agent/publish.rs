@@ -1,12 +1,13 @@
 //! Stores a batch of the device's messages, and then acts on them: replies, requests for twins, presence of children.
 //!
-//! Children are committed before their gateway. So once the gateway's entry exists, which recognises a repeat at QoS 2, no child
-//! lacks its data. Messages that name no child cost one entry and no read.
+//! A message, the parts of its children and its mark of QoS 2 are one change, so no failure stores one without the others.
+//! Messages that name no child cost no read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drover_cluster::admission::Holder;
+use drover_cluster::features::broker::Writes;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::{Cluster, Error};
@@ -23,9 +24,9 @@ use super::hub::{patiently, together};
 use super::link::Link;
 use super::marks::Marks;
 use super::orders::Origin;
-use super::queues::{OWN, Serial};
+use super::queues::OWN;
 use super::roster::{self, Refused};
-use super::uplink::{Reader, Share, Uplink, Verdict, Writes, footprint};
+use super::uplink::{Reader, Share, Uplink, Verdict, footprint};
 use super::worker::Worker;
 use crate::catalog::Catalog;
 use crate::dialects::{Dialect, Response};
@@ -128,14 +129,14 @@ impl Worker {
         first: usize,
     ) -> Result<Vec<Verdict>, Error> {
         if uplinks.iter().any(|uplink| uplink.children().next().is_some()) {
-            Box::pin(self.store_children(catalog, &mut uplinks)).await?;
+            Box::pin(self.prepare_children(catalog, &mut uplinks)).await?;
         }
         let mut verdicts: Vec<_> = uplinks.iter().map(Uplink::verdict).collect();
-        if !self.commit(catalog, &uplinks, marks, first).await? {
+        if !self.commit(catalog, &mut uplinks, marks, first).await? {
             // Only some of the messages may be beyond the quota. Marks are removed even if all are.
-            Box::pin(self.commit(catalog, &[], marks, first)).await?;
+            Box::pin(self.commit(catalog, &mut [], marks, first)).await?;
             for (index, verdict) in verdicts.iter_mut().enumerate() {
-                let one = &uplinks[index..=index];
+                let one = &mut uplinks[index..=index];
                 if !Box::pin(self.commit(catalog, one, marks, first + index)).await? {
                     *verdict = Verdict::OverQuota;
                 }
@@ -147,33 +148,50 @@ impl Worker {
         Ok(verdicts)
     }
 
-    /// `false`: nothing was stored, because of the quota of retained messages.
+    /// `false`: nothing was stored, because of the quota of retained messages, or because the messages are too large together.
     async fn commit(
-        &self,
+        &mut self,
         catalog: &Catalog,
-        uplinks: &[Uplink],
+        uplinks: &mut [Uplink],
         marks: &Marks,
         first: usize,
     ) -> Result<bool, Error> {
         let is_accepted = |index: usize| uplinks[index].verdict() == Verdict::Accepted;
         let entries = marks.entries(first..first + uplinks.len(), is_accepted);
-        let mut writes = Writes { posts: Vec::with_capacity(uplinks.len()), reported: Vec::new() };
-        for uplink in uplinks {
-            uplink.write(catalog, &mut writes);
-        }
-        if writes.posts.is_empty() && entries.is_empty() {
+        if uplinks.is_empty() && entries.is_empty() {
             return Ok(true);
         }
-        let (session, Writes { posts, reported }) = (&self.own.session, writes);
-        match patiently(|| session.publish(posts.clone(), reported.clone(), entries.clone())).await
-        {
-            Err(Error::Refused(Refusal::RetainedQuota { .. })) => Ok(false),
-            published => published.map(|_| true),
+        // Each round has fewer children.
+        loop {
+            let mut own = Writes { posts: Vec::with_capacity(uplinks.len()), reported: Vec::new() };
+            for uplink in &*uplinks {
+                uplink.write(catalog, &mut own);
+            }
+            let children = self.family.as_ref().map(|it| it.writes(uplinks)).unwrap_or_default();
+            let session = &self.own.session;
+            let published = patiently(|| {
+                session.publish_with_children(own.clone(), entries.clone(), &children)
+            })
+            .await;
+            let refusing = match published {
+                Err(Error::Refused(Refusal::RetainedQuota { .. })) => return Ok(false),
+                Err(Error::Invalid { .. }) if uplinks.len() > 1 => return Ok(false),
+                published => published?,
+            };
+            let Some(family) = self.family.as_mut().filter(|_| !refusing.is_empty()) else {
+                return Ok(true);
+            };
+            for child in &refusing {
+                if let Some(serial) = child.child_name().and_then(|name| family.serial(&name)) {
+                    family.lose(serial);
+                }
+            }
+            roster::mark_refusing(uplinks, &refusing);
         }
     }
 
-    /// Creates and connects the children, and commits their shares. Marks the uplinks of those that are refused.
-    async fn store_children(
+    /// Creates and connects the children, and decodes their shares. Marks the uplinks of those that are refused.
+    async fn prepare_children(
         &mut self,
         catalog: &Catalog,
         uplinks: &mut [Uplink],
@@ -188,8 +206,7 @@ impl Worker {
             family.connect(hub, (&own.session, dialect), &admitted, &mut refused).await?;
         }
         let reader = Reader { catalog, decoders: &hub.decoders, now: cluster.now() };
-        let mut writes = BTreeMap::<Serial, Writes>::new();
-        for Uplink { shares, publication, .. } in &*uplinks {
+        for Uplink { shares, publication, .. } in &mut *uplinks {
             for share in shares {
                 let Some(name) = share.child.as_deref() else { continue };
                 let Some(link) = family.link(name) else { continue };
@@ -200,12 +217,15 @@ impl Worker {
                 if let Some((dialect, reported)) = dialect.as_mut().zip(share.reported.as_ref()) {
                     dialect.recall(name, reported);
                 }
-                let (child, writes) =
-                    (link.session.device(), writes.entry(link.serial).or_default());
-                reader.write((child, &link.tags), share, publication, writes).await;
+                let (child, mut writes) = (link.session.device(), Writes::default());
+                reader.write((child, &link.tags), share, publication, &mut writes).await;
+                share.writes = writes;
+                // The writes have the patch now, which can be large.
+                if let Some(reported) = &mut share.reported {
+                    reported.clear();
+                }
             }
         }
-        family.commit(writes, &mut refused).await?;
         roster::mark(uplinks, &refused, |name| family.serial(name).is_some());
         Ok(())
     }

@@ -3,8 +3,8 @@
 //! The dialect reads it first, and the rows of the type read what the dialect leaves.
 
 use bytes::Bytes;
+use drover_cluster::features::broker::Writes;
 use drover_cluster::wire::publication::{Meaning, Publication};
-use drover_core::broker::Post;
 use drover_core::definitions::DeviceType;
 use drover_core::document::{Object, Value};
 use drover_core::ids::{DeviceId, LogTime};
@@ -69,13 +69,8 @@ pub(super) struct Share {
     pub(super) is_offline: bool,
     pub(super) reply: Option<Reply>,
     pub(super) asks: bool,
-}
-
-/// The changes of one device that are committed together.
-#[derive(Default)]
-pub(super) struct Writes {
-    pub(super) posts: Vec<Post>,
-    pub(super) reported: Vec<Object>,
+    /// What a connected child stores of it.
+    pub(super) writes: Writes,
 }
 
 impl Tags {
@@ -232,9 +227,19 @@ impl Uplink {
             (self.meaning.decoded, self.meaning.has_readings) = (readings.take(), true);
         }
         let reported = reported.filter(|members| !members.is_empty()).map(values::patch);
-        let meaning = None;
-        let share =
-            Share { child, profile, meaning, readings, radio, reported, is_offline, reply, asks };
+        let (meaning, writes) = (None, Writes::default());
+        let share = Share {
+            child,
+            profile,
+            meaning,
+            readings,
+            radio,
+            reported,
+            is_offline,
+            reply,
+            asks,
+            writes,
+        };
         self.shares.push(share);
     }
 

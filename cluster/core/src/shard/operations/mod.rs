@@ -35,7 +35,7 @@ pub use import::{Import, ImportVersion};
 pub use notices::{Notify, RecordTold};
 pub use properties::{PatchReported, Patched, UpdateTwin};
 pub use provision::{AssignElsewhere, ForgetRegistration, Provision, Registrant, Reprovisioning};
-pub use publish::{Publish, Published};
+pub use publish::{ChildPart, Publish, Published};
 pub use registration::{Create, Delete, DeleteCause, Update};
 pub use restore::FollowRestore;
 pub(crate) use sessions::needs_gateway;
