@@ -32,6 +32,10 @@ pub(super) fn load(
         let holdings = ledger.holdings(&device.account(), &claims)?;
         return Ok(Some(BrokerRecords { holdings, ..BrokerRecords::default() }.into()));
     }
+    if let DeviceChange::Once(once) = change {
+        let receipts = ledger.receipts(&once.ticket.session)?.unwrap_or_default();
+        return Ok(Some(BrokerRecords { receipts, ..BrokerRecords::default() }.into()));
+    }
     let has_will = device.presence.session.is_some_and(|session| session.will_delay_s.is_some());
     if !(has_will && change.facts().will) {
         return Ok(None);
@@ -55,6 +59,11 @@ pub(super) fn write(ledger: &mut Ledger, id: &DeviceId, write: BrokerWrite) -> R
         BrokerWrite::Entry(entry) => {
             let (name, value) = entry.into_parts();
             ledger.set(Name::Entry(id, &name), value);
+        }
+        BrokerWrite::Receipts(session, receipts) => {
+            let former = ledger.receipts(&session)?.map(|former| former.expires);
+            ledger.set(Name::Receipts(&session), Some(record::encode(&receipts)));
+            move_timer(ledger, &Timer::Receipts(session), former, Some(receipts.expires));
         }
         BrokerWrite::Will(posts) => {
             ledger.set(Name::Will(id), (!posts.is_empty()).then(|| record::encode(&posts)));
@@ -80,6 +89,18 @@ pub(super) fn expire(
     let is_over =
         |it: Retained| it.expires.is_some_and(|at| at <= now) || is_discarded(stream, &it);
     if ledger.retained(topic)?.is_some_and(is_over) { retain(ledger, topic, None) } else { Ok(()) }
+}
+
+pub(super) fn expire_receipts(
+    ledger: &mut Ledger,
+    session: &DeviceId,
+    now: LogTime,
+) -> Result<(), Error> {
+    if let Some(receipts) = ledger.receipts(session)?.filter(|it| it.expires <= now) {
+        ledger.set(Name::Receipts(session), None);
+        move_timer(ledger, &Timer::Receipts(session.clone()), Some(receipts.expires), None);
+    }
+    Ok(())
 }
 
 fn retain(ledger: &mut Ledger, topic: &str, new: Option<Retained>) -> Result<(), Error> {

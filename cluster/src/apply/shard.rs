@@ -253,6 +253,9 @@ impl ShardState {
             ShardWrite::ExpireRetained(topic, now) => {
                 broker::expire(&mut self.ledger, &self.stream, topic, now)?;
             }
+            ShardWrite::ExpireReceipts(id, at) => {
+                broker::expire_receipts(&mut self.ledger, id, at)?;
+            }
             ShardWrite::Audit(pending) => self.audit.append(pending, writes),
             ShardWrite::RenumberAudit(restore) => self.audit.renumber(restore),
             ShardWrite::TrimAudit(trim) => storage::audit::trim(shard, trim, writes),

@@ -10,6 +10,7 @@
 //! | `0x04`, home, number | `Parcel` |
 //! | `0x05`, time, `Timer` | empty |
 //! | `0x06`, hash of a token | `DeviceId` |
+//! | `0x07`, id of a back end's session | `Receipts` |
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_core::broker::{
-    Account, Claim, Holdings, Parcel, Post, RelayNumber, Retained, Timer, Usage,
+    Account, Claim, Holdings, Parcel, Post, Receipts, RelayNumber, Retained, Timer, Usage,
 };
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::restore::Restore;
@@ -43,6 +44,7 @@ pub(crate) enum Name<'a> {
     Parcel(ShardId, RelayNumber),
     Timer(LogTime, &'a Timer),
     Hint(&'a [u8; 32]),
+    Receipts(&'a DeviceId),
 }
 
 /// The broker's records in one shard.
@@ -77,6 +79,7 @@ impl Ledger {
                 self.joined(5, &[&at.get().to_be_bytes(), &record::encode(timer)])
             }
             Name::Hint(hash) => self.joined(6, &[hash]),
+            Name::Receipts(id) => self.joined(7, &[id.as_str().as_bytes()]),
         }
     }
 
@@ -151,6 +154,10 @@ impl Ledger {
 
     pub(crate) fn retained(&self, topic: &str) -> Result<Option<Retained>, Error> {
         self.get(Name::Retained(topic))
+    }
+
+    pub(crate) fn receipts(&self, session: &DeviceId) -> Result<Option<Receipts>, Error> {
+        self.get(Name::Receipts(session))
     }
 
     pub(crate) fn usage(&self, account: &Account) -> Result<Usage, Error> {

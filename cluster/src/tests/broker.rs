@@ -5,11 +5,11 @@ use drover_core::broker::{Post, Retain, Terms};
 use drover_core::change::Sender;
 use drover_core::definitions::Kind;
 use drover_core::ids::{Etag, LogTime};
-use drover_core::operations::Delete;
+use drover_core::operations::{Delete, HubRequest};
 
 use super::history::{sealing_soon, until_sealed};
 use super::*;
-use crate::features::broker::Writes;
+use crate::features::broker::{OpenRequests, Writes};
 use crate::storage::{Order, ScanLimit, Table, keys, state};
 use crate::wire::message::Content;
 use crate::wire::publication::{Meaning, Publication};
@@ -117,6 +117,50 @@ async fn publications_arrive_once_and_in_order_across_a_change_of_leader() {
     }
     until_clean(cluster).await;
     assert_eq!(publications(cluster, &key).await, messages(&sent));
+}
+
+/// The first connection ends after its request has run, and before the session has noted that.
+#[tokio::test(start_paused = true)]
+async fn a_request_runs_once_across_a_reconnect_and_a_change_of_leader() {
+    let nodes = hub(3).await;
+    let (cluster, client) = (&nodes[0].cluster, DeviceId::client("app", "one"));
+    let (pump, leader) = led_elsewhere(cluster, &[cluster.shared.config.node]).await;
+    let connect = async || {
+        let terms = Terms { expiry_s: 3_600, ..Terms::default() };
+        let (session, queue) = join(cluster, &client, terms).await;
+        (OpenRequests::new(&session.entries().await.expect("entries"), 3_600), session, queue)
+    };
+    let patch = HubRequest::Twin(UpdateTwin {
+        if_match: Condition::Any,
+        expected_desired: None,
+        mode: TwinUpdate::Merge,
+        tags: None,
+        desired: Some(object("on", 1)),
+    });
+    let packet = Publication::new(client.clone(), "desired", "1");
+    let version = async || cluster.twin(&pump).await.ok().map(|twin| twin.desired.version.get());
+
+    let (requests, session, _queue) = connect().await;
+    let first = requests.begin(&session, "q/7", &packet).await.expect("begun");
+    cluster.ask_once(&pump, patch.clone(), Some(&first)).await.expect("done");
+    let former = nodes.iter().find(|node| node.cluster.shared.config.node == leader);
+    former.expect("the leader").cluster.stop(5_000).await;
+    until("there are new leaders", async || {
+        version().await.is_some() && cluster.session_entries(&client).await.is_ok()
+    })
+    .await;
+
+    // Another packet comes before the repeat. Afterwards the client uses the packet id again.
+    let (requests, session, _queue) = connect().await;
+    for (mark, is_repeat, expected) in [("q/6", false, 3), ("q/7", true, 3), ("q/7", false, 4)] {
+        let attempt = requests.begin(&session, mark, &packet).await.expect("begun");
+        cluster.ask_once(&pump, patch.clone(), Some(&attempt)).await.expect("done");
+        assert_eq!((attempt.is_repeat, version().await), (is_repeat, Some(expected)));
+        let entries = vec![requests.finish(&attempt)];
+        session.publish(Vec::new(), Vec::new(), entries).await.expect("finished");
+    }
+    cluster.ask_once(&pump, patch, Some(&first)).await.expect_err("a delayed copy is fenced");
+    assert_eq!(cluster.session_entries(&client).await, Ok(Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! Tests gateways, their children and the dialects: with the real clients, and with scripts for what those never send.
 
 mod home;
+mod once;
 
 use anyhow::{Context, Result, ensure};
 use base64::Engine;

@@ -18,6 +18,7 @@ use crate::json;
 use crate::level::LevelChange;
 use crate::membership::{Departure, MembershipChange};
 use crate::meta::MetaChange;
+use crate::operations::UpdateTwin;
 use crate::restore::{Restore, Stage};
 
 /// A detail has the values of this many members of a definition. It names all.
@@ -80,12 +81,9 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         D::Undelete(it) => (Registry, "device.undelete", replaced(it.replaces)),
         D::ForgetRegistration(_) => (Registry, "registration.delete", none()),
         D::EndConnection(_) => (Operation, "device.disconnect", none()),
-        D::UpdateTwin(update) => {
-            let is_merge = update.mode == TwinUpdate::Merge;
-            let sections = [("tags", update.tags.as_ref()), ("desired", update.desired.as_ref())];
-            (Operation, if is_merge { "twin.update" } else { "twin.replace" }, names(sections))
-        }
+        D::UpdateTwin(update) => of_twin(update),
         D::SendCommand(new) => (Operation, "command.send", command(new.id.as_str())),
+        D::Once(once) => return of_device(actor, id, &once.plain()),
         D::CancelCommand(it) => (Operation, "command.cancel", command(it.command.as_str())),
         D::PurgeCommands(_) => (Operation, "command.purge", none()),
         D::Import(it) => (Operation, "readings.import", counted("messages", it.messages.len())),
@@ -140,6 +138,12 @@ fn counted(name: &str, count: usize) -> Object {
 
 fn replaced(generation: Option<GenerationId>) -> Object {
     texts([("replaced", generation.map(|it| it.to_string()).as_deref())])
+}
+
+fn of_twin(update: &UpdateTwin) -> (Category, &'static str, Object) {
+    let action = if update.mode == TwinUpdate::Merge { "twin.update" } else { "twin.replace" };
+    let sections = [("tags", update.tags.as_ref()), ("desired", update.desired.as_ref())];
+    (Category::Operation, action, names(sections))
 }
 
 fn of_alarm(handling: &Handling) -> (&'static str, Object) {

@@ -3,6 +3,7 @@
 use minicbor::{Decode, Encode};
 
 use super::post::Post;
+use super::receipts::Receipts;
 use super::relay::{Parcel, RelayNumber};
 use super::retained::{Holdings, Retained};
 use super::session::Entry;
@@ -17,6 +18,8 @@ pub struct BrokerRecords {
     pub holdings: Holdings,
     /// The children that do not accept their parts of the change.
     pub refusing: Vec<DeviceId>,
+    /// Of the session that asks for the change.
+    pub receipts: Receipts,
 }
 
 /// A change of the broker's records. Sessions are those of the changed identity.
@@ -28,6 +31,8 @@ pub enum BrokerWrite {
     DropRetained,
     Parcel(ShardId, RelayNumber, Parcel),
     Entry(Entry),
+    /// Replaces the receipts of a back end's session.
+    Receipts(DeviceId, Receipts),
     /// No posts: there is no will.
     Will(Vec<Post>),
     /// Deletes the will and all entries.
@@ -46,6 +51,9 @@ pub enum Timer {
     /// The expiry of a topic's retained message.
     #[n(1)]
     Retained(#[n(0)] String),
+    /// The expiry of a session's receipts.
+    #[n(2)]
+    Receipts(#[n(0)] DeviceId),
 }
 
 /// The task of the broker that has work at the leader of a shard.

@@ -2,11 +2,13 @@
 
 mod api;
 mod logins;
+mod open_requests;
 pub(crate) mod reads;
 pub(crate) mod subscriptions;
 mod tasks;
 
 pub use api::{ClientSession, Writes};
+pub use open_requests::{Attempt, OpenRequests};
 pub use reads::{RetainedMessage, RetainedPage};
 pub use subscriptions::StreamFollower;
 

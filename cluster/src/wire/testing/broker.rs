@@ -2,13 +2,13 @@
 
 use drover_core::broker::{
     Account, Entry, Login, Outbox, Parcel, Post, RelayNumber, Relays, Retain, Retained,
-    SessionState, Terms, Timer, Usage,
+    SessionState, Terms, Ticket, Timer, Usage,
 };
 use drover_core::change::{DeviceChange, StreamChange};
 use drover_core::ids::{Etag, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId};
 use drover_core::operations::{
-    ChildPart, Connect, CreateChild, Interrupt, Join, JoinChild, Leave, Publish, RevokeLogin,
-    RunSessionTimer,
+    ChildPart, Connect, CreateChild, HubRequest, Interrupt, Join, JoinChild, Leave, Once, Publish,
+    RevokeLogin, RunSessionTimer,
 };
 use drover_core::shard_operations::{
     PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes,
@@ -17,6 +17,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 
+use super::mailbox::new_command;
 use super::{create, device_id, message, object, sender};
 
 fn shards() -> ShardCount {
@@ -58,6 +59,17 @@ fn parcel() -> impl Strategy<Value = Parcel> {
     })
 }
 
+fn once() -> BoxedStrategy<DeviceChange> {
+    let parts = (device_id(), any::<[u64; 3]>(), new_command());
+    let once = parts.prop_map(|(session, [epoch, token, keep_ms], command)| {
+        let (epoch, open) = (SessionEpoch::new(epoch), vec![token]);
+        let ticket = Ticket { session, epoch, token, open, keep_ms };
+        let request = HubRequest::Command(Box::new(command));
+        DeviceChange::from(Box::new(Once { ticket, request }))
+    });
+    once.boxed()
+}
+
 pub(super) fn change() -> BoxedStrategy<DeviceChange> {
     let entry = (".{0,4}", option::of(message()));
     let entry = entry.prop_map(|(name, value)| Entry::new(name.into(), value.map(|it| it.0)));
@@ -93,6 +105,7 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
                 Publish { sender, shards: shards(), posts, reported, entries, children }.into()
             }
         ),
+        once(),
         parcel().prop_map(DeviceChange::from),
         join.prop_map(DeviceChange::from),
         any::<(u64, u64)>().prop_map(|(epoch, node)| {
@@ -118,7 +131,9 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
 
 pub(super) fn stream_change() -> BoxedStrategy<StreamChange> {
     let timers = (device_id(), ".{0,4}");
-    let timers = timers.prop_map(|(id, topic)| vec![Timer::Session(id), Timer::Retained(topic)]);
+    let timers = timers.prop_map(|(id, topic)| {
+        vec![Timer::Receipts(id.clone()), Timer::Session(id), Timer::Retained(topic)]
+    });
     let share = prop_oneof![
         any::<Option<u64>>().prop_map(|next| ShareRecord::Cursor(next.map(Offset::new))),
         (".{0,4}", time()).prop_map(|(member, until)| ShareRecord::Member(member, until)),

@@ -11,6 +11,7 @@ mod end_connection;
 mod firmware;
 mod import;
 mod notices;
+mod once;
 mod properties;
 mod provision;
 mod publish;
@@ -33,6 +34,7 @@ pub use end_connection::EndConnection;
 pub use firmware::{ActionStep, MoveAction, NewOffer};
 pub use import::{Import, ImportVersion};
 pub use notices::{Notify, RecordTold};
+pub use once::{HubRequest, Once};
 pub use properties::{PatchReported, Patched, UpdateTwin};
 pub use provision::{AssignElsewhere, ForgetRegistration, Provision, Registrant, Reprovisioning};
 pub use publish::{ChildPart, Publish, Published};
@@ -221,6 +223,7 @@ operations! {
     37 => ConcludeCommand(ConcludeCommand),
     38 => RevokeLogin(RevokeLogin),
     39 => CreateChild(Box<CreateChild>),
+    205 => Once(Box<Once>),
     50 => Notify(Box<Notify>),
     51 => RecordTold(Box<RecordTold>),
     120 => FollowRestore(FollowRestore),

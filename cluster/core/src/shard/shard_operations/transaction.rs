@@ -62,6 +62,8 @@ pub enum ShardWrite<'a> {
     },
     /// Removes the retained message of a topic if it has expired at this time.
     ExpireRetained(&'a str, LogTime),
+    /// The same for the receipts of a session.
+    ExpireReceipts(&'a DeviceId, LogTime),
     Hint(&'a [u8; 32], Option<&'a DeviceId>),
     Share(&'a SaveShare),
     /// Adds a record to the audit log.
