@@ -8,6 +8,7 @@ use drover_core::change::DeviceChange;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::mutants::{Mutation, is_planted};
+use drover_core::shard_operations::EraseItems;
 use drover_core::stream::Stream;
 
 use crate::storage::Error;
@@ -77,6 +78,16 @@ pub(super) fn write(ledger: &mut Ledger, id: &DeviceId, write: BrokerWrite) -> R
 /// Deletes the retained messages under a key.
 pub(super) fn drop_retained(ledger: &mut Ledger, key: &DeviceId) -> Result<(), Error> {
     ledger.take_topics(key)?.iter().try_for_each(|topic| retain(ledger, topic, None))
+}
+
+/// Replaces or deletes the retained messages that have data of an erased child.
+pub(super) fn redact(ledger: &mut Ledger, step: &EraseItems) -> Result<(), Error> {
+    for (topic, offset, rest) in &step.retained {
+        if let Some(former) = ledger.retained(topic)?.filter(|it| it.offset == *offset) {
+            retain(ledger, topic, rest.clone().map(|message| Retained { message, ..former }))?;
+        }
+    }
+    Ok(())
 }
 
 /// Deletes a retained message that has expired, or was discarded after a restore.

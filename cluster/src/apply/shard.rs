@@ -10,7 +10,7 @@ use drover_core::change::{
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::mutants::{Mutation, is_planted};
 use drover_core::shard::{Records, apply_device};
-use drover_core::shard_operations::{Replace, ShardWrite, Transaction};
+use drover_core::shard_operations::{EraseItems, Replace, ShardWrite, Transaction};
 use drover_core::stream::Stream;
 use tokio::sync::watch;
 
@@ -223,6 +223,7 @@ impl ShardState {
             ShardWrite::EraseDerived(device) => {
                 broker::drop_retained(&mut self.ledger, device)?;
             }
+            ShardWrite::EraseItems(step) => self.erase_items(step)?,
             ShardWrite::DropFeedback(before) => writes.push(mailbox::drop_feedback(shard, before)),
             ShardWrite::Position(name, next) => writes.push(consumers::write(shard, name, next)),
             ShardWrite::DeadLetter(name, letter) => {
@@ -371,6 +372,11 @@ impl ShardState {
         self.writes.extend(manifest::writes(storage, self.shard, replace)?);
         self.has_replaced = true;
         Ok(())
+    }
+
+    fn erase_items(&mut self, step: &EraseItems) -> Result<(), Error> {
+        self.writes.extend(thinning::erase_items(&*self.storage, self.shard, step)?);
+        broker::redact(&mut self.ledger, step)
     }
 
     /// Drops the messages of some devices or sources and keeps their offsets.

@@ -462,6 +462,9 @@ fn entries_allowed(change: &Change) -> usize {
         Change::Device(_, DeviceChange::Publish(_) | DeviceChange::Join(_)) => 4,
         // It may end with the largest parcel.
         Change::Stream(StreamChange::Relay(_)) => 5,
+        // It may keep most of a page of history.
+        Change::Stream(StreamChange::EraseItems(_))
+        | Change::AuditedStream(StreamChange::EraseItems(_), _) => 6,
         // It may end with the largest definition.
         Change::Stream(StreamChange::AppendAudit(_)) => 2,
         Change::Device(..)

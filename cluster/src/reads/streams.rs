@@ -95,6 +95,8 @@ pub struct StreamState {
     pub jumps: Jumps,
     #[n(11)]
     pub restore: Option<Restore>,
+    #[n(12)]
+    pub cuts: CutCount,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
@@ -112,6 +114,7 @@ impl Read for GetStreamState {
             feedback,
             regressions,
             erased,
+            cuts,
             restored,
             ..
         } = state::stream(view.store, view.shard)?;
@@ -126,6 +129,7 @@ impl Read for GetStreamState {
             feedback_cursors: feedback.cursors.into_iter().collect(),
             repeated: regressions.repeated(),
             erased,
+            cuts,
             restore: restored.as_ref().map(|it| it.last),
             jumps: restored.map(|it| it.offsets).unwrap_or_default(),
         })

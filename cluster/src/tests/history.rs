@@ -16,6 +16,7 @@ use crate::storage::segments::sealed_until;
 use crate::storage::{Order, ScanLimit, Table, erasure, keys, manifest, state};
 use crate::wire::history::{FileKind, FileName};
 use crate::wire::message::{Content, samples};
+use crate::wire::publication::{Meaning, Publication};
 
 const START: LogTime = LogTime::new(1_800_000_000_000);
 const EVER: std::ops::Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
@@ -141,6 +142,47 @@ async fn an_erasure_takes_a_deleted_device_and_its_module_from_every_replica() {
             assert!(left.is_empty(), "{table:?}: {left:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_child_is_erased_from_its_gateways_chunks_and_segments_and_no_only_copy_is_lost() {
+    let nodes = sealing_soon(3, None).await;
+    let (cluster, gateway) = (&nodes[0].cluster, id("hall"));
+    create(cluster, &gateway).await;
+    let ((session, _queue), shard) = (open(cluster, &gateway).await, shard(cluster, &gateway));
+    let sent = [
+        ("1", Some("b"), None),
+        ("2", Some("a"), None),
+        (r#"{"a":3}"#, Some("b"), None),
+        (r#"{"a":4,"b":5}"#, None, None),
+        (r#"{"a":6,"c":7}"#, None, Some("child c: disabled")),
+    ];
+    let sent = sent.map(|(body, child, error)| {
+        let [child, error] = [child, error].map(|it| it.map(str::to_owned));
+        let meaning = Meaning { error, child, ..Meaning::default() };
+        Publication::new(gateway.clone(), "v1/gateway/telemetry", body).message(&meaning, false)
+    });
+    session.append(sent.to_vec()).await.expect("stored");
+    until_sealed(&nodes, shard).await;
+    session.append(sent.to_vec()).await.expect("stored");
+    assert!(cluster.erase_from_gateway(&id("hall~a"), &[]).await.expect("erased") > 0);
+
+    let bodies = async || {
+        let all = items(cluster, &gateway, Sources::TELEMETRY.and(Sources::PUBLICATIONS)).await;
+        let contents = all.into_iter().map(|it| Content::decode(it.message).expect("a message"));
+        contents.map(|it| String::from_utf8_lossy(&it.body).into_owned()).collect::<String>()
+    };
+    let left = r#"1{"a":3}1{"a":3}{"c":7}{"c":7}"#;
+    assert_eq!(bodies().await, left);
+    let bytes: u64 =
+        items(cluster, &gateway, Sources::ALL).await.iter().map(|it| it.message.bytes()).sum();
+    for node in &nodes {
+        let storage = &*node.cluster.shared.storage;
+        let scrubbed = || erasure::scrubbed(storage).expect("readable").remove(&shard)?.erased;
+        until("the replica is scrubbed", async || scrubbed().is_some()).await;
+        assert_eq!(state::stream(storage, shard).expect("readable").bytes, bytes);
+    }
+    assert_eq!(bodies().await, left, "the rewritten files have the same");
 }
 
 #[tokio::test(start_paused = true)]

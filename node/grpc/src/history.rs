@@ -49,7 +49,9 @@ impl History for Service {
             Some(key) if module_id.is_empty() => key,
             Some(_) | None => convert::identity(&device_id, &module_id).map_err(status::of)?,
         };
-        let bytes = self.cluster.erase(&device).await.map_err(status::of)?;
+        let common = self.writer.catalogs.current(&self.cluster).common_keys();
+        let copies = self.cluster.erase_from_gateway(&device, &common).await.map_err(status::of)?;
+        let bytes = copies + self.cluster.erase(&device).await.map_err(status::of)?;
         let files = match self.uploads.as_ref().filter(|_| !device.is_module()) {
             None => 0,
             Some(uploads) => uploads.erase(&device).await.map_err(|problem| {

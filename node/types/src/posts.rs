@@ -9,6 +9,11 @@ use crate::catalog::Catalog;
 use crate::homes::Home;
 
 impl Catalog {
+    /// The keys under which devices can have stored messages on common topics.
+    pub fn common_keys(&self) -> Vec<DeviceId> {
+        self.homes.roots().map(DeviceId::unowned).collect()
+    }
+
     /// Only the copy at home is delivered. It is the device's telemetry itself if the device owns the topic.
     pub fn posts(
         &self,

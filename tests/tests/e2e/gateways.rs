@@ -1,5 +1,6 @@
 //! Tests gateways, their children and the dialects: with the real clients, and with scripts for what those never send.
 
+mod erasure;
 mod home;
 mod once;
 

@@ -168,9 +168,14 @@ fn of_shard(actor: &Actor, change: &StreamChange) -> Option<Record> {
         let target = format!("{what} at offsets {} to {}", offsets.start, offsets.end);
         return Some(Record::new(actor.clone(), Category::Registry, "history.accept_gap", &target));
     }
-    let StreamChange::Erase(step) = change else { return None };
-    let device = step.thinning.devices.first().filter(|_| step.bytes > 0 || step.is_last)?;
-    let detail = members([("bytes", number(step.bytes)), ("last", Value::Bool(step.is_last))]);
+    let (device, bytes, is_last) = if let StreamChange::EraseItems(step) = change {
+        (step.child.as_ref()?, step.bytes(), false)
+    } else {
+        let StreamChange::Erase(step) = change else { return None };
+        let device = step.thinning.devices.first().filter(|_| step.bytes > 0 || step.is_last)?;
+        (device, step.bytes, step.is_last)
+    };
+    let detail = members([("bytes", number(bytes)), ("last", Value::Bool(is_last))]);
     let record = Record::new(actor.clone(), Category::Registry, "device.erase", device.as_str());
     Some(record.with(&detail))
 }

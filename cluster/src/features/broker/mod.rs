@@ -1,6 +1,7 @@
 //! The cluster's side of the MQTT broker: publications, retained messages, sessions and subscriptions.
 
 mod api;
+mod erasure;
 mod logins;
 mod open_requests;
 pub(crate) mod reads;

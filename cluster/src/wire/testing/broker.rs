@@ -5,13 +5,16 @@ use drover_core::broker::{
     SessionState, Terms, Ticket, Timer, Usage,
 };
 use drover_core::change::{DeviceChange, StreamChange};
-use drover_core::ids::{Etag, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId};
+use drover_core::ids::{
+    CutCount, Etag, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId,
+};
+use drover_core::message::Source;
 use drover_core::operations::{
     ChildPart, Connect, CreateChild, HubRequest, Interrupt, Join, JoinChild, Leave, Once, Publish,
     RevokeLogin, RunSessionTimer,
 };
 use drover_core::shard_operations::{
-    PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes,
+    EraseItems, PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes,
 };
 use proptest::collection::{btree_map, vec};
 use proptest::option;
@@ -146,6 +149,15 @@ pub(super) fn stream_change() -> BoxedStrategy<StreamChange> {
         }
         .into()),
         btree_map(shard(), number(), 0..3).prop_map(|through| TrimOutboxes { through }.into()),
+        (device_id(), any::<u64>(), message()).prop_map(|(key, seed, message)| {
+            StreamChange::from(Box::new(EraseItems {
+                items: [(Offset::new(seed / 2), seed / 3)].into(),
+                rests: vec![message.clone()],
+                retained: vec![("a".to_owned(), Offset::new(seed), Some(message))],
+                child: Some(key.clone()),
+                ..EraseItems::new(CutCount::new(seed), &key, Source::Telemetry)
+            }))
+        }),
         timers.prop_map(|timers| RunTimers { timers }.into()),
         (any::<[u8; 32]>(), option::of(device_id())).prop_map(|(hash, device)| PutHint {
             hash,

@@ -128,6 +128,7 @@ impl Reader<'_> {
             Err(error) => uplink.fail(&error),
         }
         uplink.meaning.etags.clone_from(&kind.etags);
+        uplink.meaning.child = uplink.only_child();
         uplink
     }
 
@@ -210,6 +211,14 @@ impl Uplink {
 
     pub(super) fn verdict(&self) -> Verdict {
         if self.meaning.is_denied { Verdict::Denied } else { Verdict::Accepted }
+    }
+
+    /// The child that all shares are about. An erasure finds the message by it, and searches those without one.
+    fn only_child(&self) -> Option<String> {
+        let name = self.shares.first()?.child.as_ref()?;
+        let is_only = self.shares.iter().all(|share| share.child.as_ref() == Some(name));
+        // A property must suit every protocol.
+        is_only.then(|| shortened(name)).filter(|short| short == name)
     }
 
     fn add_part(&mut self, part: Part) {

@@ -18,7 +18,7 @@ pub use broker::{PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes
 pub use cursors::{
     AddDeadLetter, CommitCursor, DeleteCursor, Log, RemoveDeadLetters, SavePosition, SeekCursor,
 };
-pub use erase::Erase;
+pub use erase::{Erase, EraseItems};
 pub use fleet::{ConfigureTwins, ForgetJobs, MoveActions};
 pub use heartbeat::Heartbeat;
 pub use replace::{Extent, Replace, Replacement, SetExtents};
@@ -142,6 +142,7 @@ shard_operations! {
     12 => ConfigureTwins(ConfigureTwins),
     13 => MoveActions(MoveActions),
     14 => Erase(Erase),
+    206 => EraseItems(Box<EraseItems>),
     100 => Replace(Replace),
     101 => SetExtents(SetExtents),
     15 => Relay(Relay),

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
-use super::{Replace, SaveShare, SetExtents, TrimAudit};
+use super::{EraseItems, Replace, SaveShare, SetExtents, TrimAudit};
 use crate::audit::Pending;
 use crate::broker::RelayNumber;
 use crate::gaps::{Gap, Reader};
@@ -41,6 +41,7 @@ pub enum ShardWrite<'a> {
     EraseRollups(&'a Thinning),
     /// Removes the retained messages of a device.
     EraseDerived(&'a DeviceId),
+    EraseItems(&'a EraseItems),
     /// Removes the feedback before this offset.
     DropFeedback(Offset),
     /// The position of a consumer; `None` removes it.
