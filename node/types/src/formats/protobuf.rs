@@ -194,7 +194,11 @@ mod tests {
         let import = |name: &str| schema(&format!("{SCHEMA} import \"{name}\";"));
         import("google/protobuf/timestamp.proto").expect("it is well known");
         assert!(import("Cargo.toml").expect_err("it is a file").contains("not found"));
-        assert!(schema(&"message A {".repeat(40_000)).expect_err("deep").contains("nest"));
+        for level in ["message A {", "message A { //}\n", "message A { /*}*/ reserved '\\'}';"] {
+            assert!(schema(&level.repeat(40_000)).expect_err(level).contains("nest"));
+        }
+        let long = SCHEMA.replace("acme", &["acme"; 60].join(" . "));
+        assert!(schema(&long).expect_err("each field would repeat it").contains("256 bytes"));
     }
 
     #[test]
