@@ -21,6 +21,9 @@ use super::service::{Reply, Service};
 use super::status;
 use super::type_trial::{Trial, not_found};
 
+/// Each draft builds the catalog again, and runs its examples.
+const CODEC_DRAFTS_MAX: usize = 16;
+
 #[tonic::async_trait]
 impl Types for Service {
     async fn list_types(&self, _: Request<ListTypesRequest>) -> Reply<ListTypesResponse> {
@@ -63,6 +66,10 @@ impl Types for Service {
             return Err(denied("drafts of codecs need ClusterAdmin".to_owned()).into());
         }
         let request = request.into_inner();
+        if request.codecs.len() > CODEC_DRAFTS_MAX {
+            let problem = format!("give at most {CODEC_DRAFTS_MAX}");
+            return Err(status::of(status::Invalid::new("codecs", problem)));
+        }
         let codecs = request.codecs.iter().map(|it| (Kind::Codec, &it.name, &it.document));
         let own = Some((Kind::DeviceType, &request.name, &request.document));
         let drafts: Vec<_> = codecs.chain(own.filter(|_| !request.document.is_empty())).collect();

@@ -13,6 +13,8 @@ use crate::template::{DEVICE, DEVICE_PARTS, Template};
 pub(crate) const NAME: &str = "name";
 pub(crate) const CHILD: &str = "child";
 pub(crate) const ID: &str = "id";
+/// Each message repeats the separator for each level of its topic.
+const JOIN_BYTES_MAX: usize = 16;
 
 #[derive(Debug, Clone)]
 pub struct UpRow {
@@ -111,6 +113,9 @@ impl UpRow {
         }
         if !row.invalid.values().all(|it| matches!(it, Value::Bool(_) | Value::Integer(_))) {
             return Err(violation("invalid", "give a boolean or an integer for each key"));
+        }
+        if row.join.as_ref().is_some_and(|join| join.len() > JOIN_BYTES_MAX) {
+            return Err(violation("join", format!("use at most {JOIN_BYTES_MAX} bytes")));
         }
         if !row.report.is_empty() && !row.goes_to(Target::Reported) {
             return Err(violation("report", "add reported to the list in to"));

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use drover_cluster::wire::publication::{Meaning, Publication};
+use drover_core::broker::topic::check_topic;
 use drover_core::document::{self, Object, Value};
 use drover_core::json::{parse_value, render_value};
 use drover_core::query::Datum;
@@ -20,6 +21,8 @@ use crate::template::Captures;
 /// The user property with LoRaWAN's port.
 pub const PORT: &str = "fPort";
 const ERROR_CHARACTERS_MAX: usize = 256;
+/// As for a packet of MQTT.
+const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
 
 /// What a publication means.
 #[derive(Debug, Clone, Default)]
@@ -67,15 +70,25 @@ impl<'a> Input<'a> {
 
 impl Decoders {
     pub async fn up(&self, kind: &Type, context: Context<'_>, publication: &Publication) -> Up {
-        let up = self.interpret(kind, context, Input::of(publication)).await;
+        let up = self.apply_rows(kind, context, Input::of(publication)).await;
         if up.meaning.error.is_some() {
             counter!(DECODE_ERRORS).increment(1);
         }
         up
     }
 
-    /// The same for examples and trials, which no metric counts.
+    /// The same for examples and trials, which no metric counts. No protocol has checked their input, and the topic may be empty.
     pub async fn interpret(&self, kind: &Type, context: Context<'_>, input: Input<'_>) -> Up {
+        if let (Err(wrong), false) = (check_topic(input.topic), input.topic.is_empty()) {
+            return failed(&wrong.to_string());
+        }
+        if input.payload.len() > PAYLOAD_BYTES_MAX {
+            return failed(&format!("the payload is larger than {PAYLOAD_BYTES_MAX} bytes"));
+        }
+        self.apply_rows(kind, context, input).await
+    }
+
+    async fn apply_rows(&self, kind: &Type, context: Context<'_>, input: Input<'_>) -> Up {
         // Rows that differ only in their conditions decode once.
         let mut last: Option<(&Format, Body)> = None;
         for (index, row) in kind.up.iter().enumerate() {
@@ -372,5 +385,14 @@ mod tests {
         assert_eq!(up("g/re/7", r#"{"ok":true,"result":3}"#).await.reply, Some(reply));
         let rejection = up("g/re/7", r#"{"ok":false}"#).await.reply.expect("it is a reply");
         assert_eq!(rejection.error.as_deref(), Some(r#"{"ok":false}"#));
+    }
+
+    /// Each level of `{name...}` nests the value once more.
+    #[tokio::test]
+    async fn a_trial_has_the_limits_of_a_real_message() {
+        let error = up(&"g/".repeat(40), "1").await.meaning.error;
+        assert_eq!(error.as_deref(), Some("the topic has more than 32 levels"));
+        let error = up("g/json", &" ".repeat(PAYLOAD_BYTES_MAX + 1)).await.meaning.error;
+        assert!(error.is_some_and(|it| it.contains("larger than")));
     }
 }

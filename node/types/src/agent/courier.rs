@@ -30,6 +30,8 @@ use crate::up::Reply;
 
 /// Calls that wait for a reply without an id to an earlier order.
 const CALLS_MAX: usize = 16;
+/// Payloads of desired properties that wait to be sent. Each row of a type can repeat the same property.
+const OWED_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) struct Courier<'a> {
     pub(super) hub: &'a Hub,
@@ -84,6 +86,12 @@ impl Courier<'_> {
                 continue;
             };
             let encoded = self.encoder().encode(Origin::Desired, Some(name), &wanted, None).await;
+            let owed: usize = self.link.owed.iter().map(|(_, it)| it.payload.len()).sum();
+            let encoded = encoded.and_then(|outgoing| {
+                let fits = owed + outgoing.payload.len() <= OWED_BYTES_MAX;
+                let problem = || format!("all rows together may send {OWED_BYTES_MAX} bytes");
+                fits.then_some(outgoing).ok_or_else(problem)
+            });
             match encoded {
                 Ok(outgoing) => self.link.owed.push((name.clone(), outgoing)),
                 Err(error) => {
