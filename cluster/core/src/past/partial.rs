@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 use crate::document::{Object, Value};
 use crate::twin::TwinUpdate;
 
+/// An object with a longer path is named as a whole, because each of its members would repeat that path.
+pub(super) const PATH_BYTES_MAX: usize = 256;
+
 /// The known state of a member.
 #[derive(Debug, Clone, PartialEq)]
 enum Known {
@@ -135,6 +138,12 @@ impl Members {
                 }
                 Known::Absent => continue,
                 Known::Value(value) => value,
+                Known::Members(members) if path.len() > PATH_BYTES_MAX => {
+                    let mut below = Vec::new();
+                    let inner = members.into_object("", &mut below);
+                    unknown.extend((!below.is_empty()).then_some(path));
+                    Value::Object(inner)
+                }
                 Known::Members(members) => Value::Object(members.into_object(&path, unknown)),
             };
             object.insert(key, value);
