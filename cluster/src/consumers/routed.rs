@@ -10,6 +10,10 @@ use crate::wire::json::render_value;
 use crate::wire::message::{Content, Property};
 use crate::wire::notifications;
 
+/// A message gets no further enrichment once it has this many bytes of them. Any number of routes can lead to the built-in
+/// endpoint, and each can copy the twin ten times.
+const ADDED_BYTES_MAX: usize = 2 * 1024 * 1024;
+
 #[derive(Debug, Clone)]
 pub struct Routed {
     pub stored: StoredMessage,
@@ -29,7 +33,14 @@ impl Routed {
         enrichments: impl IntoIterator<Item = &'a Enrichment>,
         twin: Option<Row<'_>>,
     ) -> Self {
-        let added = enrichments.into_iter().map(|it| property(it, hub, twin)).collect();
+        let (mut added, mut bytes) = (Vec::new(), 0);
+        for (name, value) in enrichments.into_iter().map(|it| property(it, hub, twin)) {
+            bytes += name.len() + value.as_ref().map_or(0, String::len);
+            added.push((name, value));
+            if bytes >= ADDED_BYTES_MAX {
+                break;
+            }
+        }
         Self { stored, added }
     }
 
