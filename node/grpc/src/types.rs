@@ -1,6 +1,7 @@
 //! The gRPC service `drover.admin.v1.Types`: device types with the built-in ones, and trials of drafts.
 
 use drover_base::device_json::Keys;
+use drover_cluster::hub::audit::current_holder;
 use drover_core::access::Permission;
 use drover_core::change::Condition;
 use drover_core::definitions::{Change, Kind};
@@ -23,6 +24,8 @@ use super::type_trial::{Trial, not_found};
 
 /// Each draft builds the catalog again, and runs its examples.
 const CODEC_DRAFTS_MAX: usize = 16;
+/// What a trial keeps while it waits: copies of its draft, and the results.
+const TRIAL_BYTES: usize = 24 * 1024 * 1024;
 
 #[tonic::async_trait]
 impl Types for Service {
@@ -70,6 +73,8 @@ impl Types for Service {
             let problem = format!("give at most {CODEC_DRAFTS_MAX}");
             return Err(status::of(status::Invalid::new("codecs", problem)));
         }
+        let _lease =
+            self.cluster.lease_json(current_holder, TRIAL_BYTES).await.map_err(status::of)?;
         let codecs = request.codecs.iter().map(|it| (Kind::Codec, &it.name, &it.document));
         let own = Some((Kind::DeviceType, &request.name, &request.document));
         let drafts: Vec<_> = codecs.chain(own.filter(|_| !request.document.is_empty())).collect();
