@@ -16,7 +16,7 @@ use super::dialect::{Change, Completion, Dialect, Heard, Order, Outgoing, Part};
 use super::sparkplug_payload::{BOOLEAN, Habits, Metric, Payload};
 use super::values::{Json, Members};
 
-/// Metrics in one message, the members of templates included.
+/// Metrics in one message, with the members of templates and the folders of their names.
 const METRICS_MAX: usize = 20_000;
 const NAME_BYTES_MAX: usize = 256;
 /// Templates within each other, and levels of a name.
@@ -235,7 +235,9 @@ impl Reader<'_> {
         let is_parent_bad = self.is_bad;
         for bytes in metrics {
             if self.count > METRICS_MAX {
-                return Err("the message has too many samples with nested names".to_owned());
+                return Err(format!(
+                    "use at most {METRICS_MAX} metrics and levels of nested names"
+                ));
             }
             let mut metric = Metric::read(bytes)?;
             let Some((name, datatype)) = self.identify(&metric, parent)? else { continue };
@@ -288,33 +290,38 @@ impl Reader<'_> {
         match name.split_once('/') {
             Some(("Node Control" | "Device Control", _)) => {}
             None if name == "bdSeq" => {}
-            Some(("Properties", rest)) => drop(insert(&mut self.properties, rest, value)),
+            Some(("Properties", rest)) => {
+                drop(insert(&mut self.properties, rest, value, &mut self.count));
+            }
             _ => {
                 let left = match self.samples.last_mut() {
-                    Some((last, values)) if *last == time => insert(values, name, value),
+                    Some((last, values)) if *last == time => {
+                        insert(values, name, value, &mut self.count)
+                    }
                     _ => Some(value),
                 };
                 if let Some(value) = left {
                     let mut values = Members::new();
-                    insert(&mut values, name, value);
+                    insert(&mut values, name, value, &mut self.count);
                     self.samples.push((time, values));
-                    // Each level of a new sample is a map of its own.
-                    self.count += name.matches('/').count().min(DEPTH_MAX);
                 }
             }
         }
     }
 }
 
-/// Nests a value under the levels of its name. Returns it if the place is taken.
-fn insert(members: &mut Members, name: &str, value: Json) -> Option<Json> {
+/// Nests a value under the levels of its name. Returns it if the place is taken. Each new level is a map, and adds to `count`.
+fn insert(members: &mut Members, name: &str, value: Json, count: &mut usize) -> Option<Json> {
     let (mut members, mut levels) = (members, name.splitn(DEPTH_MAX, '/').peekable());
     while let Some(level) = levels.next() {
         if levels.peek().is_none() && !members.contains_key(level) {
             members.insert(level.to_owned(), value);
             return None;
         }
-        let inner = members.entry(level).or_insert_with(|| Members::new().into());
+        let inner = members.entry(level).or_insert_with(|| {
+            *count += 1;
+            Members::new().into()
+        });
         let Some(inner) = inner.as_object_mut() else { break };
         members = inner;
     }

@@ -401,6 +401,15 @@ fn a_sparkplug_metric_that_is_bad_or_stale_gives_no_reading() {
 }
 
 #[test]
+fn the_folders_of_sparkplug_metrics_count_towards_their_limit() {
+    let nested =
+        |alias| Metric { int: Some(1), ..born(&format!("{alias}/a/a/a/a/a/a/a"), alias, 3) };
+    let birth = payload(0, (0..5_000).map(nested).collect());
+    let refused = start("sparkplug", "g:n").hear("spBv1.0/g/NBIRTH/n", &birth, NOW).unwrap_err();
+    assert!(refused.contains("nested names"), "{refused}");
+}
+
+#[test]
 fn sparkplug_limits_inflation_metrics_and_births() {
     let mut dialect = start("sparkplug", "g:n");
     let compressed = |body: Vec<u8>| {

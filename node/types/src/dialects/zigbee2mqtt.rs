@@ -14,6 +14,8 @@ use super::values::{self, Json, Members};
 
 /// The bit of `access` that says that a property can be set.
 const SETTABLE: u64 = 2;
+/// The longest unit or address. Each state repeats them.
+const REPEATED_BYTES_MAX: usize = 128;
 /// The first state of a device that is back may precede its `online` by this long.
 const EARLY_MS_MAX: u64 = 2_000;
 /// The memory of such a state, which may be kept as long as the connection lasts.
@@ -53,7 +55,8 @@ impl Node {
             if exposed["access"].as_u64().is_some_and(|bits| bits & SETTABLE != 0) {
                 settable.insert(property.to_owned());
             }
-            if let Some(unit) = exposed["unit"].as_str() {
+            if let Some(unit) = exposed["unit"].as_str().filter(|it| it.len() <= REPEATED_BYTES_MAX)
+            {
                 units.insert(property.to_owned(), unit.to_owned());
             }
         }
@@ -108,6 +111,9 @@ impl Zigbee2mqtt {
         for device in listed.iter().filter(|device| device["type"] != "Coordinator") {
             let texts = ["ieee_address", "friendly_name"].map(|key| device[key].as_str());
             let [Some(address), Some(name)] = texts else { continue };
+            if address.len() > REPEATED_BYTES_MAX {
+                continue;
+            }
             let availability = former.remove(address).unwrap_or(Availability::Online);
             let (definition, is_offline) =
                 (&device["definition"], availability != Availability::Online);
