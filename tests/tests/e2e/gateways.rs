@@ -2,6 +2,7 @@
 
 mod erasure;
 mod home;
+mod memory;
 mod once;
 
 use anyhow::{Context, Result, ensure};
