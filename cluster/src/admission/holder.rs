@@ -12,7 +12,7 @@ use super::subnet::Subnet;
 /// Whatever a client can create by itself counts as that client: modules, children, sessions and tokens.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Holder {
-    /// Create it with [`Holder::device`].
+    /// [`Holder::device`] finds it for a module or a child.
     Device(DeviceId),
     User(Arc<str>),
     Policy(Arc<str>),

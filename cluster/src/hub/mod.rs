@@ -31,6 +31,7 @@ mod repeats;
 pub mod requests;
 mod scopes;
 pub mod session;
+mod shares;
 mod splits;
 pub mod status;
 pub mod streams;

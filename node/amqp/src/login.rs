@@ -5,10 +5,12 @@ use std::sync::Arc;
 use drover_base::client_log::{self, Who};
 use drover_base::credentials::{self, Denied, PolicyIdentity, Token, event_hubs};
 use drover_base::user_input;
+use drover_cluster::admission::{Holder, Refusal};
 use drover_core::audit::{Actor, Protocol, Record};
 use drover_core::device::Key;
 use drover_core::ids::DeviceId;
 use drover_edge::auth::requests::RequestError;
+use drover_edge::logins::Login;
 use drover_edge::service::audit::actor;
 use drover_edge::service::authorization::Caller;
 
@@ -70,7 +72,8 @@ pub(crate) async fn put_device(
     for id in ids {
         match client.hub.authenticator.verify(&client.peer, id, token.as_bytes()).await {
             Ok(proof) => {
-                client.count_for(id)?;
+                client.count_for(&Holder::Device(id.clone()))?;
+                client.note_login(Some(Login::of_proof(&proof)));
                 return client.admit(|known, now_s| known.add_device(token, proof, now_s));
             }
             Err(error) => refusal = self::refusal(error),
@@ -89,6 +92,7 @@ pub(crate) fn refusal(error: RequestError) -> Error {
         RequestError::Unavailable => {
             Condition::ServerBusy.because("the hub cannot connect the device now: try again")
         }
+        RequestError::Crowded => Condition::ResourceLimit.because(Refusal::Crowded),
         RequestError::Failed(error) => error.into(),
     }
 }
@@ -114,6 +118,10 @@ pub(crate) fn put_policy(client: &Client, token: &str) -> Result<(), Error> {
     let policy = trust.policies[&name].clone();
     let caller = Caller::Policy { name, policy, expires_s, session: None };
     cluster.record(Record::sign_in(actor(&caller, client.peer.address, Protocol::Amqp), "token"));
+    let holder = caller.holder();
+    client.peer.permit.prove(&holder).map_err(|refusal| Condition::ServerBusy.because(refusal))?;
+    client.count_for(&holder)?;
+    client.note_login(None);
     client.admit(|known, now_s| known.add_policy(token, (caller, scope), now_s))
 }
 

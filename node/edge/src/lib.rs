@@ -7,6 +7,7 @@
 //! | [`service`] | authorizes back ends, and has the operations that their protocols share |
 //! | [`definitions`] | authorizes, prepares and proposes the definitions of clients, for every API |
 //! | [`users`] | signs people in, and keeps their sessions |
+//! | [`logins`] | closes the connections of identities that are no longer valid |
 //! | [`provisioning`] | assigns devices that register to a hub |
 //! | [`sql_engine`] | supervises the SQL engine, and serves its reads |
 //! | [`websocket`] | carries MQTT and AMQP over the HTTPS port |
@@ -20,6 +21,7 @@ pub mod auth;
 pub mod azure_error;
 pub mod definitions;
 pub mod device;
+pub mod logins;
 pub mod metrics;
 pub mod origin;
 pub mod peer;

@@ -105,7 +105,7 @@ impl Authority {
         authorize(&caller, path).inspect_err(|status| record(&caller, status))?;
         let peer = request.extensions().get::<GrpcPeer>();
         if let Some(peer) = peer.filter(|_| !matches!(caller, Caller::Anyone)) {
-            peer.prove()?;
+            peer.prove(&self.cluster, &caller)?;
         }
         Ok(caller)
     }

@@ -163,7 +163,7 @@ pub struct Services {
 /// Limits for callers.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// For all clients together, and for each address.
+    /// For all clients together, of which one identity gets half.
     pub connections: admission::Limits,
     /// Concurrent calls of one connection. Further calls wait in the client, as HTTP/2 provides.
     pub requests_per_connection: u32,
@@ -176,7 +176,7 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            connections: admission::Limits { half_open: 128, proven: 512, proven_per_address: 256 },
+            connections: admission::Limits { half_open: 128, proven: 512, proven_per_device: 0 },
             requests_per_connection: 256,
             // Enough for a bulk call with 100 devices whose twins have the maximum size.
             request_bytes_max: 8 << 20,

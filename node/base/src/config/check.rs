@@ -145,6 +145,7 @@ impl Config {
         let limits = &self.limits;
         let counts = [
             ("connections", limits.connections),
+            ("connections_per_device", limits.connections_per_device),
             ("handshakes", limits.handshakes),
             ("window_messages", limits.window_messages),
             ("requests", limits.requests),

@@ -139,6 +139,8 @@ settings! {
     limits: Limits {
         /// Devices that can be connected to this node at once. Each needs 40 KB of memory, so the default needs 2 GB.
         connections: u32 = 50_000,
+        /// Connections of one device to this node, over all protocols. Those of its modules and children count too.
+        connections_per_device: u32 = 128,
         /// Further connections, of clients that have not authenticated yet. When all are taken, a new connection
         /// replaces an older one: the oldest that has sent nothing, or else one from the address that has the most (see
         /// [Connection limits](ports.md#connection-limits)).
@@ -183,7 +185,7 @@ settings! {
         /// Sessions per second that a drained node ends. Each of the other nodes can handle a few hundred logins per
         /// second.
         drained_sessions_per_second: u32 = 100,
-        /// Connections of API clients with a valid credential. One address can have half of them.
+        /// Connections of API clients with a valid credential. One policy or user can have half of them.
         grpc_connections: u32 = 512,
         /// Concurrent gRPC calls on one connection. Further calls wait at the client.
         grpc_requests: u32 = 256,
@@ -337,7 +339,7 @@ settings! {
 
     /// The budget of queries.
     sql: Sql {
-        /// Clients of `listen.sql` that can be connected at once. One address can have half of them.
+        /// Clients of `listen.sql` that can be connected at once. One policy can have half of them.
         connections: u32 = 64,
         /// Users and policies that can run queries at this node at once. Each has an engine process of its own.
         engines: u32 = 4,

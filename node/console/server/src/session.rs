@@ -31,6 +31,7 @@ use drover_cluster::Cluster;
 use drover_core::audit::{ActorKind, Record};
 use drover_core::definitions::Kind;
 use drover_core::refusal::Class;
+use drover_edge::logins;
 use drover_edge::origin::is_from_here;
 use drover_edge::peer::Peer;
 use drover_edge::service::authorization::{Caller, unauthenticated};
@@ -276,7 +277,7 @@ impl Sessions {
     /// Sets the cookie of a session, and says who that is.
     fn welcome(&self, Signed { caller, cookie }: &Signed, peer: &Peer) -> Response {
         // If the port has no permit for it, the connection continues and may be closed for another one.
-        peer.permit.prove().ok();
+        logins::admit(&self.cluster, &peer.permit, caller).ok();
         let name = self.cluster.meta().map(|meta| meta.name.clone()).unwrap_or_default();
         let caller = caller.describe();
         let said = json!({

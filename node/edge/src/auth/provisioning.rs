@@ -10,6 +10,7 @@ use drover_base::credentials::enrollment::{
 };
 use drover_base::credentials::{Denied, Presented};
 use drover_base::tls;
+use drover_cluster::admission::Holder;
 use drover_core::definitions::{Attestation, GROUPS_MAX, Kind};
 use drover_core::device::Authentication;
 use drover_core::provisioning::{InvalidRegistrationId, Registration};
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::{Authenticator, Failure, OpenError, Refused};
 use crate::azure_error;
+use crate::logins::{self, Login};
 use crate::peer::Peer;
 use crate::provisioning::assignment::{Application, Assigned};
 use crate::provisioning::credential::{Credential, Request};
@@ -25,6 +27,8 @@ use crate::provisioning::{operation_id, records};
 
 /// When a client should repeat a request that failed for a passing reason.
 const RETRY_AFTER_S: u32 = 5;
+/// How long a connection may stay after its last question.
+pub const STAY_S: u64 = 10 * 60;
 
 /// What a device that registers wants to know.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -163,7 +167,14 @@ impl Authenticator {
         let admission = verify_applicant(applicant, enrollments, presented, cluster.now_s())
             .map_err(Failure::Denied)?;
         self.attempts.succeeded(peer.address, applicant.id.device());
-        peer.permit.prove().map_err(Failure::NoPermit)?;
+        // With a claim certificate, a client can name any id.
+        let holder = if admission.proof == Proof::Claim {
+            Holder::address(peer.address)
+        } else {
+            Holder::device(&admission.device)
+        };
+        peer.permit.prove(&holder).map_err(Failure::NoPermit)?;
+        logins::watch(cluster, &peer.permit, Login::Until(cluster.now_s() + STAY_S));
         Ok(admission)
     }
 

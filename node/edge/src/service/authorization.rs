@@ -161,11 +161,19 @@ impl Caller {
 
     /// Whether a stream of this caller may continue: its credential has not expired, and was not changed or signed out.
     pub fn is_current(&self, cluster: &Cluster) -> bool {
+        self.is_current_at(cluster, cluster.now_s())
+    }
+
+    /// The same with another time for the expiry of a policy's token.
+    pub(crate) fn is_current_at(&self, cluster: &Cluster, now_s: u64) -> bool {
         match self {
             Self::User(user) => user.is_current(cluster),
             Self::Policy { session: Some(session), .. } if is_revoked(session, cluster) => false,
-            Self::Policy { .. } | Self::Bootstrap | Self::Joining { .. } | Self::Anyone => {
-                self.still_stands(&cluster.trust(), cluster.now_s())
+            Self::Joining { token } => cluster
+                .meta()
+                .is_some_and(|meta| meta.membership.tokens.contains_key(token.as_str())),
+            Self::Policy { .. } | Self::Bootstrap | Self::Anyone => {
+                self.still_stands(&cluster.trust(), now_s)
             }
         }
     }

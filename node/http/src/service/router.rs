@@ -19,6 +19,7 @@ use drover_cluster::hub::audit::acting;
 use drover_core::access::Permission;
 use drover_core::audit::{Actor, Protocol, Record};
 use drover_core::json::footprint;
+use drover_edge::logins;
 use drover_edge::peer::Peer;
 use drover_edge::service::audit::actor;
 use drover_edge::service::authorization::{Caller, Presented};
@@ -113,7 +114,8 @@ async fn call(
 ) -> Answer {
     caller.require(operation.permissions)?;
     let peer = parts.extensions.get::<Peer>().expect(PEER);
-    peer.permit.prove().map_err(|refusal| Problem::new(THROTTLED, refusal.to_string()))?;
+    logins::admit(&api.server.cluster, &peer.permit, &caller)
+        .map_err(|refusal| Problem::new(THROTTLED, refusal.to_string()))?;
     let server =
         Server { cluster: api.server.cluster.within(caller.scope()), ..api.server.clone() };
     if !operation.is_filtered {
