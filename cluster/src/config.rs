@@ -140,6 +140,8 @@ pub struct Limits {
     pub device_messages: Option<Rate>,
     /// Rate limit for bytes of a device's messages, so that large messages do not fill its shard's stream. `None`: no limit.
     pub device_bytes: Option<Rate>,
+    /// Rate limit for requests of a policy, a user or an MQTT user. `None`: no limit.
+    pub back_end_requests: Option<Rate>,
 }
 
 impl Default for Limits {
@@ -167,6 +169,7 @@ impl Default for Limits {
             waiting_reads_max: 4096,
             device_messages: None,
             device_bytes: None,
+            back_end_requests: None,
         }
     }
 }

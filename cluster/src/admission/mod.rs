@@ -6,6 +6,7 @@
 //!
 //! [`Pool`] and [`Rates`] give each identity a share of any resource, connections included.
 
+mod back_ends;
 mod guarded;
 mod holder;
 mod permits;
@@ -30,6 +31,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tracing::{debug, warn};
 
+pub use back_ends::{BackEnds, Throttled};
 pub use guarded::Guarded;
 pub use holder::Holder;
 pub use permits::{Limits, Refusal};

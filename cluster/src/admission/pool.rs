@@ -9,9 +9,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::holder::Holder;
 use super::refusals::Refusals;
@@ -106,6 +108,17 @@ impl Pool {
         lease
     }
 
+    /// Like [`Pool::take`], but it gives up after `patience`.
+    pub async fn take_within(
+        &self,
+        holder: &Holder,
+        units: usize,
+        patience: Duration,
+    ) -> Result<Lease, Exhausted> {
+        let taken = timeout(patience, self.take(holder, units)).await;
+        taken.or_else(|_| self.try_take(holder, units))
+    }
+
     /// Whether the holder could take one more unit now.
     pub fn has_room(&self, holder: &Holder) -> bool {
         self.0.state.lock().fits(holder, 1)
@@ -159,6 +172,14 @@ impl Lease {
         self.pool.add(&self.holder, units)?;
         self.units += units;
         Ok(())
+    }
+
+    /// Returns the units above this number.
+    pub fn shrink_to(&mut self, units: usize) {
+        let (surplus, mut state) = (self.units.saturating_sub(units), self.pool.0.state.lock());
+        self.units -= surplus;
+        state.remove(&self.holder, surplus);
+        state.serve();
     }
 }
 
@@ -292,7 +313,7 @@ mod tests {
         #[test]
         fn any_sequence_keeps_the_shares_and_serves_every_waiter(
             capacity in 1..200_usize,
-            steps in vec((0..6_u8, 0..5_usize, 0..60_usize), 0..200),
+            steps in vec((0..7_u8, 0..5_usize, 0..60_usize), 0..200),
         ) {
             let (pool, holders) = (Pool::new("slots", capacity), [0, 1, 2, 3, 4].map(user));
             let (mut leases, mut waiters) = (Vec::<Lease>::new(), Vec::new());
@@ -308,6 +329,7 @@ mod tests {
                     (4, _) => drop(waiters.pop()),
                     // The waiter may be cancelled after it was granted its units.
                     (5, _) => drop((leases.pop(), waiters.pop())),
+                    (6, Some(lease)) => leases[lease].shrink_to(who),
                     _ => {}
                 }
                 waiters.retain_mut(|it| it.now_or_never().map(|it| leases.push(it)).is_none());

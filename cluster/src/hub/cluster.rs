@@ -32,7 +32,7 @@ use crate::hub::{initial, status};
 use crate::metrics;
 use crate::opaque::Opaque;
 use crate::raft::groups::Groups;
-use crate::reads::{self, Listed, Page};
+use crate::reads::{self, Cost, Listed, Page};
 use crate::shard::router::{Entry, address};
 use crate::shard::serve;
 use crate::shard::shared::Shared;
@@ -324,6 +324,7 @@ impl Cluster {
         let entry = self.audited(change).and_then(|change| self.encode(shard, &change));
         Box::pin(async move {
             let entry = entry?;
+            let _share = self.share_of(&self.back_ends().requests).await?;
             let _permit = self.enter(entry.encoded.len())?;
             let here = || serve::change_here(&self.shared, shard, entry.clone());
             let request = Request::Change(entry.encoded.clone());
@@ -393,6 +394,11 @@ impl Cluster {
         read: R,
     ) -> BoxFuture<'_, Result<R::Answer, Error>> {
         Box::pin(async move {
+            let _share = match R::COST {
+                Cost::Lookup => self.share_of(&self.back_ends().requests).await?,
+                Cost::Scan => self.share_of(&self.back_ends().scans).await?,
+                Cost::LongPoll => None,
+            };
             let _permit = self.enter(0)?;
             reads::route(&self.shared, shard, &read, self.deadline()).await
         })

@@ -9,7 +9,7 @@ use drover_core::restore::{Jumps, Restore};
 use drover_core::shard::Stream;
 use minicbor::{Decode, Encode};
 
-use super::view::{Read, ReadError, ShardView};
+use super::view::{Cost, Read, ReadError, ShardView};
 use crate::clock::Clock as _;
 use crate::storage::stream::PageLimit;
 use crate::storage::{state, stream};
@@ -47,6 +47,7 @@ pub(crate) struct ReadStream {
 
 impl Read for ReadStream {
     type Answer = StreamPage;
+    const COST: Cost = Cost::LongPoll;
 
     fn run(&self, view: &ShardView<'_>) -> Result<StreamPage, ReadError> {
         Ok(stream::read(view.store, view.shard, self.from, self.limits.page())?)
@@ -178,6 +179,7 @@ pub(crate) struct ReadHistory {
 
 impl Read for ReadHistory {
     type Answer = Vec<StoredMessage>;
+    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         let Self { ref device, ref times, after, limit, sources } = *self;

@@ -17,7 +17,7 @@ use drover_core::readings::rollup::{DAY_MS, Day, OpenDay};
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
-use super::view::{Read, ReadError, ShardView};
+use super::view::{Cost, Read, ReadError, ShardView};
 use crate::storage::readings::Subject;
 use crate::storage::scan::first_id;
 use crate::storage::state::{self, decoded};
@@ -144,6 +144,7 @@ impl Entry {
 
 impl Read for ReadSummary {
     type Answer = SummaryPage;
+    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<SummaryPage, ReadError> {
         Ok(at_length(|| self.page(view))?)

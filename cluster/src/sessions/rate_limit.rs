@@ -37,7 +37,7 @@ impl RateLimits {
         Self { messages, bytes, devices: Mutex::new(devices) }
     }
 
-    /// The rate limit for a connection of the device; `None` if no limit is configured, and for a back end.
+    /// The rate limit for a connection of the device or of its modules; `None` if no limit is configured, and for a back end.
     pub(crate) fn of(&self, device: &DeviceId, now: Instant) -> Option<Arc<RateLimit>> {
         if self.messages.is_none() && self.bytes.is_none() || device.is_client() {
             return None;
@@ -45,7 +45,7 @@ impl RateLimits {
         let mut devices = self.devices.lock();
         devices.sweep(now);
         let full = || Arc::new(RateLimit::full(self.messages, self.bytes, now));
-        Some(Arc::clone(devices.rate_limits.entry(device.clone()).or_insert_with(full)))
+        Some(Arc::clone(devices.rate_limits.entry(device.owner()).or_insert_with(full)))
     }
 }
 

@@ -7,6 +7,7 @@
 //! - [`auth`] — checks the caller's credential and permissions
 //! - [`acting`] — names the caller in the audit log
 //! - [`anonymous`] — limits calls that need no credential
+//! - [`shares`] — limits the rate, the calls and the bytes of each caller
 //! - [`scopes`] — chooses the services of the caller's scope, or refuses a method that cannot filter
 //! - a method of a service, which parses the request ([`convert`]), calls the [`Cluster`] and answers ([`status`])
 //!
@@ -56,6 +57,7 @@ mod scopes;
 mod sent_readings;
 mod service;
 mod sessions;
+mod shares;
 mod sql;
 mod status_cache;
 mod twins;
@@ -230,7 +232,7 @@ impl Services {
             let bus = scope.map_or_else(|| api.bus.clone(), |_| Bus::of_scope(cluster.clone()));
             routes(Api { cluster, bus, ..api.clone() }, limits, permits.clone())
         });
-        Self { cluster, authority, routes }
+        Self { routes: shares::limited(routes, cluster.clone()), cluster, authority }
     }
 }
 

@@ -415,6 +415,10 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
                 limits.device_bytes_per_second.bytes(),
                 limits.device_bytes_burst.bytes(),
             ),
+            back_end_requests: rate(
+                limits.back_end_requests_per_second.into(),
+                limits.back_end_burst.into(),
+            ),
             split_bytes_per_second: NonZeroU64::new(config.raft.split_rate.bytes())
                 .map_or(u64::MAX, NonZeroU64::get),
             deleted_age: config.retention.deleted_age.as_duration(),

@@ -39,6 +39,7 @@ pub(crate) async fn serve(link: Link) {
             let sender = caller(&link.client, Need::Commands)?;
             let cluster = link.client.hub.cluster.within(sender.scope());
             let actor = actor(&sender, link.client.peer.address, Protocol::Amqp);
+            cluster.back_ends().pace(&sender.holder(), transfers.len()).await;
             acting(actor, send_all(&link, &cluster, transfers)).await;
         }
         Ok(())

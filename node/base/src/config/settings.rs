@@ -169,6 +169,11 @@ settings! {
         /// Bytes that a device may send at once after a pause, before `limits.device_bytes_per_second` applies: a log,
         /// or data that it collected while it was offline.
         device_bytes_burst: ByteSize = ByteSize::kib(16 * 1024),
+        /// Requests per second at this node from one policy, user or MQTT user (see
+        /// [The rate of a back end](pools.md#the-rate-of-a-back-end)). 0: no limit.
+        back_end_requests_per_second: u32 = 5_000,
+        /// Requests that a back end may send at once after a pause, before `limits.back_end_requests_per_second` applies.
+        back_end_burst: u32 = 20_000,
         /// Requests in progress at this node. Each one needs a task.
         requests: u32 = 50_000,
         /// Total size of the requests in progress at this node. It limits the memory that a flood of large messages can

@@ -16,9 +16,8 @@ use drover_edge::peer::Peer;
 use drover_types::agent::{self, Verdict};
 use metrics::counter;
 
-use super::Server;
+use super::{Server, bodies};
 use crate::azure::problem::{ARGUMENT_INVALID, Code, MESSAGE_TOO_LARGE, Problem, UNAUTHORIZED};
-use crate::azure::request::read_body;
 use crate::metrics::HTTPS_MESSAGES;
 
 /// As for a packet of MQTT.
@@ -63,7 +62,7 @@ async fn store(
         OpenError::Denied => RequestError::Denied,
         OpenError::Unavailable => RequestError::Unavailable,
     })?;
-    let payload = read_body(body, BODY_BYTES_MAX).await?;
+    let (payload, _room) = bodies::read(cluster, &proven.device, body, BODY_BYTES_MAX).await?;
     check_body(&payload).map_err(|invalid| Problem::new(MESSAGE_TOO_LARGE, invalid.problem))?;
     let content_type = parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let publication = Publication {

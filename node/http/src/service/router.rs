@@ -4,6 +4,7 @@
 //! `query`, and the console has pages at the same addresses.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
@@ -33,10 +34,12 @@ use super::response::Answer;
 use super::{Server, commands};
 use crate::azure::paths::{fits, segments, variable};
 use crate::azure::problem::{Code, NOT_FOUND, Problem, THROTTLED, UNAUTHORIZED};
-use crate::azure::request::{check_version, query_item, read_ahead, read_body};
+use crate::azure::request::{check_version, query_item, read_ahead, read_leased};
 
 /// Enough for a bulk call of 100 devices, each with the largest tags and desired properties.
 const BULK_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// How long a body waits while other bodies fill its caller's share.
+const ROOM_PATIENCE: Duration = Duration::from_secs(5);
 const PEER: &str = "the listener adds it to every request";
 const METHOD_NOT_ALLOWED: Code = Code(405_000, "GenericMethodNotAllowed");
 
@@ -116,6 +119,10 @@ async fn call(
     let peer = parts.extensions.get::<Peer>().expect(PEER);
     logins::admit(&api.server.cluster, &peer.permit, &caller)
         .map_err(|refusal| Problem::new(THROTTLED, refusal.to_string()))?;
+    let (limits, holder) = (api.server.cluster.back_ends(), caller.holder());
+    let _slot = limits.calls.try_take(&holder, 1)?;
+    let allowed = limits.throttle(&holder, Duration::ZERO).await;
+    allowed.map_err(|throttled| Problem::new(THROTTLED, throttled.to_string()))?;
     let server =
         Server { cluster: api.server.cluster.within(caller.scope()), ..api.server.clone() };
     if !operation.is_filtered {
@@ -127,7 +134,8 @@ async fn call(
     } else {
         ENTRY_BYTES_MAX
     };
-    let body = read_body(body, bytes_max).await?;
+    let (body, _room) =
+        read_leased(body, bytes_max, &limits.bodies, &holder, ROOM_PATIENCE).await?;
     // A method's payload stays text, and its call may wait for minutes.
     let is_method = operation.path.ends_with("/methods") || operation.path.ends_with("/{command}");
     let bytes = if is_method { 0 } else { footprint(&body) };

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use drover_cluster::Error;
+use drover_cluster::admission::Holder;
 use drover_cluster::features::broker::OpenRequests;
 use drover_cluster::hub::session::Session as ClusterSession;
 use drover_cluster::sessions::back_off::patiently;
@@ -87,6 +88,8 @@ pub(super) struct BackEnd {
 
 impl BackEnd {
     pub(super) async fn publish(self, publications: Vec<Publication>, marks: Marks) -> Done {
+        let holder = Holder::device(self.session.device());
+        self.shared.cluster.back_ends().pace(&holder, publications.len()).await;
         Done::Published(match &publications[..] {
             [only] if hub_topics::is_hub_topic(&only.topic) => self.ask_hub(only, &marks).await,
             all => self.post(all, &marks).await,

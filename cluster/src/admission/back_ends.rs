@@ -1,0 +1,65 @@
+//! The pools and the rate that all protocols of back ends share at a node (P6).
+//!
+//! The pools are smaller than the queues of the cluster, so all back ends together leave room for devices.
+
+use std::time::Duration;
+
+use super::holder::Holder;
+use super::pool::Pool;
+use super::rates::{Rate, Rates};
+
+/// The limits of policies, users and MQTT users.
+#[derive(Debug)]
+pub struct BackEnds {
+    rates: Option<Rates>,
+    /// Calls over REST and gRPC, until they are answered.
+    pub calls: Pool,
+    /// The bytes of their requests.
+    pub bodies: Pool,
+    /// Changes and short reads of shards. One call can cause hundreds.
+    pub(crate) requests: Pool,
+    /// Reads that take a thread for long.
+    pub(crate) scans: Pool,
+    pub(crate) methods: Pool,
+    /// Requests of firmware uploads. Each holds a few parts in memory.
+    pub(crate) uploads: Pool,
+}
+
+/// A back end is above its rate.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{holder} sends too many requests: slow down, or raise limits.back_end_requests_per_second"
+)]
+pub struct Throttled {
+    holder: Holder,
+    pub retry_after: Duration,
+}
+
+impl BackEnds {
+    /// `node_bytes` is the limit for all requests of the node.
+    pub(crate) fn new(rate: Option<Rate>, node_bytes: usize) -> Self {
+        Self {
+            rates: rate.map(|rate| Rates::new("request rate", rate)),
+            calls: Pool::new("API calls", 8_192),
+            bodies: Pool::new("API request bytes", node_bytes.div_ceil(2)),
+            requests: Pool::new("shard requests", 2_048),
+            scans: Pool::new("shard scans", 96).with_share(32),
+            methods: Pool::new("pending methods", 2_048),
+            uploads: Pool::new("firmware uploads", 64),
+        }
+    }
+
+    /// Counts one request. Above the rate it waits, unless that would take longer than `patience`.
+    pub async fn throttle(&self, holder: &Holder, patience: Duration) -> Result<(), Throttled> {
+        let Some(rates) = &self.rates else { return Ok(()) };
+        let spent = rates.spend(holder, 1, patience).await;
+        spent.map_err(|retry_after| Throttled { holder: holder.clone(), retry_after })
+    }
+
+    /// Counts the requests of a stream or a link, and waits until the rate allows them.
+    pub async fn pace(&self, holder: &Holder, count: usize) {
+        if let Some(rates) = &self.rates {
+            rates.spend(holder, count as u64, Duration::MAX).await.ok();
+        }
+    }
+}
