@@ -1,6 +1,10 @@
 //! The gRPC service `drover.admin.v1.Alarms`: alarms, and tests of rules.
 
+use std::sync::LazyLock;
+
+use drover_cluster::admission::Pool;
 use drover_cluster::hub::alarms::AlarmPage;
+use drover_cluster::hub::audit::current_holder;
 use drover_cluster::sessions::LiveReader;
 use drover_core::definitions::Kind;
 use drover_core::document::Object;
@@ -16,7 +20,6 @@ use drover_proto::admin::{
 };
 use futures::StreamExt as _;
 use futures::stream;
-use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::auth::caller;
@@ -25,7 +28,7 @@ use super::service::{Reply, Responses, Service, shard_count};
 use super::status;
 
 /// Tests of rules that run at once. Each takes a core and the memory of a segment; others wait until their deadlines.
-static TESTS: Semaphore = Semaphore::const_new(2);
+static TESTS: LazyLock<Pool> = LazyLock::new(|| Pool::new("back-tests", 2));
 
 #[tonic::async_trait]
 impl Alarms for Service {
@@ -110,7 +113,7 @@ impl Alarms for Service {
         let _memory = self.lease_json(&[&document]).await?;
         let since = convert::required_time("since", since).map_err(status::of)?;
         let document = self.given_rule(&name, &document)?;
-        let _turn = TESTS.acquire().await;
+        let _turn = TESTS.take(&current_holder(), 1).await;
         let test = self.cluster.backtest(&document, since).await.map_err(status::of)?;
         Ok(Response::new(alarms::backtest(test)))
     }
@@ -123,7 +126,7 @@ impl Alarms for Service {
         let _memory = self.lease_json(&[&document]).await?;
         let since = convert::optional_time("since", since).map_err(status::of)?;
         let draft = documents::object("document", &document).map_err(status::of)?;
-        let _turn = TESTS.acquire().await;
+        let _turn = TESTS.take(&current_holder(), 1).await;
         let compared = self.cluster.compare_rule(&name, draft.as_ref(), since).await;
         Ok(Response::new(alarms::comparison(compared.map_err(status::of)?)))
     }

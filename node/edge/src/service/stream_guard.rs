@@ -1,29 +1,29 @@
 //! Limits on long reads, whatever the protocol: each needs a permit at the node, and ends when its caller's credential
 //! expires or the node stops.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use drover_cluster::admission::{Lease, Pool};
 use drover_cluster::{Cluster, Error};
 use drover_core::refusal::Class;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::authorization::Caller;
-use super::permits::{Holder, Permit, Permits};
 use super::problem::Problem;
 use crate::users::sessions;
 
 /// How long a stream may continue after its credential has expired or its policy was changed.
 pub const RECHECK: Duration = Duration::from_secs(10);
 
-/// Streams that policies can have open at a node, and users as many. Each keeps a page of messages and an entry in a queue.
-const READERS_MAX: usize = 1_000;
+/// Streams that can be open at a node, and those of one caller. Each keeps a page of messages and an entry in a queue.
+const READERS_MAX: usize = 2_000;
+const READERS_PER_CALLER: usize = 600;
 
 /// The open streams of a node. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Readers {
-    permits: Arc<Permits>,
+    permits: Pool,
     cluster: Cluster,
     /// Cancelled when the node stops; it ends all streams.
     stop: CancellationToken,
@@ -31,15 +31,12 @@ pub struct Readers {
 
 impl Readers {
     pub fn new(cluster: Cluster, stop: CancellationToken) -> Self {
-        Self { permits: Arc::new(Permits::new(READERS_MAX)), cluster, stop }
+        let permits = Pool::new("open streams", READERS_MAX).with_share(READERS_PER_CALLER);
+        Self { permits, cluster, stop }
     }
 
     pub fn guard(&self, caller: &Caller) -> Result<Guard, Problem> {
-        let name = caller.name().to_owned();
-        let holder =
-            if caller.user().is_some() { Holder::User(name) } else { Holder::Policy(name) };
-        let policies = self.cluster.trust().policies.len();
-        let permit = self.permits.take(holder, policies).ok_or_else(|| {
+        let permit = self.permits.try_take(&caller.holder(), 1).map_err(|_| {
             let text = format!(
                 "{} has too many open streams at this node: close some, or use another node",
                 caller.name()
@@ -61,7 +58,7 @@ pub struct Guard {
     caller: Caller,
     cluster: Cluster,
     stop: CancellationToken,
-    _permit: Permit,
+    _permit: Lease,
 }
 
 impl Guard {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_cluster::Error;
+use drover_cluster::admission::Holder;
 use drover_cluster::features::broker::Attempt;
 use drover_cluster::hub::audit::acting;
 use drover_cluster::hub::commands::SendCommand;
@@ -129,9 +130,7 @@ fn call(
         connect_timeout: Duration::ZERO,
         response_timeout: RESPONSE_TIMEOUT,
     };
-    let permit = Arc::clone(&node.calls).try_acquire_owned();
-    let permit =
-        permit.map_err(|_| Error::Busy { what: "this node's table of method calls".to_owned() })?;
+    let permit = node.calls.try_take(&Holder::from(&actor), 1)?;
     let (caller, epoch, request) = (session.device().clone(), session.epoch(), request.clone());
     tokio::spawn(async move {
         // A method runs at most once, and the outcome of the earlier attempt is unknown.

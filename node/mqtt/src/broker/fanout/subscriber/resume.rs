@@ -47,9 +47,9 @@ impl Feeds {
         let checkpoint = subscription::checkpoint(entries);
         let mut subscriber = Subscriber {
             node: Arc::clone(&self.0),
+            allowance: self.0.allowances.of(session.device()),
             session,
             inbox: Arc::new(Inbox::new(rights.is_device())),
-            allowance: self.0.allowance(rights.user()),
             rights,
             expiry_s: terms.expiry_s,
             filters: Filters::default(),
