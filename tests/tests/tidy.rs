@@ -391,6 +391,50 @@ fn the_operators_page_names_every_metric() {
     assert_none("docs/reference does not explain", &missing.collect::<Vec<_>>());
 }
 
+/// The first argument of each call, which is a text or a constant of the same file.
+fn given_names<'a>(code: &'a str, function: &str) -> Vec<&'a str> {
+    let calls = code.match_indices(function).map(|(start, _)| code.split_at(start));
+    let calls = calls.filter(|(before, _)| !before.ends_with(char::is_alphanumeric));
+    let name = |(_, call): (&str, &'a str)| {
+        let argument = call[function.len()..].split(',').next().unwrap_or_default().trim();
+        let constant = code.split_once(&format!("const {argument}: &str"));
+        constant.map_or(argument, |(_, value)| value).split('"').nth(1).unwrap_or(argument)
+    };
+    calls.map(name).collect()
+}
+
+/// One client can take all of a semaphore or a queue. Use `admission::Pool`, or say in the manual what prevents that.
+#[test]
+fn the_manual_lists_every_pool_and_every_queue_without_shares() {
+    let example = r#"const B: &str = "b"; Pool::new("a", 1); Pool::new(B, 1); OtherPool::new(1)"#;
+    assert_eq!(given_names(example, "Pool::new("), ["a", "b"]);
+    let page = text(&checkout().join("docs/reference/pools.md"));
+    let is_source = |word: &&str| word.starts_with("cluster/") || word.starts_with("node/");
+    let listed: Vec<_> = page.split('`').filter(is_source).collect();
+    let raw = ["Semaphore::new", "Semaphore::const_new", "RequestLimiter::new", "mpsc::channel"];
+    let (mut breaches, mut with_queues) = (Vec::new(), Vec::new());
+    for file in ["cluster", "node"].map(|tree| files(&checkout().join(tree), &[".rs"])).concat() {
+        let (path, code) = (shown(&file), product_code(&text(&file)));
+        if ["node/cli/", "/tests", "/fuzz/"].iter().any(|part| path.contains(part)) {
+            continue;
+        }
+        for name in ["Pool::new(", "Rates::new("].map(|new| given_names(&code, new)).concat() {
+            if !page.contains(&format!("\n| {name} |")) {
+                breaches.push(format!("{path}: the pool {name} has no row"));
+            }
+        }
+        if raw.iter().any(|new| names(&code, new)) {
+            if !listed.iter().any(|known| path.starts_with(known)) {
+                breaches.push(format!("{path} has a queue without shares"));
+            }
+            with_queues.push(path);
+        }
+    }
+    let stale = listed.iter().filter(|known| !with_queues.iter().any(|it| it.starts_with(**known)));
+    breaches.extend(stale.map(|known| format!("{known} has no queue any more")));
+    assert_none("docs/reference/pools.md differs from the code", &breaches);
+}
+
 /// The numbers of lines that a merge has probably broken without a conflict.
 fn broken_lines(page: &str) -> Vec<usize> {
     let (mut is_code, mut former, mut columns) = (None, "", 0);

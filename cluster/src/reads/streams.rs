@@ -179,7 +179,6 @@ pub(crate) struct ReadHistory {
 
 impl Read for ReadHistory {
     type Answer = Vec<StoredMessage>;
-    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         let Self { ref device, ref times, after, limit, sources } = *self;

@@ -39,7 +39,7 @@ pub(crate) trait Read: Record + Send + Sync + 'static {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Cost {
     Lookup,
-    /// It can take a thread for long.
+    /// It can take a thread for long. A caller must not await one while it leaves others unpolled, because they keep its share.
     Scan,
     /// It mostly waits. Its stream or its call is counted instead.
     LongPoll,

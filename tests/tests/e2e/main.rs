@@ -87,6 +87,7 @@ mod scopes;
 mod sdks;
 mod sealed;
 mod service_sdks;
+mod shares;
 mod sql;
 mod sql_answers;
 mod sql_clients;

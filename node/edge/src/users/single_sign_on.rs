@@ -46,9 +46,9 @@ pub async fn finish(
 ) -> Result<String, Problem> {
     let stored = cluster.definition(Kind::IdentityProvider, &attempt.provider)?;
     let subnet = Subnet::of(origin.address);
+    slow_down(subnet).await?;
     // Failures count only afterwards, so a burst must not reach the provider all at once.
     let _turn = CALLBACKS.take_within(&Holder::Address(subnet), 1, WAIT_MAX).await?;
-    slow_down(subnet).await?;
     let person = attempt.redeem(provider(&stored), code, issuer).await.map_err(|text| {
         FAILURES.add(subnet);
         unauthenticated(text)
