@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::debug;
 
+use crate::clock::Clock;
 use crate::controllers::announce;
 use crate::features;
 use crate::features::broker::reads::AwaitParcel;
@@ -60,11 +61,14 @@ pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
             },
             Incoming::Deliver { deliver, .. } => {
                 // A delivery that cannot be decoded leaves a gap, which the next delivery or announcement shows.
-                if let Ok((device, epoch, delivery)) = record::decode(deliver)
+                if let Ok((device, epoch, mut delivery)) = record::decode(deliver)
                     && let Some(shard) = shared.shard_of(&device)
                 {
-                    let call = match &delivery {
-                        Delivery::Call(call) => Some(call.id),
+                    let call = match &mut delivery {
+                        Delivery::Call(call) => {
+                            call.arrive(shared.clock.now());
+                            Some(call.id)
+                        }
                         Delivery::End(_) | Delivery::Desired { .. } | Delivery::Command(_) => None,
                     };
                     if !shared.sessions.deliver(shard, &device, epoch, delivery)

@@ -164,7 +164,7 @@ impl<S: Stream> Connection<S> {
 
     fn encode(&mut self, now: Now) {
         while self.socket.has_room()
-            && let Some(Outgoing { reply, received }) = self.session.poll_reply(now)
+            && let Some(Outgoing { reply, received, .. }) = self.session.poll_reply(now)
         {
             if let (Reply::Puback(_), Some(received)) = (&reply, received) {
                 let waited = now.instant.saturating_duration_since(received);

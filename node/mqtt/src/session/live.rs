@@ -440,8 +440,11 @@ impl Live {
 
     fn acknowledge(&mut self, ack: Option<Ack>) {
         let Some(Ack { packet_id, received }) = ack else { return };
-        self.replies
-            .push_back(Outgoing { reply: Reply::Puback(packet_id), received: Some(received) });
+        self.replies.push_back(Outgoing {
+            reply: Reply::Puback(packet_id),
+            received: Some(received),
+            expires_ms: None,
+        });
     }
 
     fn grant(&mut self, subscribe: &Subscribe) {
@@ -572,6 +575,9 @@ impl Live {
         }
         let topic = topics::method_call(&call.name, call.id);
         self.publish(Channel::Methods, topic, || call.payload.to_vec());
+        if let Some(published) = self.replies.back_mut() {
+            published.expires_ms = Some(call.expires.get());
+        }
     }
 
     fn reported(&mut self, reported: &CallReported) {
@@ -704,7 +710,15 @@ impl Live {
     }
 
     pub(super) fn poll_reply(&mut self, now: Now) -> Option<Outgoing> {
-        self.replies.pop_front().or_else(|| self.next_command(now))
+        while let Some(outgoing) = self.replies.pop_front() {
+            if !outgoing.has_expired(now) {
+                return Some(outgoing);
+            }
+            if let Reply::Publish { packet_id: Some(id), .. } = outgoing.reply {
+                self.packet_ids.release(id);
+            }
+        }
+        self.next_command(now)
     }
 
     pub(super) fn into_rest(self) -> (Option<Message>, VecDeque<Outgoing>) {

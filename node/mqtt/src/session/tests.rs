@@ -932,7 +932,19 @@ fn call(number: u64) -> Delivery {
         id: CallId::new(number),
         name: "reboot".parse().expect("a legal name"),
         payload: bytes::Bytes::from_static(br#"{"in":5}"#),
+        expires: LogTime::new(1_700_000_005_000),
+        timeout_ms: 5_000,
     })
+}
+
+#[test]
+fn a_call_that_waits_for_the_socket_is_dropped_when_its_caller_times_out() {
+    for (waited_ms, written) in [(4_999, 1), (5_000, 0)] {
+        let mut device = Device::listening(&[(Channel::Methods, Qos::AtLeastOnce)]);
+        device.session.handle_delivery(Some(call(1)));
+        device.pass(Duration::from_millis(waited_ms));
+        assert_eq!((device.replies().len(), device.closed()), (written, None));
+    }
 }
 
 fn answered(status: i32, payload: &'static [u8]) -> CallReport {

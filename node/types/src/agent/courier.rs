@@ -15,12 +15,13 @@ use drover_core::mailbox::Handover;
 use drover_core::method::{Call, CallReport};
 use drover_core::operations::HandOverCommand;
 use drover_core::twin::Twin;
+use tokio::time::Instant;
 
 use super::encoder::Encoder;
 use super::hub::{Hub, patiently};
 use super::link::{self, Link};
 use super::orders::Origin;
-use super::queues::{Carried, End};
+use super::queues::{Carried, Consent, End, Guard};
 use crate::device_type::Type;
 use crate::dialects::{Change, Completion, Dialect, Outgoing, values};
 use crate::down::command_value;
@@ -121,7 +122,8 @@ impl Courier<'_> {
             Box::pin(self.desire(&twin, None)).await;
         }
         let owed = std::mem::take(&mut self.link.owed).into_iter();
-        let owed = owed.filter(|(_, outgoing)| !self.queue(Origin::Desired, outgoing)).collect();
+        let owed =
+            owed.filter(|(_, outgoing)| !self.queue(Origin::Desired, outgoing, None)).collect();
         self.link.owed = owed;
         // Terminates, because each round removes a call or a command.
         loop {
@@ -152,6 +154,8 @@ impl Courier<'_> {
     }
 
     async fn send_call(&mut self, call: Call) {
+        let Some(left_ms) = call.left_ms(self.hub.cluster.now()) else { return };
+        let guard = Some(Guard::Call(Instant::now() + Duration::from_millis(left_ms)));
         let (origin, value) = (Origin::Call(call.id), command_value(&call.payload));
         let encoded = self.encoder().encode(origin, Some(call.name.as_str()), &value, None).await;
         let refusal = |status, error: String| {
@@ -162,7 +166,7 @@ impl Courier<'_> {
             Ok(outgoing) if outgoing.completion == Completion::Receipt => {
                 refusal(501, format!("{} has no reply: send it as a command", call.name))
             }
-            Ok(outgoing) if self.queue(origin, &outgoing) => return,
+            Ok(outgoing) if self.queue(origin, &outgoing, guard) => return,
             Ok(_) => CallReport::NotSent,
         };
         self.link.report(call.id, report).await;
@@ -179,7 +183,8 @@ impl Courier<'_> {
         let name = content.application.iter().find(|(key, _)| key == NAME);
         let (name, value) = (name.and_then(|(_, it)| it.as_deref()), command_value(&content.body));
         let mut encoded = self.encoder().encode(origin, name, &value, Some(expires)).await;
-        if let Some(unheard) = encoded.as_ref().ok().filter(|it| !self.queue(origin, it)) {
+        if let Some(unheard) = encoded.as_ref().ok().filter(|it| !self.queue_command(sequence, it))
+        {
             if let Some(wait) = self.link.orders.unheard(sequence, cluster.now()) {
                 self.remind(Some(wait));
                 return Ok(false);
@@ -211,17 +216,17 @@ impl Courier<'_> {
         if is_settled(&handed) { self.send().await } else { handed }
     }
 
-    fn carried(&self, origin: Origin, outgoing: &Outgoing) -> Option<Carried> {
-        let Origin::Command(sequence) = origin else { return None };
+    fn queue_command(&mut self, sequence: CommandSequence, outgoing: &Outgoing) -> bool {
         let handover =
             self.dialect.as_deref().map_or(Handover::Repeatable, |it| it.handover(outgoing));
-        Some(Carried { serial: self.link.serial, sequence, handover })
+        let carried = Carried { serial: self.link.serial, sequence, handover };
+        let guard = Guard::Command(carried, Consent::Missing);
+        self.queue(Origin::Command(sequence), outgoing, Some(guard))
     }
 
     /// `false`: no subscription matches.
-    fn queue(&mut self, origin: Origin, outgoing: &Outgoing) -> bool {
-        let command = self.carried(origin, outgoing);
-        let Some(token) = self.hub.queues.send(outgoing, command) else { return false };
+    fn queue(&mut self, origin: Origin, outgoing: &Outgoing, guard: Option<Guard>) -> bool {
+        let Some(token) = self.hub.queues.send(outgoing, guard) else { return false };
         let subject = self.dialect.as_deref().and_then(|dialect| dialect.subject(outgoing));
         self.link.orders.sent(origin, token, outgoing.completion, subject, self.hub.cluster.now());
         true

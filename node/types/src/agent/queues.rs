@@ -57,8 +57,17 @@ pub(super) struct Carried {
     pub(super) handover: Handover,
 }
 
+/// What must hold when the connection takes a downlink.
+#[derive(Clone, Copy)]
+pub(super) enum Guard {
+    Command(Carried, Consent),
+    /// Its caller waits until then.
+    Call(Instant),
+}
+
 /// Whether the mailbox has agreed to the handover of a command.
-enum Consent {
+#[derive(Clone, Copy)]
+pub(super) enum Consent {
     Missing,
     Asked,
     Given(Instant),
@@ -104,7 +113,7 @@ struct State {
     awaits_release: bool,
     /// The deliveries of children, and timers.
     sources: Option<Box<SelectAll<BoxStream<'static, Event>>>>,
-    downlinks: VecDeque<(Downlink, Option<(Carried, Consent)>)>,
+    downlinks: VecDeque<(Downlink, Option<Guard>)>,
     downlink_bytes: usize,
     last_token: u64,
     end: Option<End>,
@@ -167,9 +176,13 @@ impl Queues {
 
     /// A command may have ended while it waited. So it holds up the queue until the worker has asked its mailbox.
     pub(super) fn next_downlink(&self) -> Option<Downlink> {
-        let mut guard = self.0.lock();
-        let state = &mut *guard;
-        if let Some((carried, consent)) = &mut state.downlinks.front_mut()?.1 {
+        let mut locked = self.0.lock();
+        let state = &mut *locked;
+        while matches!(state.downlinks.front()?.1, Some(Guard::Call(end)) if end <= Instant::now())
+        {
+            state.pop_downlink();
+        }
+        if let Some(Guard::Command(carried, consent)) = &mut state.downlinks.front_mut()?.1 {
             match *consent {
                 Consent::Given(at) if at.elapsed() < HANDOVER_AGE_MAX => {}
                 Consent::Asked => return None,
@@ -228,13 +241,15 @@ impl Queues {
     }
 
     /// Queues a downlink. `None`: no subscription matches.
-    pub(super) fn send(&self, outgoing: &Outgoing, command: Option<Carried>) -> Option<Token> {
+    pub(super) fn send(&self, outgoing: &Outgoing, guard: Option<Guard>) -> Option<Token> {
         let mut state = self.0.lock();
         let matching = state.filters.iter().filter(|(it, _)| topic::matches(it, &outgoing.topic));
         let qos = matching.map(|(_, qos)| *qos).max()?.min(outgoing.qos);
         state.last_token += 1;
-        let completes =
-            command.filter(|_| outgoing.completion == Completion::Receipt).map(|it| it.serial);
+        let completes = match guard.filter(|_| outgoing.completion == Completion::Receipt) {
+            Some(Guard::Command(carried, _)) => Some(carried.serial),
+            Some(Guard::Call(_)) | None => None,
+        };
         let token = Token { number: state.last_token, completes };
         let (topic, payload) = (outgoing.topic.clone(), outgoing.payload.clone());
         let downlink = Downlink { topic, payload, qos, token };
@@ -242,7 +257,7 @@ impl Queues {
             state.end.get_or_insert(End::Unread);
         } else {
             state.downlink_bytes += downlink.bytes();
-            state.downlinks.push_back((downlink, command.map(|it| (it, Consent::Missing))));
+            state.downlinks.push_back((downlink, guard));
         }
         state.wake();
         Some(token)
@@ -251,7 +266,7 @@ impl Queues {
     /// Answers [`Event::HandOver`]: the connection may take the command.
     pub(super) fn release_first(&self) {
         let mut state = self.0.lock();
-        if let Some((_, Some((_, consent)))) = state.downlinks.front_mut() {
+        if let Some((_, Some(Guard::Command(_, consent)))) = state.downlinks.front_mut() {
             *consent = Consent::Given(Instant::now());
         }
         state.wake();
@@ -336,5 +351,21 @@ impl State {
 impl Downlink {
     fn bytes(&self) -> usize {
         size_of::<Self>() + self.topic.len() + self.payload.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dialects::values::Json;
+
+    #[test]
+    fn a_call_is_dropped_when_its_caller_has_timed_out() {
+        let (queues, now) = (Queues::default(), Instant::now());
+        queues.set_filter("#", Some(1));
+        for (topic, end) in [("late", now), ("awaited", now + Duration::from_hours(1))] {
+            queues.send(&Outgoing::json(topic, &Json::Null), Some(Guard::Call(end)));
+        }
+        assert_eq!(queues.next_downlink().map(|it| it.topic).as_deref(), Some("awaited"));
     }
 }

@@ -1,5 +1,7 @@
 //! The built-in types of home automation, with scripts that send what the programs send.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use drover_proto::admin::CommandState;
 use drover_tests::clients::broker::{self, Client, Property, Publish, RECEIVE_MAXIMUM};
@@ -41,6 +43,26 @@ async fn a_command_that_ends_while_it_waits_for_a_slow_device_is_not_sent() -> R
     until_state(&admin, "d", "late", CommandState::Expired).await;
     device.acknowledge(&first).await?;
     assert_eq!(next(&mut device).await?, "d/set/pump last");
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_call_that_times_out_while_it_waits_for_a_slow_device_is_not_sent() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let admin = nodes.admin(0)?;
+    let login = broker::create_device(&nodes, "d", "tasmota").await?;
+    let login = login.with(Property::Number(RECEIVE_MAXIMUM, 1));
+    let mut device = Client::connect(nodes.mqtt(0), &login).await?;
+    device.subscribe("cmnd/d/#", 1).await?;
+    send(&admin, "d", "Dimmer", "1").await?;
+    let first = device.receive_unacknowledged().await?;
+    let late = admin.invoke_within("d", "Dimmer", "2", Duration::from_secs(5)).await;
+    assert!(late.is_err_and(|status| status.message().contains("has not answered in time")));
+    send(&admin, "d", "Dimmer", "3").await?;
+    device.publish("stat/d/RESULT", r#"{"Dimmer":1}"#).await?;
+    device.acknowledge(&first).await?;
+    assert_eq!(next(&mut device).await?, "cmnd/d/Dimmer 3");
     Ok(())
 }
 
