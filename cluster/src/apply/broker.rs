@@ -3,7 +3,7 @@
 //! A retained message has up to four records, which change together: itself, its place under its key, its account and its timer.
 
 use bytes::Bytes;
-use drover_core::broker::{BrokerRecords, BrokerWrite, Retained, Timer, Usage};
+use drover_core::broker::{BrokerRecords, BrokerWrite, Parcel, Retained, Timer, Usage};
 use drover_core::change::DeviceChange;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
@@ -46,6 +46,20 @@ pub(super) fn load(
         date_will(post, at);
     }
     Ok(Some(BrokerRecords { will, ..BrokerRecords::default() }.into()))
+}
+
+/// `None`: no message is in the way of a conditional post.
+pub(super) fn load_retainers(
+    ledger: &Ledger,
+    parcel: &Parcel,
+) -> Result<Option<Box<BrokerRecords>>, Error> {
+    let mut loaded = BrokerRecords::default();
+    let retains = parcel.posts.iter().filter_map(|post| post.retain.as_ref());
+    for retain in retains.filter(|retain| retain.replaces.is_some()) {
+        let found = ledger.retained(&retain.topic)?;
+        loaded.retainers.extend(found.map(|it| (retain.topic.clone(), it.account.name)));
+    }
+    Ok((!loaded.retainers.is_empty()).then(|| Box::new(loaded)))
 }
 
 pub(super) fn write(ledger: &mut Ledger, id: &DeviceId, write: BrokerWrite) -> Result<(), Error> {

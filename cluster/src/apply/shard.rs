@@ -278,7 +278,9 @@ impl ShardState {
     ) -> Result<(Outcome, Vec<Effect>), Error> {
         let refusing = self.records.refusing(id, change)?;
         let records = self.records.load(id, change, at)?;
-        if let Some(device) = records.device.as_ref() {
+        if let DeviceChange::Deliver(parcel) = change {
+            records.broker = broker::load_retainers(&self.ledger, parcel)?;
+        } else if let Some(device) = records.device.as_ref() {
             records.broker = broker::load(&self.ledger, self.shard, device, change, refusing, at)?;
             if matches!(change, DeviceChange::Delete(_)) {
                 records.former = Some(self.reuse.of(&*self.storage, self.shard, id)?);

@@ -54,7 +54,12 @@ fn post(key: Option<&DeviceId>, text: &str) -> Post {
 }
 
 fn retaining(key: Option<&DeviceId>, topic: &str, text: &str) -> Post {
-    let retain = Retain { topic: topic.to_owned(), expires: None, is_empty: text.is_empty() };
+    let retain = Retain {
+        topic: topic.to_owned(),
+        expires: None,
+        is_empty: text.is_empty(),
+        replaces: None,
+    };
     Post { retain: Some(retain), ..post(key, text) }
 }
 
@@ -91,6 +96,22 @@ async fn until_clean(cluster: &Cluster) {
     };
     let shards = cluster.shard_count().expect("a cluster");
     until("no record is left", async || shards.shards().all(is_clean)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_home_of_a_topic_drops_the_later_of_two_claims() {
+    let nodes = hub(1).await;
+    let (cluster, key) = (&nodes[0].cluster, key_of("common"));
+    for (user, replaces, text) in
+        [("a", "~a", "1"), ("b", "~b", "lost"), ("b", "~a", "2"), ("b", "~a", "3")]
+    {
+        let (session, _queue) =
+            join(cluster, &DeviceId::client(user, text), Terms::default()).await;
+        let mut claim = retaining(Some(&key), "common/t", text);
+        claim.retain.as_mut().expect("it is retained").replaces = Some(replaces.to_owned());
+        publish(&session, vec![claim]).await.expect("published");
+    }
+    assert_eq!(publications(cluster, &key).await, ["1", "2", "3"].map(message));
 }
 
 /// The leader stops before it has trimmed its outbox, so the next one sends the same parcels again.

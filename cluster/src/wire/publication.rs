@@ -91,6 +91,7 @@ impl Publication {
             topic: self.topic.clone(),
             expires: self.expires,
             is_empty: self.payload.is_empty(),
+            replaces: None,
         });
         Post { key, message, retain }
     }

@@ -1,5 +1,7 @@
 //! The broker's records as apply sees them: those that the shell loads for a change, and the writes that it gets back.
 
+use std::collections::BTreeMap;
+
 use minicbor::{Decode, Encode};
 
 use super::post::Post;
@@ -16,6 +18,8 @@ pub struct BrokerRecords {
     pub will: Vec<Post>,
     /// For the messages that the change retains in this shard.
     pub holdings: Holdings,
+    /// The account that retains the topic of each conditional post of a parcel.
+    pub retainers: BTreeMap<String, String>,
     /// The children that do not accept their parts of the change.
     pub refusing: Vec<DeviceId>,
     /// Of the session that asks for the change.

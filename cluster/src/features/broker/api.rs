@@ -1,6 +1,6 @@
 //! The broker: methods of the [`Cluster`] handle to publish, and to read retained messages, sessions, children and hints.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -271,25 +271,32 @@ impl Cluster {
         self.read(shard, read).await
     }
 
-    /// Those topics of a key on which a back end, or another device that still exists, retains a message.
-    pub async fn retained_by_others(
+    /// For each of these topics of a key, the account whose retained message a device may replace: its own, or a deleted device's.
+    /// `None`: a back end or another device retains a message there.
+    pub async fn replaceable_accounts(
         &self,
         device: &DeviceId,
         key: &DeviceId,
         topics: Vec<String>,
-    ) -> Result<Vec<String>, Error> {
-        let mut found = self.read(self.shard_of(key)?, FindRetainers { topics }).await?;
+    ) -> Result<BTreeMap<String, Option<String>>, Error> {
         let own = Account::of(device, false).name;
+        let mut all: BTreeMap<_, _> =
+            topics.iter().map(|it| (it.clone(), Some(own.clone()))).collect();
+        let mut found = self.read(self.shard_of(key)?, FindRetainers { topics }).await?;
         found.retain(|(_, account)| *account != own);
         let accounts: BTreeSet<_> = found.iter().map(|(_, account)| account.clone()).collect();
+        let mut deleted = BTreeSet::new();
         for account in accounts {
             // The account of a back end is no device id.
             let Ok(other) = account.parse::<DeviceId>() else { continue };
             if self.credentials(&other).await?.is_none() {
-                found.retain(|(_, name)| *name != account);
+                deleted.insert(account);
             }
         }
-        Ok(found.into_iter().map(|(topic, _)| topic).collect())
+        for (topic, account) in found {
+            all.insert(topic, deleted.contains(&account).then_some(account));
+        }
+        Ok(all)
     }
 
     /// All entries of the session of a device or of a hidden identity, sorted by name.

@@ -48,8 +48,13 @@ fn login(seed: u64) -> Login {
 }
 
 fn posts() -> BoxedStrategy<Vec<Post>> {
-    let retain = (".{0,4}", time(), any::<bool>());
-    let retain = retain.prop_map(|(topic, expires, is_empty)| Retain { topic, expires, is_empty });
+    let retain = (".{0,4}", time(), any::<bool>(), option::of(".{0,4}"));
+    let retain = retain.prop_map(|(topic, expires, is_empty, replaces)| Retain {
+        topic,
+        expires,
+        is_empty,
+        replaces,
+    });
     let post = (option::of(device_id()), message(), option::of(retain));
     vec(post.prop_map(|(key, message, retain)| Post { key, message, retain }), 0..2).boxed()
 }

@@ -1,6 +1,6 @@
 //! Common topics that name no device, such as those of discovery, belong to the client that retains a message on them (P5).
 //!
-//! The check precedes the proposal. If two devices claim a free topic at the same moment, the later one gets it.
+//! A read precedes the proposal, and the topic's home checks its result again. So of two simultaneous claims, the first to arrive wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +12,16 @@ use super::hub::patiently;
 use crate::catalog::{Catalog, Class};
 use crate::device_type::Type;
 
-/// The topics of a device's messages that others have claimed. Only claimable topics cost a read.
-pub(super) async fn of_others(
+/// By claimable topic, the account whose message the device may replace. `None`: the topic belongs to another client.
+pub(super) type Claims = BTreeMap<String, Option<String>>;
+
+/// Only claimable topics cost a read.
+pub(super) async fn look_up(
     cluster: &Cluster,
     catalog: &Catalog,
     (device, kind): (&DeviceId, &Type),
     publications: &[Publication],
-) -> Result<BTreeSet<String>, Error> {
+) -> Result<Claims, Error> {
     let mut wanted = BTreeMap::<DeviceId, BTreeSet<String>>::new();
     for Publication { topic, .. } in publications {
         if kind.is_claimable(device, topic)
@@ -27,10 +30,10 @@ pub(super) async fn of_others(
             wanted.entry(key).or_default().insert(topic.clone());
         }
     }
-    let mut claimed = BTreeSet::new();
+    let mut claimed = Claims::new();
     for (key, topics) in wanted {
         let topics = Vec::from_iter(topics);
-        let read = || cluster.retained_by_others(device, &key, topics.clone());
+        let read = || cluster.replaceable_accounts(device, &key, topics.clone());
         claimed.extend(Box::pin(patiently(read)).await?);
     }
     Ok(claimed)

@@ -41,12 +41,10 @@ pub async fn ingest(
         tags = Tags::of(&cluster.twin(device).await?);
     }
     let (sender, one) = ((device, &**device_type), std::slice::from_ref(&publication));
-    let claimed = claims::of_others(cluster, &catalog, sender, one).await?;
+    let claimed = claims::look_up(cluster, &catalog, sender, one).await?;
     let mut dialect = dialects::start(device_type, device);
     let mut uplinks = [reader.read(device_type, &tags, &mut dialect, publication).await];
-    if !claimed.is_empty() {
-        uplinks[0].deny();
-    }
+    uplinks[0].claim(&claimed);
     let gateway = (device, Sender::Request(proven.credentials), &**device_type);
     let mut children = children(cluster, reader, gateway, &mut uplinks).await?;
     // Each round has fewer children.

@@ -55,7 +55,7 @@ impl Worker {
             self.own.refresh_tags(&self.hub.cluster).await?;
         }
         let sender = (self.own.session.device(), &*self.kind);
-        let claimed = claims::of_others(&self.hub.cluster, &catalog, sender, &publications).await?;
+        let claimed = claims::look_up(&self.hub.cluster, &catalog, sender, &publications).await?;
         let (device, memory) = (self.own.session.device(), footprint(&self.kind, &publications));
         let _memory = self.hub.cluster.lease_json(|| Holder::device(device), memory).await?;
         let (mut verdicts, mut part) = (Vec::new(), Vec::with_capacity(publications.len()));
@@ -74,9 +74,7 @@ impl Worker {
             let reader = Reader { catalog: &catalog, decoders: &self.hub.decoders, now };
             let mut uplink =
                 reader.read(&self.kind, &self.own.tags, &mut self.dialect, publication).await;
-            if claimed.contains(&uplink.publication.topic) {
-                uplink.deny();
-            }
+            uplink.claim(&claimed);
             bytes += uplink.bytes();
             part.push(uplink);
         }
@@ -142,10 +140,31 @@ impl Worker {
                 }
             }
         }
+        if uplinks.iter().any(Uplink::awaits_claim) {
+            Box::pin(self.deny_lost_claims(catalog, &uplinks, &mut verdicts)).await?;
+        }
         if uplinks.iter().any(|uplink| !uplink.shares.is_empty() || !uplink.answers.is_empty()) {
             Box::pin(self.act(&uplinks)).await?;
         }
         Ok(verdicts)
+    }
+
+    /// The home of a topic drops a claim without an answer, so only a second read shows that another client was faster.
+    async fn deny_lost_claims(
+        &self,
+        catalog: &Catalog,
+        uplinks: &[Uplink],
+        verdicts: &mut [Verdict],
+    ) -> Result<(), Error> {
+        let sent: Vec<_> = uplinks.iter().map(|uplink| uplink.publication.clone()).collect();
+        let sender = (self.own.session.device(), &*self.kind);
+        let claimed = claims::look_up(&self.hub.cluster, catalog, sender, &sent).await?;
+        for (uplink, verdict) in uplinks.iter().zip(verdicts) {
+            if uplink.awaits_claim() && claimed.get(&uplink.publication.topic) == Some(&None) {
+                *verdict = Verdict::Denied;
+            }
+        }
+        Ok(())
     }
 
     /// `false`: nothing was stored, because of the quota of retained messages, or because the messages are too large together.

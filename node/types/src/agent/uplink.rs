@@ -12,6 +12,7 @@ use drover_core::json;
 use drover_core::twin::Twin;
 use metrics::counter;
 
+use super::claims::Claims;
 use crate::catalog::Catalog;
 use crate::device_type::Type;
 use crate::dialects::{Dialect, Outgoing, Part, Radio, values};
@@ -54,6 +55,8 @@ pub(super) struct Uplink {
     /// Empty for plain telemetry.
     pub(super) shares: Vec<Share>,
     pub(super) answers: Vec<Outgoing>,
+    /// If its topic is claimable: the account whose retained message it may replace.
+    replaces: Option<String>,
 }
 
 /// What an uplink says about one device. The fields are those of [`Part`].
@@ -103,7 +106,7 @@ impl Reader<'_> {
         publication: Publication,
     ) -> Uplink {
         let (meaning, shares, answers) = (Meaning::default(), Vec::new(), Vec::new());
-        let mut uplink = Uplink { publication, meaning, shares, answers };
+        let mut uplink = Uplink { publication, meaning, shares, answers, replaces: None };
         let Publication { sender, topic, payload, .. } = &uplink.publication;
         if !self.catalog.may_publish(kind, sender, topic) {
             uplink.meaning.is_denied = true;
@@ -197,16 +200,30 @@ impl Uplink {
     /// Adds what the sender itself stores.
     pub(super) fn write(&self, catalog: &Catalog, writes: &mut Writes) {
         let Self { publication, meaning, shares, .. } = self;
-        writes.posts.extend(catalog.posts(&publication.sender, true, publication, meaning));
+        let mut posts = catalog.posts(&publication.sender, true, publication, meaning);
+        for retain in posts.iter_mut().filter_map(|post| post.retain.as_mut()) {
+            retain.replaces.clone_from(&self.replaces);
+        }
+        writes.posts.extend(posts);
         let own = shares.iter().filter(|share| share.child.is_none());
         writes.reported.extend(own.filter_map(|share| share.reported.clone()));
     }
 
-    /// Withdraws its meaning, because its topic belongs to another client.
-    pub(super) fn deny(&mut self) {
-        self.meaning = Meaning { is_denied: true, ..Meaning::default() };
-        self.shares.clear();
-        self.answers.clear();
+    /// Withdraws its meaning if its topic belongs to another client.
+    pub(super) fn claim(&mut self, claims: &Claims) {
+        let Some(replaces) = claims.get(&self.publication.topic) else { return };
+        self.replaces.clone_from(replaces);
+        if replaces.is_none() {
+            self.meaning = Meaning { is_denied: true, ..Meaning::default() };
+            self.shares.clear();
+            self.answers.clear();
+        }
+    }
+
+    /// Whether its sender can be told of a lost claim. QoS 0 has no answer, and QoS 2 commits its verdict with the message.
+    pub(super) fn awaits_claim(&self) -> bool {
+        let Publication { qos, retain, payload, .. } = &self.publication;
+        self.replaces.is_some() && *qos == 1 && *retain && !payload.is_empty()
     }
 
     pub(super) fn verdict(&self) -> Verdict {

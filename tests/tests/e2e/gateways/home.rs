@@ -79,6 +79,10 @@ async fn a_discovery_topic_belongs_to_the_device_that_retains_it() -> Result<()>
         let mut first = Client::connect(nodes.mqtt(0), &login).await?;
         let login = broker::create_device(&nodes, &ids[1], kind).await?;
         let mut second = Client::connect(nodes.mqtt(0), &login).await?;
+        let contested = topic.replace("/config", "2/config");
+        let claim = || Publish::new(&contested, "{}").retained();
+        let codes = tokio::try_join!(first.send(claim()), second.send(claim()))?;
+        assert!(matches!(codes, (0, 0x87) | (0x87, 0)), "{codes:?}");
         let retained = |payload: &str| Publish::new(topic, payload).retained();
         assert_eq!(first.send(retained("{}")).await?, 0);
         for foreign in [retained("{}"), retained(""), Publish::new(topic, "{}")] {

@@ -172,8 +172,10 @@ impl Operation for Parcel {
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
-        subject.retain(&self.posts, &self.account);
-        let messages: Vec<_> = self.posts.iter().map(|post| post.message.clone()).collect();
+        let admitted = self.posts.iter().filter(|post| subject.admits(post, &self.account.name));
+        let posts: Vec<_> = admitted.cloned().collect();
+        subject.retain(&posts, &self.account);
+        let messages: Vec<_> = posts.into_iter().map(|post| post.message).collect();
         // Its effect is for live readers of telemetry.
         subject.stream.append(&messages);
         subject.applied.appended.extend(messages.into_iter().map(Item::Publication));
