@@ -321,7 +321,14 @@ async fn act(courier: Courier<'_>, share: &Share, request: &Publication) -> Resu
             if let Some(error) = dialect.as_deref().and_then(|it| it.failure(&reply)) {
                 reply.error = Some(error);
             }
-            link.finish(cluster, origin, &reply).await?;
+            let is_ambiguous = link.child.is_some()
+                && reply.error.is_none()
+                && dialect.as_deref().is_some_and(|it| it.is_ambiguous(&reply));
+            if is_ambiguous && let Origin::Command(sequence) = origin {
+                link.settle(cluster, sequence, Some(Remark::Unconfirmed)).await?;
+            } else {
+                link.finish(cluster, origin, &reply).await?;
+            }
         }
     }
     let Some(dialect) = dialect.as_mut().filter(|_| share.asks) else { return Ok(()) };

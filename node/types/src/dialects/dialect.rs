@@ -44,6 +44,11 @@ pub(crate) trait Dialect: Send + Sync {
         None
     }
 
+    /// Whether the reply for a child could be a result as well as an error. Its command is then unconfirmed.
+    fn is_ambiguous(&self, _reply: &Reply) -> bool {
+        false
+    }
+
     /// What the reply to a command without an id must be about. `None`: any reply counts.
     fn subject(&self, _command: &Outgoing) -> Option<String> {
         None

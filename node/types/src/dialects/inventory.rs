@@ -50,6 +50,9 @@ fn of_part(part: &Part, dialect: Option<&dyn Dialect>) -> Vec<String> {
         (part.asks, "twin"),
     ];
     let mut all = words(&flags, part.reply.as_ref(), dialect);
+    if part.reply.as_ref().zip(dialect).is_some_and(|(reply, it)| it.is_ambiguous(reply)) {
+        all.push("unconfirmed".to_owned());
+    }
     all.extend(part.readings.as_ref().map(ToString::to_string));
     all
 }
@@ -192,6 +195,12 @@ async fn every_message_of_thingsboard_has_its_effect() {
         v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"{'value': '1'}"}} | completes
         v1/gateway/rpc | {"device":"a","id":1,"data":{"code":451}} | completes
         v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"21.5"}} | completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":"Ok"} | completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":"Not connected"} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"Characteristic 2a00 was not found!"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"None"}} | completes unconfirmed
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":""}} | completes unconfirmed
+        v1/gateway/rpc | {"device":"a","id":1,"data":"<h1>Bad Gateway</h1>"} | completes unconfirmed
         v1/gateway/claim | {"a":{"durationMs":1}} | stored
         v1/gateway/disconnect | {"device":"a"} | offline
         v2/fw/request/1/chunk/0 | 1024 | denied

@@ -24,11 +24,17 @@ const WRAPPERS_MAX: usize = 5;
 /// Longer strings are not searched for an error, because no lease counts their JSON.
 const WRAPPED_BYTES_MAX: usize = 4096;
 /// How the errors begin that connectors send as plain results. The first three are Python's own forms.
-const FAILURES: [&str; 19] = [
+const FAILURES: [&str; 27] = [
     "[Errno ",
     "{'error':",
     "{'response': {'error':",
+    "<ConversionError",
+    "<CouldNotParse",
+    "[org.bluez.Error",
+    "Cannot connect to ",
     "Converted data is empty",
+    "Could not ",
+    "Device with address ",
     "Device with name ",
     "Error during ",
     "Error processing ",
@@ -38,15 +44,25 @@ const FAILURES: [&str; 19] = [
     "Method name not found",
     "Neither of configured ",
     "No 'params' found",
+    "Not connected",
     "Not enough ",
     "Param \"port\"",
     "RPC params are empty",
+    "Service Discovery has not",
     "The arguments must ",
     "Unsupported function code",
     "You must either define ",
 ];
 /// Parts of other such errors.
-const FAILURE_PARTS: [&str; 2] = [" arguments, but got ", " cannot be None"];
+const FAILURE_PARTS: [&str; 5] = [
+    " arguments, but got ",
+    " cannot be None",
+    " object has no attribute ",
+    " was not found!",
+    "ConnectionPool(host=",
+];
+/// Plain results that show a success, in any case.
+const SUCCESSES: [&str; 4] = ["done", "ok", "success", "true"];
 
 pub(super) struct Thingsboard;
 
@@ -84,7 +100,11 @@ impl Dialect for Thingsboard {
     }
 
     fn failure(&self, reply: &Reply) -> Option<String> {
-        failure(&reply.value, WRAPPERS_MAX)
+        shows_success(&reply.value, WRAPPERS_MAX).err()
+    }
+
+    fn is_ambiguous(&self, reply: &Reply) -> bool {
+        shows_success(&reply.value, WRAPPERS_MAX) == Ok(false)
     }
 
     fn desired(&mut self, change: &Change<'_>) -> Vec<Outgoing> {
@@ -154,30 +174,38 @@ fn reply(body: &Members) -> Option<Reply> {
     Some(Reply { id: Some(id), value: values::value(data), error: None })
 }
 
-/// The error in a result. Each connector of the gateway has its own forms.
-fn failure(result: &Value, wrappers: usize) -> Option<String> {
-    let wrappers = wrappers.checked_sub(1)?;
+/// Reads a result, or returns its error. Each connector of the gateway has its own forms.
+///
+/// An unknown text shows nothing: BLE sends any exception as text, KNX sends `None` even without a bus, and REST sends any body.
+fn shows_success(result: &Value, wrappers: usize) -> Result<bool, String> {
+    let Some(wrappers) = wrappers.checked_sub(1) else { return Ok(false) };
     if let Some(text) = result.as_text() {
         if FAILURES.iter().any(|start| text.starts_with(*start))
             || FAILURE_PARTS.iter().any(|part| text.contains(*part))
         {
-            return Some(text.to_owned());
+            return Err(text.to_owned());
         }
-        let json = (text.len() <= WRAPPED_BYTES_MAX).then_some(text.as_bytes())?;
-        return failure(&parse_value(json).ok()?, wrappers);
+        if text.len() <= WRAPPED_BYTES_MAX
+            && let Ok(inner) = parse_value(text.as_bytes())
+        {
+            return shows_success(&inner, wrappers);
+        }
+        let is_known = SUCCESSES.iter().any(|word| text.eq_ignore_ascii_case(word));
+        return Ok(is_known || text.starts_with("{'value':"));
     }
-    let Value::Object(members) = result else { return None };
+    let Value::Object(members) = result else { return Ok(*result != Value::Null) };
     let shown = |it: &Value| it.as_text().map_or_else(|| render_value(it), str::to_owned);
     let member = |key: &str| members.get(key).map(shown);
     let error = member("error").filter(|it| !["", "0", "false", "null"].contains(&it.as_str()));
     let has_bad_code = matches!(members.get("code"), Some(Value::Integer(400..=599)))
         && members.values().any(|it| it.as_text().is_some());
     if error.is_some() || has_bad_code || member("success").as_deref() == Some("false") {
-        return error.or_else(|| Some(render_value(result)));
+        return Err(error.unwrap_or_else(|| render_value(result)));
     }
     // The only member can have the name of the method.
     let only = members.values().next().filter(|it| members.len() == 1 && it.as_text().is_some());
-    failure(members.get("result").or_else(|| members.get("response")).or(only)?, wrappers)
+    let inner = members.get("result").or_else(|| members.get("response")).or(only);
+    inner.map_or(Ok(true), |inner| shows_success(inner, wrappers))
 }
 
 fn text(json: &Json) -> String {
