@@ -141,6 +141,8 @@ async fn the_messages_of_tasmota_have_their_meanings() {
         tele/d/SENSOR | {"Switch1":"ON","AM2301":{"Temperature":null}} | =
         tele/d/MARGINS | {"MARGINS":{"PowerHigh":"ON"}} | =
         tele/d/RESULT | {"RfReceived":{"Data":"E5D80E"}} | =
+        tele/d/DEEPSLEEP | {"DeepSleep":{"Wakeup":1800000000}}
+        tele/d/PID | {"power":"0.500"}
         tele/d/HASS_STATE | {"Version":"9.1.0"}
         stat/d/POWER | ON | {"POWER":true} | =
         stat/d/POWER |

@@ -25,10 +25,11 @@ const OTHER_KEYS: [(&str, &str); 9] = [
     ("ZB", "ZB"),
 ];
 /// How the texts of errors begin. `1 to restart` answers a wrong argument.
-const FAILURES: [&str; 11] = [
+const FAILURES: [&str; 12] = [
     "1 or >",
     "1 to ",
     "Busy",
+    "Connect failed",
     "Error",
     "Failed",
     "Invalid ",
@@ -78,6 +79,8 @@ impl Dialect for Tasmota {
     }
 
     /// The name of the command in capitals. For `Status` it is the last level of the first reply's topic.
+    ///
+    /// For `Power`, a space and the opposite state follow. A locked relay or a button sends that state, which confirms nothing.
     fn subject(&self, command: &Outgoing) -> Option<String> {
         let payload = String::from_utf8_lossy(&command.payload);
         let mut words = payload.split([' ', ';', '=']).filter(|word| !word.is_empty());
@@ -87,6 +90,13 @@ impl Dialect for Tasmota {
             name = words.next().map_or(name, capitals);
         }
         let (stem, index) = indexed(&name);
+        if stem == "POWER" {
+            return Some(match words.next().map(capitals).as_deref() {
+                Some("1" | "ON" | "TRUE") => format!("{name} OFF"),
+                Some("0" | "OFF" | "FALSE") => format!("{name} ON"),
+                _ => name,
+            });
+        }
         if stem != "STATUS" || index == Some(0) {
             return Some(name);
         }
@@ -100,8 +110,17 @@ impl Dialect for Tasmota {
             return level == subject;
         }
         let Value::Object(members) = &reply.value else { return false };
-        // An error does not name its command.
-        reply.error.is_some() || members.keys().any(|key| names(&capitals(key), subject))
+        let (name, opposite) =
+            subject.split_once(' ').map_or((subject, None), |it| (it.0, Some(it.1)));
+        if reply.error.is_some() {
+            // Older versions do not name the command of an error.
+            let input = members.get("Input").and_then(Value::as_text);
+            let failed = input.and_then(|input| input.split_whitespace().next());
+            return failed.is_none_or(|failed| names(&capitals(failed), name));
+        }
+        members.iter().any(|(key, value)| {
+            names(&capitals(key), name) && (opposite.is_none() || value.as_text() != opposite)
+        })
     }
 }
 
@@ -168,6 +187,21 @@ mod tests {
             let reply = Reply { id: None, value, error: (key == "Command").then(String::new) };
             let found = Tasmota.is_about(&subject, &format!("stat/d/{level}"), &reply);
             assert_eq!(found, expected, "{name} {payload}: {key} on {level}");
+        }
+    }
+
+    #[test]
+    fn neither_the_opposite_state_nor_the_error_of_another_command_is_an_answer() {
+        let subject = Tasmota.subject(&Outgoing::json("cmnd/d/Power2", &Json::from(1))).unwrap();
+        for (key, text, expected) in [
+            ("POWER2", "ON", true),
+            ("POWER2", "OFF", false),
+            ("Input", "POWER2 1", true),
+            ("Input", "DIMER 40", false),
+        ] {
+            let value = Value::Object([(key.to_owned(), Value::Text(text.to_owned()))].into());
+            let reply = Reply { id: None, value, error: (key == "Input").then(String::new) };
+            assert_eq!(Tasmota.is_about(&subject, "stat/d/RESULT", &reply), expected, "{text}");
         }
     }
 
