@@ -46,6 +46,10 @@ async fn the_messages_of_esphome_have_their_meanings() {
         d/sensor/t/state | 21.5 | {"t":21.5}
         d/sensor/t/state | nan
         d/sensor/t/state | None
+        d/sensor/t/state | -nan
+        d/sensor/t/state | inf
+        d/lock/a/state | UNKNOWN
+        d/cover/a/state | unknown
         d/sensor/mode/state | heat | {"mode":"heat"}
         d/sensor/mode/state | Off | {"mode":"Off"}
         d/sensor/fault/state | none | {"fault":"none"}
