@@ -200,6 +200,16 @@ fn the_messages_of_zigbee2mqtt_have_their_meanings() {
 }
 
 #[test]
+fn a_zigbee_device_is_offline_while_it_is_disabled() {
+    let dialect = &mut *start("zigbee2mqtt", "z");
+    for is_disabled in [true, false] {
+        let list = json!([{"ieee_address": "0x1", "friendly_name": "a", "disabled": is_disabled}]);
+        assert_eq!(hear(dialect, "z/bridge/devices", list).parts[0].is_offline, is_disabled);
+        assert_eq!(hear(dialect, "z/a", json!({"t": 1})).parts[0].readings.is_none(), is_disabled);
+    }
+}
+
+#[test]
 fn a_zigbee_device_keeps_its_address_when_it_is_renamed() {
     let dialect = &mut *start("zigbee2mqtt", "z");
     let list = |name: &str| {

@@ -38,6 +38,8 @@ enum Availability {
     Offline,
     /// From an earlier connection. A state ends it, because an `online` may have been lost since.
     WasOffline,
+    /// The bridge does not check a disabled device, but still repeats its last state.
+    Disabled,
 }
 
 struct Node {
@@ -114,7 +116,11 @@ impl Zigbee2mqtt {
             if address.len() > REPEATED_BYTES_MAX {
                 continue;
             }
-            let availability = former.remove(address).unwrap_or(Availability::Online);
+            let availability = match former.remove(address) {
+                _ if device["disabled"] == true => Availability::Disabled,
+                None | Some(Availability::Disabled) => Availability::Online,
+                Some(known) => known,
+            };
             let (definition, is_offline) =
                 (&device["definition"], availability != Availability::Online);
             let node = Node::new(address, &definition["exposes"], availability);
@@ -150,7 +156,7 @@ impl Dialect for Zigbee2mqtt {
         }
         if let Some(node) = self.nodes.get_mut(path) {
             let state = node.state(payload, now);
-            if node.availability == Availability::Offline {
+            if matches!(node.availability, Availability::Offline | Availability::Disabled) {
                 let is_small = drover_core::json::footprint(payload) <= WITHHELD_BYTES_MAX;
                 self.withheld = state.ok().filter(|_| is_small).map(|state| (now, state));
                 return Ok(Some(Heard::of([node.presence()])));
@@ -197,7 +203,9 @@ impl Dialect for Zigbee2mqtt {
     fn recall_retained(&mut self, topic: &str, payload: &[u8]) -> Option<&str> {
         let name = topic.split_once('/')?.1.strip_suffix("/availability")?;
         let node = self.nodes.get_mut(name).filter(|_| says_offline(payload) == Ok(true))?;
-        node.availability = Availability::WasOffline;
+        if node.availability != Availability::Disabled {
+            node.availability = Availability::WasOffline;
+        }
         Some(node.address.as_str())
     }
 }
