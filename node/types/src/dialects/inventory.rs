@@ -148,6 +148,7 @@ async fn every_message_of_sparkplug_has_its_effect() {
         g/DBIRTH/n/d | 0x12070a017020035009 | online {"p":9}
         g/DDATA/n/d | 0x12050a01705001 | online {"p":1}
         g/DDEATH/n/d | | offline
+        g/DDATA/n/d | 0x12070a017038015000 | stored
         g/DBIRTH/n/d | | online
         g/NDEATH/n | | offline
         g/NCMD/n | | stored

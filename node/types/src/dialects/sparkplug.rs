@@ -189,7 +189,11 @@ impl Dialect for Sparkplug {
             self.read(device, verb.ends_with("BIRTH"), payload)?
         };
         let rebirth = if has_gap || has_unknown { self.ask_for_rebirth(now) } else { None };
-        Ok(Some(Heard { parts: vec![part], answers: rebirth.into_iter().collect() }))
+        // Data without a good value does not show that a dead device is back.
+        let is_dead =
+            verb == "DDATA" && part.readings.is_none() && !self.births.contains_key(device);
+        let parts = if is_dead { Vec::new() } else { vec![part] };
+        Ok(Some(Heard { parts, answers: rebirth.into_iter().collect() }))
     }
 
     /// Commands wait for the birth, which gives their types.

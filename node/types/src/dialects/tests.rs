@@ -15,7 +15,7 @@ use prost::Message;
 use serde_json::json;
 
 use super::dialect::{Change, Completion, Dialect, Heard, Order, Outgoing, Part, Response};
-use super::sparkplug_payload::{Metric, Payload, Template};
+use super::sparkplug_payload::{Habits, Metric, Payload, Template};
 use super::values::{self, Json};
 use crate::catalog::Catalog;
 use crate::formats::Encoded;
@@ -353,6 +353,8 @@ fn sparkplug_reads_and_writes_metrics_as_the_birth_has_typed_them() {
     for wrong in [json!({"In/level": 40_000}), json!({"other": 1}), json!({"motor/t": 1})] {
         assert!(write(&*dialect, wrong).is_err());
     }
+
+    assert_eq!(Metric::of(9, &json!(1e39), Habits::default()), None, "it would be infinite");
 
     let data = vec![aliased(1, 65_531), Metric { timestamp: Some(6), ..aliased(1, 7) }];
     let heard = dialect.hear("spBv1.0/g/NDATA/n", &payload(1, data), NOW).unwrap().unwrap();
