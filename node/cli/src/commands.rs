@@ -221,7 +221,9 @@ async fn cancel(one: One, client: &Client, out: &mut Output<'_>) -> Result<(), F
     let response = client.call(request).await?;
     let id = response.command.as_ref().map_or("", |command| &command.message_id);
     let text = if response.may_have_been_delivered {
-        format!("{id} is cancelled, but it was sent before: the device may have it")
+        format!(
+            "{id} is cancelled, but it was sent before: the device may have it, or may still get it"
+        )
     } else {
         format!("{id} is cancelled and was never sent")
     };

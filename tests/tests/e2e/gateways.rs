@@ -341,6 +341,12 @@ async fn lorawan_sensors_use_the_codecs_of_their_own_types() -> Result<()> {
     let sent = json!({"queueItemId": down["id"]});
     server.publish(&format!("{topic}/event/txack"), sent.to_string()).await?;
     assert_eq!(admin.command(sensor, "7").await?.state(), CommandState::Completed);
+
+    send(&admin, sensor, "interval", "8").await?;
+    server.receive().await?;
+    let said = nodes.drover(0, &["commands", "cancel", sensor, "8"]).await?;
+    assert!(said.contains("may still get it"), "{said}");
+    assert!(admin.command(sensor, "8").await?.unconfirmed);
     the_things_stack(&nodes, &admin).await
 }
 

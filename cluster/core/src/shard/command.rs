@@ -217,6 +217,15 @@ impl Command {
         }
     }
 
+    /// Its remark once it has ended. Only the expiry removes a command from the queue of its receiver.
+    pub(crate) fn remark_at(&self, ending: Ending) -> Option<Remark> {
+        if self.remark == Some(Remark::Forwarded) {
+            (ending != Ending::Expired).then_some(Remark::Unconfirmed)
+        } else {
+            self.remark.clone()
+        }
+    }
+
     pub(crate) fn is_ready(&self, at: LogTime) -> bool {
         self.state == State::Queued && self.not_before.is_none_or(|time| time <= at)
     }

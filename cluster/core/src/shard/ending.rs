@@ -35,6 +35,9 @@ pub enum Remark {
     /// Why it was rejected.
     #[n(1)]
     Reason(#[n(0)] String),
+    /// It waits in the queue of a receiver that drops it at its expiry. No ended command has this remark.
+    #[n(2)]
+    Forwarded,
 }
 
 impl Ending {

@@ -244,7 +244,9 @@ impl<'a> Mailbox<'a> {
         let command = self.commands.loaded.get_mut(&sequence);
         let command = command.filter(|it| it.is_locked() && it.epoch() == Some(epoch));
         let command = command.ok_or(Refusal::CommandNotLocked)?;
-        if handover != Handover::Expiring {
+        if handover == Handover::Expiring {
+            command.remark.get_or_insert(Remark::Forwarded);
+        } else {
             command.remark = Some(Remark::Unconfirmed);
         }
         if handover == Handover::Once {
@@ -297,7 +299,8 @@ impl<'a> Mailbox<'a> {
         self.check_waiting(command)?;
         let sequence = command.sequence;
         let ended = State::Ended { ending: Ending::Cancelled, at: self.at };
-        let cancelled = Command { state: ended, ..command.clone() };
+        let remark = command.remark_at(Ending::Cancelled);
+        let cancelled = Command { state: ended, remark, ..command.clone() };
         self.end(sequence, Ending::Cancelled);
         Ok(Box::new(cancelled))
     }
@@ -446,6 +449,7 @@ impl<'a> Mailbox<'a> {
         let Some(command) = self.commands.loaded.get_mut(&sequence) else { return };
         self.head.locked = self.head.locked.saturating_sub(u32::from(command.is_sent()));
         command.state = State::Ended { ending, at: self.at };
+        command.remark = command.remark_at(ending);
         if ending == Ending::Expired && is_planted(Mutation::ExpiresTwice) {
             command.state = State::Queued;
             command.expires = self.at.plus_ms(1);

@@ -40,7 +40,8 @@ fn handover() -> impl Strategy<Value = Handover> {
 }
 
 fn remark() -> impl Strategy<Value = Remark> {
-    text().prop_map(|reason| reason.map_or(Remark::Unconfirmed, Remark::Reason))
+    let plain = prop::sample::select(vec![Remark::Unconfirmed, Remark::Forwarded]);
+    (text(), plain).prop_map(|(reason, plain)| reason.map_or(plain, Remark::Reason))
 }
 
 pub(super) fn event() -> impl Strategy<Value = Event> {

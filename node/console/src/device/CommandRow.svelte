@@ -35,9 +35,9 @@
         return command.unconfirmed ? 'sent, never answered' : `failed after ${command.deliveryCount} deliveries`;
       case PURGED:
       case CANCELLED:
-        return 'cancelled';
+        return command.unconfirmed ? 'cancelled, may still run' : 'cancelled';
       case SUPERSEDED:
-        return 'superseded';
+        return command.unconfirmed ? 'superseded, may still run' : 'superseded';
       default:
         return 'unknown';
     }

@@ -70,7 +70,7 @@ impl Operation for ConcludeCommand {
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
         subject.device()?.presence.check_live(self.epoch)?;
         let how = match self.remark {
-            Remark::Unconfirmed => Settlement::Complete,
+            Remark::Unconfirmed | Remark::Forwarded => Settlement::Complete,
             Remark::Reason(_) => Settlement::Reject,
         };
         subject.mail(|mailbox| mailbox.settle(self.epoch, self.sequence, how, Some(&self.remark)))
