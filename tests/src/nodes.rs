@@ -493,9 +493,13 @@ impl Nodes {
         })
     }
 
+    pub fn process_id(&self, index: usize) -> Result<u32> {
+        Ok(self.members[index].process.as_ref().context("the node does not run")?.id())
+    }
+
     /// The most memory that a node's process has had.
     pub fn peak_mib(&self, index: usize) -> Result<u64> {
-        let id = self.members[index].process.as_ref().context("the node does not run")?.id();
+        let id = self.process_id(index)?;
         let status = fs::read_to_string(format!("/proc/{id}/status"))?;
         let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
         Ok(kib.context("the node has ended")?.trim().parse::<u64>()? / 1_024)

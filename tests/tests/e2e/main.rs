@@ -51,6 +51,7 @@ mod groups;
 mod health;
 mod history;
 mod history_files;
+mod hostile;
 mod https;
 mod images;
 mod isolation;
