@@ -100,7 +100,13 @@ impl Decoders {
             let body = match last.take() {
                 Some((format, body)) if *format == row.format => Ok(body),
                 Some(_) | None => {
-                    let json = self.transcode(&row.format, input, context).await;
+                    // An overrun of a script counts against the child, so that its siblings are still decoded.
+                    let name =
+                        fit.captures.get(CHILD).filter(|_| matches!(row.format, Format::Js(_)));
+                    let child = name.and_then(|name| context.device.child(name).ok());
+                    let device = child.as_ref().unwrap_or(context.device);
+                    let json =
+                        self.transcode(&row.format, input, Context { device, ..context }).await;
                     json.map(|json| Body { json, parsed: None })
                 }
             };
@@ -344,7 +350,7 @@ mod tests {
     use drover_core::json::parse_object;
 
     use super::*;
-    use crate::codec::Codecs;
+    use crate::codec::{Codec, Codecs};
 
     const TYPE: &str = r#"{"up": [
         {"topic": "g/{child}/online", "decode": "text", "to": ["presence"]},
@@ -385,6 +391,25 @@ mod tests {
         assert_eq!(up("g/re/7", r#"{"ok":true,"result":3}"#).await.reply, Some(reply));
         let rejection = up("g/re/7", r#"{"ok":false}"#).await.reply.expect("it is a reply");
         assert_eq!(rejection.error.as_deref(), Some(r#"{"ok":false}"#));
+    }
+
+    #[tokio::test]
+    async fn a_child_that_breaks_the_limits_of_a_codec_does_not_suspend_its_siblings() {
+        let object = |text: &str| parse_object(text.as_bytes()).expect("it is JSON");
+        let codec = r#"{"javascript": "decodeUplink = ({ topic }) => ({ data: { a: 'x'.repeat(topic == 'g/bad' ? 3e5 : 1) } })"}"#;
+        let codecs =
+            Codecs::from([("c".to_owned(), Codec::read(&object(codec)).expect("a codec"))]);
+        let document = object(r#"{"up": [{"topic": "g/{child}", "decode": "js:c"}]}"#);
+        let kind = Type::read("t", &document, &codecs).expect("it is valid");
+        let device = "g".parse().expect("a legal id");
+        let context = Context { device: &device, now: LogTime::new(1), variables: None };
+        let (decoders, payload, mut errors) = (Decoders::default(), Bytes::new(), Vec::new());
+        for topic in ["g/bad", "g/bad", "g/bad", "g/bad", "g/good"] {
+            let input = Input { topic, payload: &payload, port: None };
+            let up = decoders.interpret(&kind, context, input).await;
+            errors.push(up.meaning.error.unwrap_or_default());
+        }
+        assert!(errors[3].contains("suspended") && errors[4].is_empty(), "{errors:?}");
     }
 
     /// Each level of `{name...}` nests the value once more.
