@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_cluster::admission::Pool;
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json::render_value;
@@ -23,8 +24,10 @@ const QUICK: Duration = Duration::from_millis(10);
 /// The cost of an overrun, which includes a new process. Any call that seems to cost more was delayed by a busy machine.
 const COST_MAX: Duration = Duration::from_millis(2 * CPU_MS_MAX);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Runner {
+    /// One for each identity, over all scripts: each put of a codec brings a new script.
+    places: Pool,
     process: Arc<Mutex<Option<Process>>>,
 }
 
@@ -44,6 +47,12 @@ struct Output {
     port: Option<serde_json::Number>,
     #[serde(default)]
     errors: Vec<String>,
+}
+
+impl Default for Runner {
+    fn default() -> Self {
+        Self { places: Pool::new("codec calls", usize::MAX).with_share(1), process: Arc::default() }
+    }
 }
 
 impl Runner {
@@ -109,7 +118,8 @@ impl Runner {
         sender: Sender,
         input: String,
     ) -> Result<Vec<u8>, String> {
-        let (place, turn) = script.admit(&sender).await?;
+        let place = self.places.take(&sender.identity, 1).await;
+        let turn = script.admit(&sender).await?;
         let (script, process) = (Arc::clone(script), Arc::clone(&self.process));
         let (reply, result) = oneshot::channel();
         // In a task, so that a sender cannot avoid the cost by disconnecting.
@@ -176,6 +186,7 @@ impl fmt::Display for Listed<'_> {
 mod tests {
     use std::sync::LazyLock;
 
+    use drover_cluster::admission::Holder;
     use drover_core::json::parse_value;
     use futures::FutureExt as _;
 
@@ -265,7 +276,7 @@ mod tests {
         for _ in 0..3 {
             assert!(decode(&runner, &bad, &[0]).now_or_never().is_none());
             // It waits for the end of that call.
-            drop(bad.admit(&Sender::new(Some(&*PUMP), Direction::Up)).await);
+            drop(runner.places.take(&Holder::device(&PUMP), 1).await);
         }
         let error = decode(&runner, &bad, &[0]).await.expect_err("it is suspended");
         assert!(error.contains("suspended"), "{error}");
@@ -279,7 +290,17 @@ mod tests {
             decode(&runner, &bad, &[0]).await.expect_err("it loops");
             assert!(bad.is_in_use(), "its next call must wait");
         };
-        let ((), quick) = tokio::join!(biased; slow, decode(&runner, &good, &[0]));
-        assert_eq!(quick.as_deref(), Ok("1"));
+        let other = Call { device: &"valve".parse().expect("an id"), ..call(&good) };
+        let ((), quick) = tokio::join!(biased; slow, runner.decode(other, "a/b", &[0], None));
+        assert_eq!(quick, Ok(Some("1".into())));
+    }
+
+    #[tokio::test]
+    async fn a_sender_with_many_codecs_has_one_place_in_the_queue() {
+        let (runner, scripts) = (Runner::default(), ["1", "2", "3"].map(codec));
+        for script in &scripts {
+            assert!(runner.check(script).now_or_never().is_none());
+        }
+        assert_eq!(scripts.map(|script| script.is_in_use()), [true, false, false]);
     }
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use drover_cluster::admission::{Holder, Lease, Pool, Rate, Rates};
+use drover_cluster::admission::{Holder, Rate, Rates};
 use drover_cluster::hub::audit::current_holder;
 use drover_core::ids::DeviceId;
 use metrics::counter;
@@ -25,8 +25,6 @@ const OVERRUNS_AHEAD_MAX: u64 = 32;
 /// One version of a codec in JavaScript.
 pub struct Script {
     pub(super) source: Box<str>,
-    /// Each identity has one place in the queue for `turn`.
-    places: Pool,
     /// A call holds this lock while it waits for the process. So each script has one place in that queue, however busy it is.
     turn: Arc<Mutex<()>>,
     overruns: AtomicU64,
@@ -50,7 +48,7 @@ pub(super) enum Direction {
 pub(super) struct Sender {
     own: Holder,
     /// For a child, its gateway.
-    identity: Holder,
+    pub(super) identity: Holder,
     direction: Direction,
 }
 
@@ -73,19 +71,14 @@ impl Script {
         };
         Self {
             source: source.into(),
-            places: Pool::new("codec calls", usize::MAX).with_share(1),
             turn: Arc::default(),
             overruns: AtomicU64::new(0),
             penalties: [penalties(), penalties()],
         }
     }
 
-    /// Waits until it is the sender's turn. An error says why its call must not run.
-    pub(super) async fn admit(
-        &self,
-        sender: &Sender,
-    ) -> Result<(Lease, OwnedMutexGuard<()>), String> {
-        let place = self.places.take(&sender.identity, 1).await;
+    /// Waits until it is the sender's turn. An error says why its call must not run. An identity must have one call here at a time.
+    pub(super) async fn admit(&self, sender: &Sender) -> Result<OwnedMutexGuard<()>, String> {
         for (rates, holder) in self.accounts(sender) {
             rates.try_spend(holder, 0).map_err(|_| {
                 "the codec is suspended for this sender for up to a minute, because its input keeps breaking limits"
@@ -96,7 +89,7 @@ impl Script {
         if self.overruns.load(Ordering::Relaxed) - before >= OVERRUNS_AHEAD_MAX {
             return Err("the codec breaks limits for many devices: correct it".to_owned());
         }
-        Ok((place, turn))
+        Ok(turn)
     }
 
     pub(super) fn is_in_use(&self) -> bool {
@@ -133,6 +126,7 @@ impl fmt::Debug for Script {
 mod tests {
     use std::time::Duration;
 
+    use drover_cluster::admission::Pool;
     use drover_cluster::hub::audit::acting;
     use drover_core::audit::{Actor, ActorKind, Protocol};
     use futures::future::join_all;
@@ -150,7 +144,9 @@ mod tests {
 
     /// Sends bad inputs at once. Returns how many of them have run.
     async fn overruns(script: &Script, senders: impl Iterator<Item = Sender>) -> usize {
+        let places = &Pool::new("codec calls", usize::MAX).with_share(1);
         let calls = senders.map(|sender| async move {
+            let _place = places.take(&sender.identity, 1).await;
             let Ok(_turn) = script.admit(&sender).await else { return 0 };
             sleep(Duration::from_millis(1)).await;
             script.count_overrun(&sender);
