@@ -84,9 +84,17 @@ impl Process {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Fails if the process ends or stays silent.
-    pub(super) async fn call(&mut self, source: &str, input: &str) -> io::Result<Answer> {
-        let stat = format!("/proc/{}/stat", self.child.id().unwrap_or_default());
+    pub(super) fn id(&self) -> u32 {
+        self.child.id().unwrap_or_default()
+    }
+
+    /// Returns the answer and its CPU time. Fails if the process ends or stays silent.
+    pub(super) async fn call(
+        &mut self,
+        source: &str,
+        input: &str,
+    ) -> io::Result<(Answer, Duration)> {
+        let stat = format!("/proc/{}/stat", self.id());
         let began = Instant::now();
         let used_ms = || {
             if cfg!(target_os = "linux") {
@@ -95,18 +103,22 @@ impl Process {
                 Ok(began.elapsed().as_millis() as u64)
             }
         };
-        let allowed = used_ms()? + CPU_MS_MAX;
+        let before = used_ms()?;
         let watching = async {
-            while used_ms()? <= allowed {
+            sleep(CHECK_EVERY).await;
+            while used_ms()? <= before + CPU_MS_MAX {
                 sleep(CHECK_EVERY).await;
             }
             Ok(Answer::Overrun(format!("{CPU_MS_MAX} ms of CPU time")))
         };
-        tokio::select! {
+        let answer: io::Result<Answer> = tokio::select! {
             biased;
             answer = timeout(SILENCE_MAX, self.exchange(source, input)) => answer?,
             overrun = watching => overrun,
-        }
+        };
+        // A short call can cross a tick.
+        let cost = Duration::from_millis(used_ms()?.saturating_sub(before)).min(began.elapsed());
+        Ok((answer?, cost))
     }
 
     async fn exchange(&mut self, source: &str, input: &str) -> io::Result<Answer> {

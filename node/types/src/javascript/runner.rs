@@ -13,15 +13,15 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 use tokio::sync::{Mutex, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::process::{Answer, CPU_MS_MAX, Process};
 use super::script::{Direction, Script, Sender};
 
-/// After a longer call, its script and its sender leave as much time to those who were waiting. With turns alone, a slow codec
+/// After a call with more CPU time, its script and its sender leave as much time to those who were waiting. With turns alone, a slow codec
 /// would get almost all of the process.
 const QUICK: Duration = Duration::from_millis(10);
-/// The cost of an overrun, which includes a new process. Any call that seems to cost more was delayed by a busy machine.
+/// The cost of an overrun, which includes a new process.
 const COST_MAX: Duration = Duration::from_millis(2 * CPU_MS_MAX);
 
 #[derive(Debug)]
@@ -149,24 +149,29 @@ async fn execute(
     sender: &Sender,
     input: &str,
 ) -> (Result<Vec<u8>, String>, Duration) {
-    let running = match slot.take().and_then(|mut it| it.is_running().then_some(it)) {
-        Some(process) => Ok(process),
-        None => Process::start().await,
+    let mut process = slot.take().and_then(|mut it| it.is_running().then_some(it));
+    let problem = loop {
+        let is_new = process.is_none();
+        let mut running = match process.take() {
+            Some(running) => running,
+            None => match Process::start().await {
+                Ok(started) => started,
+                Err(error) => {
+                    return (Err(format!("no decoder can start: {error}")), Duration::ZERO);
+                }
+            },
+        };
+        let result = match running.call(&script.source, input).await {
+            Ok((Answer::Returned(json), cost)) => (Ok(json), cost),
+            Ok((Answer::Thrown(exception), cost)) => (Err(exception), cost),
+            Ok((Answer::Overrun(limit), _)) => break format!("the codec needs more than {limit}"),
+            Err(error) if is_new => break format!("the decoder has failed: {error}"),
+            // An earlier call may have damaged the process, or the system may have killed it.
+            Err(_) => continue,
+        };
+        *slot = Some(running);
+        return result;
     };
-    let process = match running {
-        Ok(process) => slot.insert(process),
-        Err(error) => return (Err(format!("no decoder can start: {error}")), Duration::ZERO),
-    };
-    let began = Instant::now();
-    let answer = process.call(&script.source, input).await;
-    let cost = began.elapsed().min(COST_MAX);
-    let problem = match answer {
-        Ok(Answer::Returned(json)) => return (Ok(json), cost),
-        Ok(Answer::Thrown(exception)) => return (Err(exception), cost),
-        Ok(Answer::Overrun(limit)) => format!("the codec needs more than {limit}"),
-        Err(error) => format!("the decoder has failed: {error}"),
-    };
-    *slot = None;
     script.count_overrun(sender);
     (Err(problem), COST_MAX)
 }
@@ -189,6 +194,7 @@ mod tests {
     use drover_cluster::admission::Holder;
     use drover_core::json::parse_value;
     use futures::FutureExt as _;
+    use rustix::process::{Pid, Signal, kill_process};
 
     use super::*;
     use crate::javascript::run_decoder;
@@ -268,6 +274,19 @@ mod tests {
         }
         let other = Call { device: &"valve".parse().expect("an id"), ..call(&bad) };
         assert_eq!(runner.decode(other, "a/b", &[9], None).await, Ok(Some("9".into())));
+    }
+
+    #[tokio::test]
+    async fn a_call_is_repeated_if_the_system_kills_the_decoder() {
+        let process = Process::start().await.expect("it starts");
+        let id = Pid::from_raw(process.id().cast_signed()).expect("it runs");
+        kill_process(id, Signal::STOP).expect("it runs");
+        let (mut slot, script) = (Some(process), codec("function decodeUplink() {}"));
+        let sender = Sender::new(None, Direction::Up);
+        let calling = execute(&mut slot, &script, &sender, r#"{"now":0}"#);
+        let killing = async { kill_process(id, Signal::KILL).expect("it runs") };
+        let ((result, _), ()) = tokio::join!(biased; calling, killing);
+        assert_eq!(result, Ok(b"{}".to_vec()));
     }
 
     #[tokio::test]
