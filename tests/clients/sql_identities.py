@@ -28,8 +28,13 @@ with connect(1) as reader, connect(2) as culprit:
     culprit.execute("SET statement_timeout = '50s'")
     say("seconds until the next engine", time.monotonic() - began)
 
+    # Most drivers leave a transaction open. That must not keep an engine from others.
+    culprit.execute("BEGIN")
+    before = culprit.execute("SELECT now(), %s::int", (1,)).fetchone()
+
     # The reader's engine was not used for longest, but only the idle ones make room.
     with connect(3) as third:
         third.execute("SELECT 1")
         say("resumed", culprit.execute("SHOW statement_timeout").fetchone())
+        say("same transaction", culprit.execute("SELECT now(), 1").fetchone() == before)
     say("rows", 1 + sum(1 for _ in rows))

@@ -40,7 +40,7 @@ pub(super) struct Relay<W> {
     /// What a new engine needs to resume the session.
     session: Open,
     can_resume: bool,
-    has_portals: bool,
+    is_pinned: bool,
     awaits_sync: bool,
 }
 
@@ -61,7 +61,8 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
     ) -> Self {
         let state = SessionState { settings, ..SessionState::default() }.encode_to_vec().into();
         let (user, may_audit) = (caller.name().to_owned(), caller.may(Permission::ClusterAdmin));
-        let session = Open { user, state, transaction: IDLE.into(), may_audit };
+        let session =
+            Open { user, state, transaction: IDLE.into(), transaction_start: None, may_audit };
         Self {
             client,
             sql_engine,
@@ -71,7 +72,7 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
             link: None,
             session,
             can_resume: true,
-            has_portals: false,
+            is_pinned: false,
             awaits_sync: false,
         }
     }
@@ -104,7 +105,7 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
             None => self.open().await?,
         };
         self.exchange(&mut link, input::Kind::Message(message.into())).await?;
-        if self.can_resume && !self.has_portals && self.session.transaction == u32::from(IDLE) {
+        if self.can_resume && !self.is_pinned {
             self.claim = None;
         }
         self.link = Some(link);
@@ -161,7 +162,8 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
             self.session.state = Bytes::copy_from_slice(&state);
         }
         self.session.transaction = done.transaction;
-        self.has_portals = done.has_portals;
+        self.session.transaction_start = done.transaction_start;
+        self.is_pinned = done.is_pinned;
         (self.can_resume, self.awaits_sync) = (done.can_resume, done.awaits_sync);
         if done.is_closed { Err(End::Closed) } else { Ok(()) }
     }
@@ -178,6 +180,9 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
 
     async fn ready(&mut self) -> Result<(), End> {
         self.awaits_sync = false;
+        if self.session.transaction == u32::from(IDLE) {
+            self.session.transaction_start = None;
+        }
         Ok(send(&mut self.client, &frame(b'Z', &[self.session.transaction as u8])).await?)
     }
 }
