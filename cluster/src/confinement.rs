@@ -11,9 +11,13 @@ use std::ffi::OsString;
 #[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
 pub use self::linux::confine;
 
-/// The variables with these names, and the one that the program may need to start. All others may have secrets.
+/// Where the loaders of Linux and macOS look for a shared RocksDB.
+const LIBRARY_PATHS: [&str; 3] =
+    ["LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "DYLD_FALLBACK_LIBRARY_PATH"];
+
+/// The variables with these names, and those that the program may need to start. All others may have secrets.
 pub fn environment(names: &[&str]) -> Vec<(OsString, OsString)> {
-    let names = names.iter().copied().chain(["LD_LIBRARY_PATH"]);
+    let names = names.iter().copied().chain(LIBRARY_PATHS);
     names.filter_map(|name| Some((name.into(), std::env::var_os(name)?))).collect()
 }
 
