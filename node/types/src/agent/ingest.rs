@@ -3,9 +3,9 @@
 //! Nothing can be sent back, so replies and requests are only stored. Children are created, but do not count as connected.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use drover_cluster::admission::Holder;
+use drover_cluster::admission::{Holder, Pool};
 use drover_cluster::features::broker::Writes;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::{Cluster, Error};
@@ -77,10 +77,9 @@ async fn children(
         None if wanted.is_empty() => return Ok(Vec::new()),
         None => {
             // Requests at the same time would each see the whole room.
-            static TURNS: [tokio::sync::Mutex<()>; 64] =
-                [const { tokio::sync::Mutex::const_new(()) }; 64];
-            let sum: usize = gateway.0.as_str().bytes().map(usize::from).sum();
-            let turn = TURNS[sum % TURNS.len()].lock().await;
+            static TURNS: LazyLock<Pool> =
+                LazyLock::new(|| Pool::new("admissions of children", usize::MAX).with_share(1));
+            let turn = TURNS.take(&Holder::device(gateway.0), 1).await;
             let admitted = Roster::default().admit(cluster, gateway, &wanted, &mut refused).await?;
             drop(turn);
             let reads: Vec<_> = admitted.iter().map(|child| cluster.credentials(child)).collect();
