@@ -13,7 +13,7 @@ use drover_core::ids::{DeviceId, LogTime, Offset};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::readings::Reading;
 use drover_core::readings::clock::AHEAD_MS_MAX;
-use drover_core::readings::rollup::{DAY_MS, Day, OpenDay};
+use drover_core::readings::rollup::{Admitted, DAY_MS, Day, OpenDay};
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
@@ -33,6 +33,8 @@ const ENTRIES_MAX: usize = 2_048;
 const DAYS_AT_ONCE: usize = 8;
 /// A step ends with the day or the message that brings its memory to this.
 const STEP_BYTES: usize = 4 << 20;
+/// A read remembers the names of this many days, which is more than telemetry can be late.
+const ADMITTED_DAYS_MAX: usize = 100;
 const EVENTS_AT_ONCE: PageLimit = PageLimit {
     messages: 512,
     bytes: 1024 * 1024,
@@ -82,6 +84,9 @@ pub struct Place {
     /// Set once the rollups of some days are read.
     #[n(3)]
     unrolled: Option<Unrolled>,
+    /// By midnight. If each step chose its own names, a device with too many would have incomplete hours.
+    #[n(4)]
+    admitted: BTreeMap<LogTime, Admitted>,
 }
 
 /// The messages that those rollups lack.
@@ -123,7 +128,13 @@ pub struct SummaryPage {
 
 impl Place {
     fn start(device: DeviceId) -> Self {
-        Self { device, from: LogTime::default(), after: None, unrolled: None }
+        Self {
+            device,
+            from: LogTime::default(),
+            after: None,
+            unrolled: None,
+            admitted: BTreeMap::new(),
+        }
     }
 
     /// Later pages have no entries of an earlier device, or of an earlier day of this one.
@@ -249,7 +260,7 @@ impl ReadSummary {
     fn unrolled(
         &self,
         view: &ShardView<'_>,
-        place: Place,
+        mut place: Place,
         unrolled: Unrolled,
     ) -> Result<Step, Error> {
         let Unrolled { until, first, source } = unrolled;
@@ -261,7 +272,7 @@ impl ReadSummary {
             let subject = Subject::new(view.store, view.shard, &place.device)?;
             messages.retain(|stored| subject.has(stored.generation));
         }
-        let (entries, last) = self.days(view, &place.device, &messages, &wanted.times)?;
+        let (entries, last) = self.days(view, &wanted, &messages, &mut place.admitted)?;
         let after = last.or(after);
         let next = if after.is_some() {
             Some(Place { after, ..place })
@@ -283,10 +294,16 @@ impl ReadSummary {
     fn days(
         &self,
         view: &ShardView<'_>,
-        device: &DeviceId,
+        wanted: &measured::Wanted<'_>,
         messages: &[StoredMessage],
-        times: &Range<LogTime>,
+        admitted: &mut BTreeMap<LogTime, Admitted>,
     ) -> Result<(Vec<Entry>, Option<Offset>), Error> {
+        let (device, times) = (wanted.device, &wanted.times);
+        let stored = |midnight: LogTime| -> Result<Admitted, Error> {
+            let day = midnight..midnight.next();
+            let found = rollups::some(view.store, view.shard, device, &day, Order::Descending, 1)?;
+            Ok(found.first().map(|it| it.day.admitted()).unwrap_or_default())
+        };
         let (mut days, mut bytes, mut last) = (BTreeMap::<LogTime, OpenDay>::new(), 0, None);
         for message in messages {
             for sample in samples(message).iter().filter(|sample| times.contains(&sample.time)) {
@@ -294,10 +311,8 @@ impl ReadSummary {
                 let day = match days.entry(midnight) {
                     btree_map::Entry::Occupied(known) => known.into_mut(),
                     btree_map::Entry::Vacant(place) => {
-                        let (day, order) = (midnight..midnight.next(), Order::Descending);
-                        let stored =
-                            rollups::some(view.store, view.shard, device, &day, order, 1)?.pop();
-                        let day = OpenDay::after(stored.map(|it| it.day).unwrap_or_default());
+                        let known = admitted.remove(&midnight);
+                        let day = OpenDay::after(known.map_or_else(|| stored(midnight), Ok)?);
                         bytes += day.bytes();
                         place.insert(day)
                     }
@@ -309,6 +324,11 @@ impl ReadSummary {
                 break;
             }
         }
+        while admitted.len() > ADMITTED_DAYS_MAX.saturating_sub(days.len()) {
+            admitted.pop_first();
+        }
+        let newest = days.iter().rev().take(ADMITTED_DAYS_MAX);
+        admitted.extend(newest.map(|(midnight, day)| (*midnight, day.admitted().clone())));
         let entry = |(midnight, day): (LogTime, OpenDay)| {
             Entry::Day(midnight, day.close(Offset::default()))
         };

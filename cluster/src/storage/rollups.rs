@@ -458,7 +458,7 @@ impl<'a> Roller<'a> {
                 known.admit(name);
             }
         }
-        (OpenDay::after(known), error)
+        (OpenDay::after(known.admitted()), error)
     }
 
     fn close_days(&mut self) {

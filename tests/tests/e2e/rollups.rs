@@ -79,3 +79,26 @@ async fn many_children_days_and_long_names_are_sealed_within_the_limits_of_memor
     assert!(grown_mib < GROWN_MIB_MAX, "the node has grown by {grown_mib} MiB");
     Ok(())
 }
+
+#[needs("time")]
+#[tokio::test]
+async fn the_hours_of_a_device_with_too_many_names_are_complete_in_a_read_of_many_pages()
+-> Result<()> {
+    let nodes = Nodes::start_with(1, &SETTINGS).await?;
+    broker::create_device(&nodes, "plc", "generic").await?;
+    let now_s = number(&nodes, "SELECT extract(epoch FROM now())::bigint").await?;
+    let mut device = Https::connect(nodes.https(0), &nodes.tls()?).await?;
+    let login = format!("Authorization: Basic {}", STANDARD.encode(format!("plc:{PASSWORD}")));
+    // A page has three messages, so the second one begins with other names than the day.
+    let (array, padding) = (["1"; 200].join(","), "x".repeat(200_000));
+    for (ms, key) in ["a", "b"].repeat(3).into_iter().enumerate() {
+        let body = format!(r#"{{"ts":{now_s}{ms:03},"{key}":[{array}],"z":"{padding}"}}"#);
+        let answer = device.ask("POST /ingest/plc", &[&login], body.as_bytes()).await?;
+        assert_eq!(answer.outcome(), (204, ""));
+    }
+    let complete = "SELECT count(*) FROM readings_hourly WHERE count >= 3";
+    assert_eq!(number(&nodes, complete).await?, NAMES);
+    let without_room = "SELECT count(*) FROM readings_hourly WHERE name = 'b[199]'";
+    assert_eq!(number(&nodes, without_room).await?, 0);
+    Ok(())
+}

@@ -1,7 +1,7 @@
 //! Rollups: the statistics of a device's readings for each hour. They outlive the messages, and late samples merge into them.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use minicbor::bytes::ByteVec;
@@ -12,7 +12,7 @@ use super::samples::Sample;
 use super::{Bucket, is_double, number, shortest, visit};
 use crate::document::Value;
 use crate::encoding::{Decoded, Encoded, Write};
-use crate::ids::{LogTime, Offset};
+use crate::ids::{LogTime, Offset, stable_hash};
 use crate::query::Partial;
 
 pub const HOUR_MS: u64 = 3_600_000;
@@ -21,6 +21,8 @@ pub const DAY_MS: u64 = 24 * HOUR_MS;
 pub const NAMES_MAX: usize = 256;
 /// The memory of a name in a [`Day`], without its text and its hours.
 const NAME_BYTES: usize = 96;
+/// The same in [`Admitted`].
+const HASH_BYTES: usize = 24;
 /// The memory of [`Hours`] with one hour, which takes a whole node of the map, and of each further hour.
 const FIRST_HOUR_BYTES: usize = 1_536;
 const HOUR_BYTES: usize = 192;
@@ -39,11 +41,16 @@ pub struct Day {
     names: BTreeMap<String, ByteVec>,
 }
 
+/// The names that have room in one day, as hashes: a paged read carries them from page to page.
+#[derive(Debug, Clone, Default, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Admitted(#[n(0)] BTreeSet<u64>);
+
 /// Collects the samples of one day that are not in its stored rollups yet.
 #[derive(Debug)]
 pub struct OpenDay {
-    /// The names that have room, without their hours.
-    known: Day,
+    admitted: Admitted,
+    has_others: bool,
     added: BTreeMap<String, Hours>,
     bytes: usize,
 }
@@ -91,6 +98,10 @@ impl Day {
 
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.names.keys().map(String::as_str)
+    }
+
+    pub fn admitted(&self) -> Admitted {
+        Admitted(self.names().map(|name| stable_hash(name.bytes())).collect())
     }
 
     /// An estimate of its memory.
@@ -144,12 +155,14 @@ impl Day {
 }
 
 impl OpenDay {
-    /// The stored day decides which names have room.
-    pub fn after(mut stored: Day) -> Self {
-        for hours in stored.names.values_mut() {
-            *hours = Vec::new().into();
-        }
-        Self { bytes: FIRST_HOUR_BYTES + stored.bytes(), known: stored, added: BTreeMap::new() }
+    /// `admitted`: the names of the day's earlier samples.
+    pub fn after(admitted: Admitted) -> Self {
+        let bytes = FIRST_HOUR_BYTES + admitted.0.len() * HASH_BYTES;
+        Self { admitted, has_others: false, added: BTreeMap::new(), bytes }
+    }
+
+    pub fn admitted(&self) -> &Admitted {
+        &self.admitted
     }
 
     /// An estimate of its memory, without the texts among its readings: those are copies of the input.
@@ -167,12 +180,17 @@ impl OpenDay {
                 grown += (hours.0.len() - before) * HOUR_BYTES;
                 return ControlFlow::Continue(());
             }
-            let before = self.known.names.len();
-            if self.known.admit(name) && is_wanted(name) {
+            let hash = stable_hash(name.bytes());
+            if self.admitted.0.len() < NAMES_MAX && self.admitted.0.insert(hash) {
+                grown += HASH_BYTES;
+            }
+            // A device can choose many names with one hash.
+            if self.added.len() >= NAMES_MAX || !self.admitted.0.contains(&hash) {
+                self.has_others = true;
+            } else if is_wanted(name) {
                 self.added.entry(name.to_owned()).or_default().add(sample.time, value);
                 grown += FIRST_HOUR_BYTES + name.len();
             }
-            grown += (self.known.names.len() - before) * (NAME_BYTES + name.len());
             ControlFlow::Continue(())
         });
         self.bytes += grown;
@@ -181,7 +199,7 @@ impl OpenDay {
 
     /// The rollups of the added samples.
     pub fn close(self, until: Offset) -> Day {
-        let mut day = Day { until, has_others: self.known.has_others, names: BTreeMap::new() };
+        let mut day = Day { until, has_others: self.has_others, names: BTreeMap::new() };
         for (name, hours) in self.added {
             day.merge(&name, hours);
         }
