@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use crate::clock::Clock as _;
+use crate::leader_tasks::growth_cap::RollupCap;
 use crate::leader_tasks::retention;
 use crate::raft::shard_group::ShardGroup;
 use crate::shard::leader::ShardLeader;
@@ -69,7 +70,7 @@ struct Known {
     /// The version of the history and the hour at which a plan found nothing to trim.
     trimmed: Option<(u64, u64)>,
     /// The limit of rollups while the disks are short of space.
-    capped_bytes: Option<u64>,
+    cap: Option<RollupCap>,
 }
 
 /// Seals one segment and rewrites one file, so that shards take turns. Returns whether it has done either.
@@ -125,8 +126,8 @@ async fn trim(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
         let now = shared.clock.now();
         let measured = at_length(|| known.meter.measure(storage, shard, now))?;
         let state = Some((measured.stream.history_version(), now.get() / HOUR_MS));
-        let limit = exceeded_limit(leader, known, measured.rollup_bytes).await;
-        let Some(bytes_max) = limit.filter(|_| known.trimmed != state) else { return Ok(false) };
+        let target = target_bytes(leader, known, measured.rollup_bytes).await;
+        let Some(bytes_max) = target.filter(|_| known.trimmed != state) else { return Ok(false) };
         let planned =
             shared.history.in_background(move |it| plan::trimming(it, shard, bytes_max, now));
         let plan::Trimming { replace, mut files } = planned.await?;
@@ -144,16 +145,20 @@ async fn trim(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
     Ok(attempt(leader, &job, known).await.is_some())
 }
 
-/// The limit of the rollups, if their `bytes` exceed it. In a capped shard they keep their size, as the messages do.
-async fn exceeded_limit(leader: &ShardLeader, known: &mut Known, bytes: u64) -> Option<u64> {
+/// The size to which the rollups must return, if their `bytes` exceed a limit.
+async fn target_bytes(leader: &ShardLeader, known: &mut Known, bytes: u64) -> Option<u64> {
     let (shared, shard) = (&*leader.shared, leader.shard);
-    let capped = shared.occupancy.lock().get(&shard).copied().filter(|it| it.is_capped);
-    known.capped_bytes = capped.and_then(|it| it.bytes_max).map(|of_messages| {
-        let least = (of_messages / 100).saturating_mul(shared.config.sealing.rollups_percent);
-        known.capped_bytes.unwrap_or(least.max(bytes + bytes / 9))
-    });
+    let is_capped = shared.occupancy.lock().get(&shard).is_some_and(|it| it.is_capped);
+    if !is_capped {
+        known.cap = None;
+    } else if known.cap.is_none() {
+        let shards = u64::from(shared.meta()?.shard_count.get());
+        known.cap = Some(RollupCap::new(bytes, shared.disk_space()?.reserve_bytes, shards));
+    }
     let limit = retention::rollup_bytes_max(shared, shard, bytes).await;
-    limit.into_iter().chain(known.capped_bytes).min().filter(|limit| bytes > *limit)
+    // A tenth becomes free, because each plan opens every file.
+    let target = limit.filter(|limit| bytes > *limit).map(|limit| limit / 10 * 9);
+    target.into_iter().chain(known.cap.and_then(|cap| cap.target(bytes))).min()
 }
 
 /// `None`: the job has failed, and the next round plans again. Otherwise the time of its newest item.

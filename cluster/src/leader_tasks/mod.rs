@@ -4,7 +4,7 @@
 
 mod deletions;
 mod device_shares;
-mod growth_cap;
+pub(crate) mod growth_cap;
 mod heartbeats;
 pub(crate) mod retention;
 mod source_limits;

@@ -148,7 +148,7 @@ fn the_largest_sender_loses_its_oldest_rollups_and_its_charts_stay_right() {
     let charts = |replica: &Replica| DEVICES.map(|it| replica.buckets(it, "a", &EVER, 7 * DAY_MS));
     let (before, bytes, now) = (charts(&replica), size(&replica), LogTime::new(replica.at));
     let planned =
-        plan::trimming(&replica.storage, ShardId::FIRST, bytes / 2, now).expect("readable");
+        plan::trimming(&replica.storage, ShardId::FIRST, bytes * 9 / 20, now).expect("readable");
     replica.commit(planned.replace.expect("the rollups do not fit"));
     for file in planned.files {
         assert_eq!(charts(&replica), before);

@@ -228,7 +228,7 @@ pub struct Trimming {
     pub files: Vec<FileName>,
 }
 
-/// Plans for nine tenths of `bytes_max`, because planning opens every file.
+/// Plans to keep `bytes_max`. It opens every file.
 pub fn trimming(
     storage: &dyn Storage,
     shard: ShardId,
@@ -238,7 +238,7 @@ pub fn trimming(
     between_cuts(storage, shard, |View { stream, .. }| {
         let all = rollups::manifest(storage, shard)?;
         let former = stream.horizons.clone().unwrap_or_default();
-        let horizons = former.raised(bytes_max / 10 * 9, rollups::day_of(now), |look| {
+        let horizons = former.raised(bytes_max, rollups::day_of(now), |look| {
             for record in &all {
                 rollups::weigh(storage, shard, record, look);
             }
