@@ -132,6 +132,14 @@ impl Config {
         if self.retention.rollups_percent == 0 {
             problems.push("retention.rollups_percent must be at least 1".to_owned());
         }
+        let (messages, rollups) = (self.retention.disk_percent, self.retention.rollups_percent);
+        let rollups_max = 95 * 100 / messages.clamp(1, 90) - 100;
+        if self.retention.bytes.bytes() == 0 && rollups > rollups_max {
+            problems.push(format!(
+                "messages and rollups together would take over 95% of the disk: lower \
+                 retention.disk_percent, or set retention.rollups_percent to at most {rollups_max}"
+            ));
+        }
         let sources = Source::ALL.map(Source::name);
         for name in self.retention.sources.keys().filter(|name| !sources.contains(&name.as_str())) {
             let known = sources.join(", ");
