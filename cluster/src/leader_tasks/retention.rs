@@ -155,6 +155,11 @@ async fn plan(
         pooled_bytes_max: pooled_bytes_max.map(|max| max.min(cap.bytes().unwrap_or(max))),
         is_capped: cap.bytes().is_some(),
         rollup_bytes,
+        rollup_bytes_max: bytes_max.map(|max| rollup_share(shared, max)),
+        has_lost_rollups: stream
+            .horizons
+            .as_ref()
+            .is_some_and(|it| it.is_recent(shared.clock.now())),
     };
     shared.occupancy.lock().insert(shard, occupancy);
     let now = shared.clock.retention_time(age_ms_max.unwrap_or(0));
@@ -223,10 +228,13 @@ impl Step<'_> {
     }
 }
 
+fn rollup_share(shared: &Shared, message_bytes_max: u64) -> u64 {
+    (message_bytes_max / 100).saturating_mul(shared.config.sealing.rollups_percent)
+}
+
 /// The limit of a shard's rollups, which take `bytes` now. `None`: they are within their own share, or the limit is unknown.
 pub(crate) async fn rollup_bytes_max(shared: &Shared, shard: ShardId, bytes: u64) -> Option<u64> {
-    let percent = shared.config.sealing.rollups_percent;
-    let share = shared.retention().bytes_max.map(|max| (max / 100).saturating_mul(percent));
+    let share = shared.retention().bytes_max.map(|max| rollup_share(shared, max));
     let share = share.filter(|share| bytes > *share);
     if shared.config.retention.bytes_max.is_some() {
         return share;

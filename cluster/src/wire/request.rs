@@ -238,6 +238,12 @@ pub struct Occupancy {
     /// Not a part of `stored_bytes`.
     #[n(8)]
     pub rollup_bytes: u64,
+    /// The shard's own share of the room for rollups.
+    #[n(9)]
+    pub rollup_bytes_max: Option<u64>,
+    /// Rollups were deleted for lack of room within the last day.
+    #[n(10)]
+    pub has_lost_rollups: bool,
 }
 
 impl Occupancy {

@@ -533,7 +533,9 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
 }
 
 fn horizons(seed: u64) -> Option<Box<Horizons>> {
-    seed.is_multiple_of(2).then(|| Box::new(Horizons { common: 1, senders: [(seed, 2)].into() }))
+    seed.is_multiple_of(2).then(|| {
+        Box::new(Horizons { common: 1, senders: [(seed, 2)].into(), at: LogTime::new(seed) })
+    })
 }
 
 fn replacement() -> impl Strategy<Value = StreamChange> {

@@ -300,10 +300,12 @@ fn show(status: &ClusterStatus, lists: Lists, out: &mut Output<'_>) -> Result<()
 
 fn history(retention: &RetentionStatus) -> String {
     let days = |days: f64| format!("{days:.*} days", usize::from(days < 10.0));
-    let room = match retention.bytes_max {
-        0 => String::new(),
-        bytes => format!(" of {}", size(bytes)),
+    let used = |bytes: u64, bytes_max: u64| match bytes_max {
+        0 => size(bytes),
+        max => format!("{} of {}", size(bytes), size(max)),
     };
+    let messages = used(retention.stored_bytes, retention.bytes_max);
+    let rollups = used(retention.rollup_bytes, retention.rollup_bytes_max);
     let age = retention.days_max.map_or(String::new(), |max| format!(", kept for {}", days(max)));
     let fit = match retention.days_that_fit {
         Some(fit) if fit >= DAYS_SHOWN_MAX => {
@@ -312,7 +314,7 @@ fn history(retention: &RetentionStatus) -> String {
         Some(fit) => format!("; about {} fit at the present rate", days(fit)),
         None => String::new(),
     };
-    format!("History: {}{room}{age}{fit}", size(retention.stored_bytes))
+    format!("History: {messages}{age}{fit}; rollups: {rollups}")
 }
 
 fn cluster_name(status: &ClusterStatus) -> String {

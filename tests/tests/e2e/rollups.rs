@@ -12,12 +12,15 @@ use drover_tests::https::Https;
 use drover_tests::nodes::Nodes;
 use drover_tests::{needs, until};
 
+use crate::health::{ALARMS, until_alarm};
+
 /// The names of all their readings take 230 MB.
 const CHILDREN: u32 = 40;
 const DAYS: u32 = 88;
 const NAMES: u32 = 256;
 const GROWN_MIB_MAX: u64 = 300;
-const SETTINGS: [(&str, &str); 3] = [
+const SETTINGS: [(&str, &str); 4] = [
+    ALARMS,
     ("limits.device_bytes_per_second", "0"),
     ("retention.bytes", "16MiB"),
     ("retention.rollups_percent", "2"),
@@ -70,7 +73,9 @@ async fn many_children_days_and_long_names_are_sealed_within_the_limits_of_memor
     until("the messages are in segments", sealed, |sealed| *sealed > Some(last)).await;
     let stored = async || rollup_bytes(&nodes.data(0));
     until("the rollups fit", stored, |bytes| (1..=ROLLUP_BYTES_MAX).contains(bytes)).await;
-    assert!(nodes.log(0).contains("rollups exceed their size"));
+    until_alarm(&nodes, "rollups-full:hub", true).await;
+    let status = nodes.drover(0, &["cluster", "status"]).await?;
+    assert!(status.contains("; rollups: ") && !status.contains("; rollups: 0 "), "{status}");
 
     // The newest days come from rollups, and the others from messages.
     let readings = "SELECT sum(count)::bigint FROM readings_hourly WHERE device = 'hall~c7'";

@@ -26,6 +26,9 @@ pub struct Horizons {
     /// Later ones, by a hash of the sender: its id must not outlive an erasure.
     #[n(1)]
     pub senders: BTreeMap<u64, u32>,
+    /// When one of them has last risen.
+    #[n(2)]
+    pub at: LogTime,
 }
 
 impl Horizons {
@@ -35,6 +38,11 @@ impl Horizons {
 
     pub fn time(&self, device: &DeviceId) -> LogTime {
         LogTime::new(u64::from(self.day(device)) * DAY_MS)
+    }
+
+    /// Whether one has risen within a day. A time from a wrong clock does not count for longer.
+    pub fn is_recent(&self, now: LogTime) -> bool {
+        now.get().abs_diff(self.at.get()) < DAY_MS
     }
 
     /// The horizons that leave at most `bytes_max`. The largest senders lose their oldest days first. `survey` shows all rollups.
@@ -155,7 +163,7 @@ mod tests {
         let days = |number: u32| (0..=TODAY).map(move |day| (id(&format!("d{number}")), day, 1));
         let mut all: Vec<_> = (0..200).flat_map(days).collect();
         all.push((id("flood"), TODAY + 1, 1_000_000));
-        let expected = Horizons { common: 10, senders: BTreeMap::new() };
+        let expected = Horizons { common: 10, ..Horizons::default() };
         assert_eq!(raised(&Horizons::default(), 18_000, &all), expected);
     }
 }

@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::readings::horizons::Horizons;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::shard_operations::Replace;
 use drover_core::stream::Stream;
@@ -254,7 +255,7 @@ pub fn trimming(
         files.sort_unstable();
         let replace = (horizons != *former).then(|| Replace {
             version: stream.history_version(),
-            horizons: Some(Box::new(horizons)),
+            horizons: Some(Box::new(Horizons { at: now, ..horizons })),
             ..Replace::default()
         });
         Ok(Trimming { replace, files: files.into_iter().map(|(_, name)| name).collect() })
