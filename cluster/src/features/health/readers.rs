@@ -10,12 +10,12 @@ use crate::hub::status::ClusterStatus;
 const READER_BEHIND: Check = Check {
     name: "reader-behind",
     severity: Severity::Medium,
-    advice: "`drover messages gaps` names the readers. Let them catch up, or raise the limits of retention.",
+    advice: "`drover messages gaps` names the readers. Let them catch up, delete unused ones, or raise the limits of retention.",
 };
 const READER_GAP: Check = Check {
     name: "reader-gap",
     severity: Severity::Medium,
-    advice: "`drover messages gaps` names the readers. This alarm clears a day after the last gap.",
+    advice: "`drover messages gaps` names the readers. This alarm clears a day after they have continued, or were deleted.",
 };
 
 pub(super) fn check(status: &ClusterStatus, now: LogTime, findings: &mut Findings) {
