@@ -11,9 +11,10 @@ use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::DeviceId;
 use drover_core::twin::Twin;
+use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::mpsc;
 
-use super::hub::{Hub, patiently, together};
+use super::hub::{Hub, as_completed, patiently};
 use super::link::Link;
 use super::queues::{Deliveries, Serial};
 use super::roster::{Refused, Roster};
@@ -45,9 +46,14 @@ impl Family {
         children: &[DeviceId],
         refused: &mut Refused,
     ) -> Result<(), Error> {
-        let requests: Vec<_> = children.iter().map(|id| open(&hub.cluster, gateway, id)).collect();
-        let opened = together(requests).await;
-        for (id, opened) in children.iter().zip(opened) {
+        let mut requests = Vec::with_capacity(children.len());
+        for id in children {
+            self.last += 1;
+            let (serial, cluster) = (self.last, &hub.cluster);
+            requests.push(async move { (serial, id, open(cluster, gateway, id).await) }.boxed());
+        }
+        let mut results = as_completed(requests);
+        while let Some((serial, id, opened)) = results.next().await {
             let name = id.child_name().unwrap_or_default();
             let (session, deliveries, twin) = match opened {
                 Err(Error::Refused(refusal)) => {
@@ -59,12 +65,11 @@ impl Family {
             if let Some(dialect) = dialect {
                 dialect.recall(&name, &twin.reported.properties);
             }
-            self.last += 1;
-            let mut link = Link::new(self.last, Arc::new(session));
+            let mut link = Link::new(serial, Arc::new(session));
             link.note_tags(&twin);
-            hub.queues.add_child(self.last, deliveries);
-            self.links.insert(self.last, link);
-            self.serials.insert(name, self.last);
+            hub.queues.add_child(serial, deliveries);
+            self.links.insert(serial, link);
+            self.serials.insert(name, serial);
         }
         Ok(())
     }

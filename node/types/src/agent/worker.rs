@@ -7,10 +7,11 @@ use drover_cluster::hub::session::Session;
 use drover_core::delivery::{Delivery, EndReason};
 use drover_core::device::{Channel, Status};
 use drover_core::method::CallReport;
+use futures::{FutureExt as _, StreamExt as _};
 
 use super::courier::Courier;
 use super::family::Family;
-use super::hub::{Hub, patiently, together};
+use super::hub::{Hub, as_completed, patiently, together};
 use super::link::{self, Link};
 use super::queues::{Carried, End, Event, OWN, Serial};
 use super::roster::Refused;
@@ -95,7 +96,7 @@ impl Worker {
 
     /// Subscribes these sessions to the channels that the device now listens to, and sends what waits for them.
     pub(super) async fn serve(&mut self, serials: Vec<Serial>) -> Result<(), Error> {
-        let (mut changed, mut requests) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
         for &serial in &serials {
             let Some(courier) = self.courier(serial) else { continue };
             let mut channels = CHANNELS.to_vec();
@@ -104,12 +105,13 @@ impl Worker {
             });
             if !channels.is_empty() {
                 courier.link.channels.extend(&channels);
-                requests.push(link::subscribe(Arc::clone(&courier.link.session), channels));
-                changed.push(serial);
+                let session = Arc::clone(&courier.link.session);
+                let request = async move { (serial, link::subscribe(session, channels).await) };
+                requests.push(request.boxed());
             }
         }
-        let subscribed = together(requests).await;
-        for (serial, subscribed) in changed.into_iter().zip(subscribed) {
+        let mut results = as_completed(requests);
+        while let Some((serial, subscribed)) = results.next().await {
             match (subscribed, self.courier(serial)) {
                 (Ok(Some(twin)), Some(mut courier)) => courier.desire(&twin, None).await,
                 (Ok(_), _) => {}
