@@ -481,6 +481,7 @@ fn show_done(done: &Done) -> String {
         Done::Appended(Appended { first, count }) => format!("{count} from offset {first}"),
         Done::Patched(patched) => format!("reported {}", patched.version),
         Done::Twin(twin) => {
+            let twin = twin.clone().unpack();
             format!(
                 "twin etag {}, version {}, desired {}",
                 twin.etag, twin.version, twin.desired.version

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use drover_core::change::{DeviceChange, Message};
 use drover_core::device::Device;
 use drover_core::ids::{CommandId, DeviceId, LogTime, ShardId};
-use drover_core::json::object_footprint;
 use drover_core::mailbox::{Commands, Needs};
 use drover_core::module::owner_needed;
 use drover_core::shard::{Lazy, Records, needs_commands};
@@ -117,9 +116,7 @@ impl WorkingSet {
     pub(super) fn weigh_twin(&mut self, id: &DeviceId) {
         let Some(loaded) = self.touched.get_mut(id) else { return };
         let Some(twin) = loaded.records.twin.as_ref() else { return };
-        let parts = [&*twin.tags, &twin.desired.properties, &twin.reported.properties];
-        let footprint: usize = parts.into_iter().map(object_footprint).sum();
-        let excess = footprint.saturating_sub(SMALL_TWIN_BYTES);
+        let excess = twin.footprint().saturating_sub(SMALL_TWIN_BYTES);
         let decoded_bytes = self.decoded_bytes + excess.saturating_sub(loaded.twin_excess);
         if excess <= CACHE_BYTES_MAX / 2 && decoded_bytes <= DECODED_BYTES_MAX {
             (self.decoded_bytes, loaded.twin_excess) = (decoded_bytes, excess);

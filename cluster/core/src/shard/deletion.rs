@@ -8,7 +8,7 @@ use minicbor::{Decode, Encode};
 
 use crate::device::Device;
 use crate::ids::{DeviceId, GenerationId, LogTime, Offset};
-use crate::twin::Twin;
+use crate::shard::packed_twin::PackedTwin;
 
 /// How many identities of one id a shard keeps, including the present one.
 const GENERATIONS_MAX: usize = 4;
@@ -26,7 +26,7 @@ pub struct Deletion {
     #[n(1)]
     pub device: Device,
     #[n(2)]
-    pub twin: Twin,
+    pub twin: PackedTwin,
     /// The device of a module, or the gateway that a child had when it was deleted.
     #[n(3)]
     pub owner: Option<GenerationId>,

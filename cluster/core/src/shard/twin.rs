@@ -220,6 +220,12 @@ impl Twin {
         size(&self.desired) + size(&self.reported)
     }
 
+    /// The memory of its tags and properties. The metadata can take as much again.
+    pub fn footprint(&self) -> usize {
+        let parts = [&*self.tags, &self.desired.properties, &self.reported.properties];
+        parts.into_iter().map(object_footprint).sum()
+    }
+
     /// Turns desired properties from any writer but a campaign into a write that leaves the offers as they are. The writer may
     /// send back an offer that it has read.
     pub(crate) fn keeping_offers(

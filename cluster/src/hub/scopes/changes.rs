@@ -127,7 +127,7 @@ impl Cluster {
 
     /// The same for a deleted identity that the scope has covered. Its gateway and its children may be others by now.
     pub(in crate::hub) async fn check_undelete(&self, deletion: &Deletion) -> Result<(), Error> {
-        let (id, tags) = (&deletion.device.id, Arc::clone(&deletion.twin.tags));
+        let (id, tags) = (&deletion.device.id, deletion.twin.tags());
         // Apply gives a module only to the device that had it.
         let Some(scope) = self.scope().filter(|_| !id.is_module()) else { return Ok(()) };
         if let Some(gateway) = id.gateway() {

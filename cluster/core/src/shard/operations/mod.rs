@@ -58,6 +58,7 @@ use crate::device::{Device, Subscriptions};
 use crate::ids::{Offset, SessionEpoch};
 use crate::level::FeatureLevel;
 use crate::refusal::Refusal;
+use crate::shard::packed_twin::PackedTwin;
 use crate::subject::Subject;
 use crate::twin::Twin;
 
@@ -265,7 +266,7 @@ answers! {
     0 => Finished(()),
     // The records after the change.
     1 => Device(Box<Device>),
-    2 => Twin(Box<Twin>),
+    2 => Twin(PackedTwin),
     3 => Subscribed(Subscriptions),
     // One command: as it was cancelled, or as it was locked for the device that asked for it. A cancelled one that was sent before
     // may be at the device, or be about to get there.
@@ -278,4 +279,16 @@ answers! {
     // The position of a cursor, or the first offset of the stream.
     10 => Offset(Offset),
     11 => Published(Published),
+}
+
+impl From<Box<Twin>> for Done {
+    fn from(twin: Box<Twin>) -> Self {
+        Self::Twin(PackedTwin::new(*twin))
+    }
+}
+
+impl Answer for Box<Twin> {
+    fn from_done(done: Done) -> Option<Self> {
+        PackedTwin::from_done(done).map(|twin| Self::new(twin.unpack()))
+    }
 }

@@ -15,6 +15,7 @@ use crate::module;
 use crate::provisioning::{Assignment, EnrollmentName, Registration};
 use crate::refusal::Refusal;
 use crate::shard::effect::Effect;
+use crate::shard::packed_twin::PackedTwin;
 use crate::subject::Subject;
 use crate::twin::Twin;
 use crate::upload::Uploads;
@@ -84,7 +85,7 @@ impl Delete {
         let deletion = Deletion {
             stamp: DeletionStamp { at: subject.at, offset: subject.stream.next },
             device,
-            twin: subject.twin().clone(),
+            twin: PackedTwin::new(subject.twin().clone()),
             owner,
             is_with_device: self.cause.is_some(),
             has_revoked,

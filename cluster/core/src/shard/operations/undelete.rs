@@ -80,7 +80,8 @@ impl Operation for Undelete {
             deletion
         });
         subject.set_former(deletion.former_until(subject.stream.next));
-        let Deletion { stamp, mut device, mut twin, has_revoked, .. } = deletion;
+        let Deletion { stamp, mut device, twin, has_revoked, .. } = deletion;
+        let mut twin = twin.unpack();
         // It has missed the jump of the counters, and the hub may have forgotten an earlier undelete.
         if let Some(restore) = subject.stream.restore().filter(|it| stamp.at < it.at) {
             let floor = restore.device_floor();
