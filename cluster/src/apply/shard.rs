@@ -342,7 +342,7 @@ impl ShardState {
         if change.facts().twin {
             self.records.weigh_twin(id);
         }
-        let mut effects = applied.effects;
+        let mut effects = without_values(applied.effects);
         for (id, change) in applied.follows {
             effects.extend(self.apply_device(chunk, &id, &change, at)?.1);
         }
@@ -402,4 +402,14 @@ impl ShardState {
         self.writes.extend(thinning::thin(self.shard, former, chunks, thinning));
         Ok(())
     }
+}
+
+/// Effects wait until all entries of a batch are applied, and then in the queues of live readers.
+fn without_values(mut effects: Vec<Effect>) -> Vec<Effect> {
+    for effect in &mut effects {
+        if let Effect::Notify(happened) = effect {
+            happened.event.drop_values();
+        }
+    }
+    effects
 }

@@ -144,6 +144,21 @@ impl Event {
         matches!(self, Self::TwinChanged(change) if change.tags.is_some())
     }
 
+    /// Removes the properties, and the values of written tags. Live readers need neither, and their queues count only events.
+    pub fn drop_values(&mut self) {
+        if let Self::Created(twin) | Self::Deleted(twin) = self {
+            let Twin { desired, reported, .. } = Arc::make_mut(twin);
+            for section in [desired, reported] {
+                section.properties.clear();
+                section.metadata.members.clear();
+            }
+        } else if let Self::TwinChanged(change) = self {
+            let TwinChange { tags, desired, reported, .. } = Arc::make_mut(change);
+            let sections = desired.iter_mut().chain(reported).map(|it| &mut it.properties);
+            sections.chain(tags).for_each(Object::clear);
+        }
+    }
+
     pub fn source(&self) -> Source {
         match self {
             Self::Created(_) | Self::Updated { .. } | Self::Deleted(_) => Source::Lifecycle,
