@@ -56,6 +56,7 @@ impl Alarms for Service {
         } else {
             let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
             if let Some(at) = at {
+                let _turn = super::past::READS.take(&current_holder(), 1).await;
                 let then = self.cluster.past(&device, at).await.map_err(status::of)?;
                 let open = then.alarms.iter().map(|open| (device.clone(), (*open.alarm).clone()));
                 AlarmPage { alarms: open.collect(), next: None }
