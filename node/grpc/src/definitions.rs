@@ -1,6 +1,9 @@
 //! The gRPC service `drover.admin.v1.Definitions`: routes and other definitions, and the progress of their consumers.
 
+use std::sync::LazyLock;
+
 use drover_base::device_json::Keys;
+use drover_cluster::admission::Pool;
 use drover_core::definitions::{self, Health, Kind, secrets};
 use drover_core::ids::Offset;
 use drover_core::json;
@@ -23,6 +26,9 @@ use super::status::{self, Invalid};
 const PAGE_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// As much as all large definitions may take. A check holds its types, codecs and problems in memory.
 const CHECKED_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+static CHECKS: LazyLock<Pool> =
+    LazyLock::new(|| Pool::new("checks of definitions", 8).with_share(1));
 
 #[tonic::async_trait]
 impl Definitions for Service {
@@ -47,6 +53,7 @@ impl Definitions for Service {
         request: Request<Streaming<admin::CheckDefinitionsRequest>>,
     ) -> Reply<admin::CheckDefinitionsResponse> {
         let (caller, mut steps) = (caller(&request).clone(), request.into_inner());
+        let _turn = CHECKS.take(&caller.holder(), 1).await;
         let (rehearsal, mut problems, mut bytes) = (self.writer.rehearsal(), Vec::new(), 0);
         while let Some(step) = steps.message().await? {
             bytes += size_of_val(&step)

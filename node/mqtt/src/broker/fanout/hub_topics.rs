@@ -59,6 +59,8 @@ pub async fn publish(
             acting(actor, cluster.ask_once(&device(id)?, request, attempt)).await?;
         }
         [_, "devices", id, "desired"] => {
+            let bytes = json::footprint(&publication.payload);
+            let _memory = cluster.lease_json(|| Holder::from(&actor), bytes).await?;
             let request = HubRequest::Twin(patch(publication)?);
             acting(actor, cluster.ask_once(&device(id)?, request, attempt)).await?;
         }
