@@ -23,6 +23,9 @@ use crate::device_type::Type;
 use crate::dialects;
 use crate::formats::Decoders;
 
+/// How much more memory than its estimate a message may keep.
+const EXCESS_BYTES_MAX: usize = 256 * 1024;
+
 /// Success: the message and the shares of its children are durable. They are one change.
 pub async fn ingest(
     cluster: &Cluster,
@@ -32,8 +35,6 @@ pub async fn ingest(
     device_type: &Arc<Type>,
     publication: Publication,
 ) -> Result<Verdict, Error> {
-    let bytes = footprint(device_type, std::slice::from_ref(&publication));
-    let _memory = cluster.lease_json(|| Holder::device(&proven.device), bytes).await?;
     let (catalog, device) = (catalogs.current(cluster), &proven.device);
     let reader = Reader { catalog: &catalog, decoders, now: cluster.now() };
     let mut tags = Tags::default();
@@ -42,8 +43,18 @@ pub async fn ingest(
     }
     let (sender, one) = ((device, &**device_type), std::slice::from_ref(&publication));
     let claimed = claims::look_up(cluster, &catalog, sender, one).await?;
-    let mut dialect = dialects::start(device_type, device);
-    let mut uplinks = [reader.read(device_type, &tags, &mut dialect, publication).await];
+    let mut bytes = footprint(device_type, one);
+    // A compressed or encoded payload shows its size only when it is decoded. Then it waits again, without its values.
+    let (mut uplinks, _memory) = loop {
+        let memory = cluster.lease_json(|| Holder::device(device), bytes).await?;
+        let mut dialect = dialects::start(device_type, device);
+        let uplink = reader.read(device_type, &tags, &mut dialect, publication.clone()).await;
+        let actual = uplink.footprint();
+        if actual <= bytes + EXCESS_BYTES_MAX {
+            break ([uplink], memory);
+        }
+        bytes = actual.max(2 * bytes);
+    };
     uplinks[0].claim(&claimed);
     let gateway = (device, Sender::Request(proven.credentials), &**device_type);
     let mut children = children(cluster, reader, gateway, &mut uplinks).await?;

@@ -185,6 +185,16 @@ impl Uplink {
         self.publication.payload.len() + decoded(&self.meaning) + shares
     }
 
+    /// The memory of its shares, without their readings.
+    pub(super) fn footprint(&self) -> usize {
+        let share = |it: &Share| {
+            size_of::<Share>()
+                + it.reported.as_ref().map_or(0, json::object_footprint)
+                + it.reply.as_ref().map_or(0, |reply| json::value_footprint(&reply.value))
+        };
+        self.shares.iter().map(share).sum()
+    }
+
     /// The children that it shows to be online.
     pub(super) fn children(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         let online = self.shares.iter().filter(|share| !share.is_offline && !share.is_only_reply());
