@@ -1,6 +1,7 @@
 //! The broker: methods of the [`Cluster`] handle to publish, and to read retained messages, sessions, children and hints.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -177,7 +178,12 @@ impl Cluster {
         Publisher { device, rate_limit, mark, .. }: Publisher<'_>,
         Writes { mut posts, mut reported }: Writes,
     ) -> Result<Writes, Error> {
-        reported.retain(|patch| check_reported(patch).is_ok());
+        reported.retain(|patch| {
+            let Err(refusal) = check_reported(patch) else { return true };
+            let reason = format!("a message was not reported to the twin: {refusal}");
+            self.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), &reason);
+            false
+        });
         pay(rate_limit.as_deref(), &posts, &reported)?;
         let own: Vec<_> =
             posts.iter_mut().filter(|it| it.key.is_none()).map(|it| &mut it.message).collect();
