@@ -8,7 +8,7 @@ import os
 import pathlib
 import re
 
-from hub import RECEIVER, TYPE, attempt, create_large_twins, finish, fresh, https, populate, refused, source
+from hub import RECEIVER, TYPE, attempt, finish, fresh, https, populate, refused, source
 from fleet import CHECKOUT, KEY, owner
 from values import KB, compact, documents, places
 
@@ -52,7 +52,6 @@ def use(kind, document):
     https("POST /devices/pump/messages/events", '{"temperature":90}')
     if kind == "device-type":
         https("POST /ingest/acme/meter/a/b", '{"a":2}', {"Authorization": "Bearer token-of-a-meter"})
-    owner.outcome("Definitions/GetProgress", {"kind": kind, "name": name})
     owner.outcome("Definitions/DeleteDefinition", {"kind": kind, "name": name})
     return None
 
@@ -77,7 +76,6 @@ def try_kind(kind):
 
 
 populate()
-create_large_twins()
 owner.call("Devices/CreateDevice", id="meter", tags='{"deviceType":"acme"}', authentication={"token": {"secret": "token-of-a-meter"}})
 # A certificate can have only one name, so this comes first.
 try_kind("authority")

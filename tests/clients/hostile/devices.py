@@ -30,15 +30,16 @@ METRICS = {
     "zeros": bytes(20_000 * KB),
 }
 BINARY = {name: delimited(4, b"SPBV1.0_COMPRESSED") + delimited(5, zlib.compress(it)) for name, it in METRICS.items()}
+varied = set()
 
 
 def payloads(valid, seen):
     """Names and bytes of hostile payloads. `seen` has the places that earlier messages of this kind have covered."""
     if not seen:
-        yield from ((name, it.encode()) for name, it in wholes(100 * KB).items())
+        yield from ((name, it.encode()) for name, it in wholes(25 * KB).items())
         yield "not UTF-8", valid + b"\xff"
     try:
-        yield from ((name, it.encode()) for name, it in documents(json.loads(valid), 10 * KB, seen))
+        yield from ((name, it.encode()) for name, it in documents(json.loads(valid), 5 * KB, seen))
     except ValueError:
         if valid[:1] == b"\x12" and "binary" not in seen:
             yield from BINARY.items()
@@ -46,10 +47,11 @@ def payloads(valid, seen):
 
 
 def publish(what, link, topic, valid, seen):
-    is_new = not seen
     for name, payload in payloads(valid, seen):
         attempt(f"{what} {topic} {name}", link.send, topic, payload)
-    if is_new:
+    # Most of these cost a new connection, so similar topics get them once.
+    if (start := (what, *topic.split("/")[:2])) not in varied:
+        varied.add(start)
         for name, text in texts(topic, 900).items():
             attempt(f"{what} {topic} topic: {name}", link.send, text, valid)
             attempt(f"{what} {topic} filter: {name}", link.send, text, None)

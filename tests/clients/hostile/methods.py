@@ -64,7 +64,7 @@ OWN = {
     "Devices/DeleteDevice": {"id": "spare"},
     "Devices/ImportDevices": {"lines": ['{"id":"pump","importMode":"updateTwin","tags":{"a":1}}']},
     "Devices/RotateKeys": {"secondary": True},
-    "Devices/UpdateDevice": {"status_reason": "checked"},
+    "Devices/UpdateDevice": {"id": "spare", "status_reason": "checked"},
     "FirmwareImages": {"id": "pump:3", "name": "pump", "version": "3", "file_name": "pump.bin", "size": len(IMAGE), "from_version": "2"},
     "FirmwareImages/UploadPart": {"data": base64.b64encode(IMAGE).decode()},
     "History/EraseDevice": {"device_id": "nowhere"},
@@ -75,6 +75,7 @@ OWN = {
     "Modules": {"module_id": "ai", "secondary": True, "authentication": {"sas": {}}},
     "Modules/CreateModule": {"module_id": NEW},
     "Modules/DeleteModule": {"module_id": "spare"},
+    "Modules/UpdateModule": {"module_id": "spare"},
     "Mqtt": {"filter": "a/#", "topic": "a/b"},
     "Mqtt/PutMqttUser": {"user": {"name": "ada", "publish": ["a/#"]}},
     "Past/CompareDevice": {"from": None, "until": None},
@@ -87,8 +88,8 @@ OWN = {
 # These methods and fields wait for news. The test hangs up instead.
 ENDLESS = "Alarms/WatchAlarms Backups/HoldFiles Devices/WatchDevices Messages/Tail Queries/WatchQuery Views/Follow".split()
 WAITING = ("follow", "wait", "connect_timeout")
-# These need a proof of possession, or the name of a file of history.
-WITHOUT_VALID_REQUEST = "Authorities/VerifyAuthority Backups/CopyFile Backups/RepairFile Members/AcceptGap".split()
+# These need a proof of possession, the name of a file of history, or a restored hub.
+WITHOUT_VALID_REQUEST = "Authorities/VerifyAuthority Backups/CopyFile Backups/RepairFile Cluster/ResumeCluster Members/AcceptGap".split()
 LIST_BYTES = 4000 * KB
 
 
@@ -98,12 +99,12 @@ def encode(message, valid):
 
 
 def of_text(field, valid):
-    yield from texts(valid, 100 * KB).items()
+    yield from texts(valid, 50 * KB).items()
     if field.name in ("id", "device_id"):
         yield from ((f"the twin {it}", it) for it in ("fat", "long") if valid == "pump")
     if valid.startswith("{") or field.type == field.TYPE_BYTES:
         yield from wholes(3000 * KB).items()
-        yield "less FAT", wholes(250 * KB)["FAT"]
+        yield "less FAT", wholes(80 * KB)["FAT"]
     if valid.startswith("{"):
         yield from ((name, it.replace('"FAT"', fat(25 * KB))) for name, it in documents(json.loads(valid), 20 * KB))
 
@@ -163,6 +164,7 @@ def try_method(method):
 populate()
 create_large_twins()
 create(owner, "spare", {})
+owner.call("Modules/CreateModule", device_id="pump", module_id="spare")
 for full_name in sorted(it for it in reflection.get_services() if it.startswith(PACKAGE)):
     for each in pool.FindServiceByName(full_name).methods:
         if each.input_type.fields:

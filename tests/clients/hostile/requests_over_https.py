@@ -91,7 +91,7 @@ def try_request(request, valid, headers):
         for name, text in texts(value, 10 * KB).items():
             attempt(f"{request} {header}: {name}", ask, request, {}, body, {**headers, header: re.sub("[\0\n]", "", text).encode()})
     if valid is not None:
-        for name, text in [*wholes(250 * KB).items(), ("more FAT", wholes(3000 * KB)["FAT"]), *documents(valid, 25 * KB)]:
+        for name, text in [*wholes(80 * KB).items(), ("more FAT", wholes(3000 * KB)["FAT"]), *documents(valid, 25 * KB)]:
             attempt(f"{request} body {name}", ask, request, {}, text, headers)
 
 

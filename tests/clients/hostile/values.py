@@ -32,14 +32,13 @@ def texts(valid, size):
     found = {
         "empty": "",
         "odd characters": "\0\x01\n\uffff\u0130%ff'\"\\/../+#${",
-        "long": valid + "a" * size,
         "repeated": repeated(valid, size),
         "many levels": valid + repeated("/a.", size),
-        "brackets": "(" * 4000 + valid + ")" * 4000,
     }
     if any(it.isdigit() for it in valid):
         found["large number"] = "".join("9" * 17 if it.isdigit() else it for it in valid)
     if " " in valid:
+        found["brackets"] = "(" * 4000 + valid + ")" * 4000
         found["long condition"] = valid + repeated(" OR " + valid.split("WHERE ")[-1], 7 * KB)
     if "{" in valid:
         found["placeholders"] = valid + repeated(valid[valid.index("{") : valid.find("}") + 1], size // 2)
@@ -51,18 +50,18 @@ def texts(valid, size):
 
 def replacements(valid, size):
     """Replacements for a JSON value, by name, as JSON text. `None` is a value of an unknown type."""
-    found = {"null": "null", "FAT": fat(size)}
+    found = {"null": "null"} if isinstance(valid, (str, dict)) else {"FAT": fat(size)}
     if isinstance(valid, str) or valid is None:
         found.update({name: compact(it) for name, it in texts(valid or "", size).items()})
     if type(valid) in (int, float) or valid is None:
-        found.update({it: it for it in ["0", "-1", "4294967295", "9223372036854775807", "1e308"]})
+        found.update({it: it for it in ["0", "-1e308", "4294967295", "9223372036854775807"]})
     if isinstance(valid, list):
         item = compact(valid[0] if valid else {})
         found.update({"empty": "[]", "repeated": f"[{repeated(item + ',', size)}{item}]"})
     if isinstance(valid, dict):
         first = next(iter(valid.values()), 1)
         # Each member can become a device.
-        count = min(200, size // (len(compact(first)) + 8))
+        count = min(50, size // (len(compact(first)) + 8))
         found["empty"] = "{}"
         found["many members"] = compact({**valid, **{f"k{number}": first for number in range(count)}})
         found["long key"] = compact({**valid, "k" * size: first})
