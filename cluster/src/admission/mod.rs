@@ -19,7 +19,7 @@ mod subnet;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -117,7 +117,7 @@ impl ConnectionLimiter {
             replaced.cancel();
         }
         self.shared.meters.accepted.increment(1);
-        let (shared, lease) = (Arc::clone(&self.shared), OnceLock::new());
+        let (shared, lease) = (Arc::clone(&self.shared), Mutex::default());
         Ok(ConnectionPermit { shared, number, address, told, lease })
     }
 
@@ -261,7 +261,7 @@ pub struct ConnectionPermit {
     address: IpAddr,
     told: CancellationToken,
     /// Set when the client has proved its identity.
-    lease: OnceLock<Lease>,
+    lease: Mutex<Option<Lease>>,
 }
 
 impl ConnectionPermit {
@@ -277,27 +277,31 @@ impl ConnectionPermit {
     }
 
     /// The client has proved its identity: from now on its permit cannot be given to another connection. If this is refused, the
-    /// connection may go on, but must do nothing that needs a proof. A connection counts for the first identity that it proves.
+    /// connection may go on, but must do nothing that needs a proof.
+    ///
+    /// A connection counts for the last identity that it has proved, because a reverse proxy reuses it for other clients.
     pub fn prove(&self, holder: &Holder) -> Result<(), Refusal> {
-        if self.is_proven() {
+        let mut lease = self.lease.lock();
+        if lease.as_ref().is_some_and(|lease| lease.holder() == holder) {
             return Ok(());
         }
         self.shared.change(|permits| {
-            // Another call on the same connection may have been faster.
-            if !self.is_proven() {
-                let lease = self.shared.proven.try_take(holder, 1).map_err(|why| match why {
-                    Exhausted::Share(_) => Refusal::Crowded,
-                    Exhausted::Full(_) => Refusal::Full,
-                })?;
+            let taken = match self.shared.proven.try_take(holder, 1) {
+                Ok(taken) => taken,
+                Err(Exhausted::Full(_)) if lease.is_some() => return Ok(()),
+                Err(Exhausted::Full(_)) => return Err(Refusal::Full),
+                Err(Exhausted::Share(_)) => return Err(Refusal::Crowded),
+            };
+            if lease.is_none() {
                 permits.prove(self.number)?;
-                self.lease.get_or_init(|| lease);
             }
+            *lease = Some(taken);
             Ok(())
         })
     }
 
     pub fn is_proven(&self) -> bool {
-        self.lease.get().is_some()
+        self.lease.lock().is_some()
     }
 
     /// Ends a connection whose identity is no longer valid.
@@ -313,7 +317,7 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let is_half_open = self.lease.take().is_none();
+        let is_half_open = self.lease.get_mut().take().is_none();
         self.shared.change(|permits| {
             if is_half_open {
                 permits.leave(self.number);

@@ -115,8 +115,13 @@ async fn identities_behind_one_address_have_shares_of_their_own() {
     let held = ["a", "a", "a", "b", "c", "d"].map(connect);
     let refusals = held.each_ref().map(|permit| permit.as_ref().err().copied());
     assert_eq!(refusals, [None, None, Some(Refusal::Crowded), None, None, Some(Refusal::Full)]);
+    let reuse = |permit: &ConnectionPermit, name: &str| permit.prove(&Holder::Policy(name.into()));
+    assert_eq!(reuse(held[0].as_ref().unwrap(), "d"), Ok(()), "it has its slot of the full port");
     drop(held);
-    let permit = Arc::new(connect("a").expect("the others have left"));
+    let [reused, _kept] = ["a", "a"].map(|name| connect(name).expect("the others have left"));
+    assert_eq!(reuse(&reused, "b"), Ok(()));
+    let permit = Arc::new(connect("a").expect("the reused connection counts for the other"));
+    assert_eq!(reuse(&reused, "a"), Err(Refusal::Crowded));
     let (near, _far) = tokio::io::duplex(16);
     let mut stream = Guarded::new(near, Arc::clone(&permit));
     permit.revoke();

@@ -28,17 +28,16 @@ const READS_AT_ONCE: usize = 32;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// A call that began before its token expired may finish. The longest takes 630 seconds.
 const EXPIRY_GRACE_S: u64 = 11 * 60;
+/// Back ends that are remembered for one connection.
+const CALLERS_MAX: usize = 8;
 
 /// The last credential that a connection has proved.
 #[derive(Debug, Clone)]
 pub enum Login {
-    BackEnd(Box<Caller>),
+    /// The newest first. Calls of several back ends can run on one connection, so it stays while any of them is valid.
+    BackEnds(Vec<Caller>),
     /// Without `credentials`, it is valid while the device is enabled.
-    Device {
-        id: DeviceId,
-        credentials: Option<Etag>,
-        grant: Option<Grant>,
-    },
+    Device { id: DeviceId, credentials: Option<Etag>, grant: Option<Grant> },
     /// A device that registers has no record yet. In seconds since 1970.
     Until(u64),
 }
@@ -50,16 +49,17 @@ pub fn admit(
     caller: &Caller,
 ) -> Result<(), Refusal> {
     permit.prove(&caller.holder())?;
-    watch(cluster, permit, Login::BackEnd(Box::new(caller.clone())));
+    watch(cluster, permit, Login::BackEnds(vec![caller.clone()]));
     Ok(())
 }
 
-/// Closes the connection when this login is no longer valid. It replaces the connection's former login.
+/// Closes the connection when this login is no longer valid. It replaces the connection's former login, unless both are of back ends.
 pub fn watch(cluster: &Cluster, permit: &Arc<ConnectionPermit>, login: Login) {
     let shared = cluster.node_state::<Mutex<Table>>();
     let mut table = shared.lock();
-    let entry = Entry { permit: Arc::downgrade(permit), login, age: 0, failures: 0 };
-    table.entries.insert(Arc::as_ptr(permit).addr(), entry);
+    let key = Arc::as_ptr(permit).addr();
+    let login = login.after(table.entries.remove(&key).map(|former| former.login));
+    table.entries.insert(key, Entry { permit: Arc::downgrade(permit), login, age: 0, failures: 0 });
     if !std::mem::replace(&mut table.has_task, true) {
         tokio::spawn(check_all(cluster.clone(), Arc::clone(&shared)));
     }
@@ -84,11 +84,21 @@ impl Login {
         Self::Device { id: device.clone(), credentials: None, grant: None }
     }
 
+    fn after(mut self, former: Option<Self>) -> Self {
+        if let (Self::BackEnds(callers), Some(Self::BackEnds(mut others))) = (&mut self, former) {
+            others.retain(|other| callers.iter().all(|caller| caller.name() != other.name()));
+            callers.append(&mut others);
+            callers.truncate(CALLERS_MAX);
+        }
+        self
+    }
+
     /// `None`: it is unknown, because the device was not read.
     fn is_valid(&self, cluster: &Cluster, devices: &Devices) -> Option<bool> {
         Some(match self {
-            Self::BackEnd(caller) => {
-                caller.is_current_at(cluster, cluster.now_s().saturating_sub(EXPIRY_GRACE_S))
+            Self::BackEnds(callers) => {
+                let earlier_s = cluster.now_s().saturating_sub(EXPIRY_GRACE_S);
+                callers.iter().any(|caller| caller.is_current_at(cluster, earlier_s))
             }
             Self::Device { grant: Some(grant), .. } if !grant.holds(&cluster.trust()) => false,
             Self::Device { id, credentials, .. } => {
