@@ -61,7 +61,7 @@ pub(crate) struct Client {
     credentials: Mutex<Credentials>,
     /// Of the identity whose credential was the first of this connection.
     opener: OnceLock<Lease>,
-    /// The number of open sessions, and the last login of a device.
+    /// The number of open sessions, and the last login.
     sessions: Mutex<(usize, Option<Login>)>,
 }
 
@@ -128,9 +128,9 @@ impl Client {
         Ok(())
     }
 
-    /// `None`: the login of a policy, which the connection checks by itself.
-    pub(crate) fn note_login(&self, login: Option<Login>) {
-        self.sessions.lock().1 = login;
+    /// Call it after [`Self::admit`].
+    pub(crate) fn note_login(&self, login: Login) {
+        self.sessions.lock().1 = Some(login);
         self.watch_login();
     }
 
@@ -140,13 +140,16 @@ impl Client {
         OpenSession(self)
     }
 
-    /// Without a session, the connection would not learn that its device was deleted.
+    /// Without a session, the connection would not learn that its identity was deleted.
     fn watch_login(&self) {
         let (cluster, permit) = (&self.hub.cluster, &self.peer.permit);
         let policy =
             self.credentials.lock().caller(Need::Anything, &cluster.trust(), cluster.now_s());
-        if let ((0, Some(login)), None) = (&*self.sessions.lock(), policy) {
+        if let (0, Some(login)) = &*self.sessions.lock() {
             logins::watch(cluster, permit, login.clone());
+            if let Some(policy) = policy {
+                logins::watch(cluster, permit, Login::BackEnds(vec![policy]));
+            }
         } else {
             logins::forget(cluster, permit);
         }

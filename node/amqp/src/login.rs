@@ -73,8 +73,10 @@ pub(crate) async fn put_device(
         match client.hub.authenticator.verify(&client.peer, id, token.as_bytes()).await {
             Ok(proof) => {
                 client.count_for(&Holder::Device(id.clone()))?;
-                client.note_login(Some(Login::of_proof(&proof)));
-                return client.admit(|known, now_s| known.add_device(token, proof, now_s));
+                let login = Login::of_proof(&proof);
+                client.admit(|known, now_s| known.add_device(token, proof, now_s))?;
+                client.note_login(login);
+                return Ok(());
             }
             Err(error) => refusal = self::refusal(error),
         }
@@ -121,8 +123,9 @@ pub(crate) fn put_policy(client: &Client, token: &str) -> Result<(), Error> {
     let holder = caller.holder();
     client.peer.permit.prove(&holder).map_err(|refusal| Condition::ServerBusy.because(refusal))?;
     client.count_for(&holder)?;
-    client.note_login(None);
-    client.admit(|known, now_s| known.add_policy(token, (caller, scope), now_s))
+    client.admit(|known, now_s| known.add_policy(token, (caller.clone(), scope), now_s))?;
+    client.note_login(Login::BackEnds(vec![caller]));
+    Ok(())
 }
 
 /// The policy with which a back end attaches a link.

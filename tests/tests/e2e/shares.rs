@@ -58,14 +58,22 @@ impl Hub {
 
     /// A connection that has a token and no session.
     async fn amqp(&self, device: &str, key: &str) -> Result<Connection> {
+        let audience = format!("{HOST}/devices/{device}");
+        self.amqp_with(&audience, &sas::token(&audience, key, None)?).await
+    }
+
+    async fn amqp_of_policy(&self, policy: &str) -> Result<Connection> {
+        self.amqp_with(HOST, &sas::token(HOST, &self.key, Some(policy))?).await
+    }
+
+    async fn amqp_with(&self, audience: &str, token: &str) -> Result<Connection> {
         let mut connection =
             Connection::open(self.nodes.amqps(0), &self.nodes.tls()?, HOST).await?;
         connection.attach_target("$cbs");
         let answers = Source { address: "$cbs", credit: 8, ..Source::default() };
         let answers = connection.attach_source(answers);
         until_attached(&mut connection, answers).await?;
-        let audience = format!("{HOST}/devices/{device}");
-        put_token(&mut connection, &audience, &sas::token(&audience, key, None)?).await?;
+        put_token(&mut connection, audience, token).await?;
         Ok(connection)
     }
 }
@@ -98,13 +106,13 @@ async fn an_identity_gets_its_share_of_connections_and_loses_them_when_it_is_del
     let hub = Hub::start(&settings).await?;
     let (nodes, owner) = (&hub.nodes, hub.nodes.admin(0)?);
     let key = owner.create_device("hog").await?;
-    let _amqp = hub.amqp("hog", &key).await?;
+    let _amqp = [hub.amqp("hog", &key).await?, hub.amqp_of_policy("greedy").await?];
     let of_device =
         flood(async || hub.https("hog", &key).await, "POST /devices/hog/messages/events").await?;
     assert!(hub.amqp("hog", &key).await.is_err());
     assert!(Device::connect(nodes.mqtt(0), "hog", &key).await.is_err());
     let of_policy = flood(async || hub.rest("greedy").await, GET_TWIN).await?;
-    assert_eq!((of_device.len(), of_policy.len()), (7, 32));
+    assert_eq!((of_device.len(), of_policy.len()), (7, 31));
     let channels = (0..16).map(|_| hub.grpc("greedy")).collect::<Result<Vec<_>>>()?;
     for channel in &channels {
         channel.twin("pump").await?;
