@@ -20,6 +20,8 @@ pub struct BackEnds {
     pub(crate) requests: Pool,
     /// Reads that take a thread for long.
     pub(crate) scans: Pool,
+    /// Pages of lists and queries, while they are gathered from the shards.
+    pub(crate) pages: Pool,
     pub(crate) methods: Pool,
     /// Requests of firmware uploads. Each holds a few parts in memory.
     pub(crate) uploads: Pool,
@@ -44,6 +46,7 @@ impl BackEnds {
             bodies: Pool::new("API request bytes", node_bytes.div_ceil(2)),
             requests: Pool::new("shard requests", 2_048),
             scans: Pool::new("shard scans", 96).with_share(32),
+            pages: Pool::new("fleet pages", 48).with_share(16),
             methods: Pool::new("pending methods", 2_048),
             uploads: Pool::new("firmware uploads", 64),
         }

@@ -423,6 +423,7 @@ impl Cluster {
         read: impl Fn(Option<DeviceId>, u32) -> R,
     ) -> Result<(Vec<T>, Option<PageStart>), Error> {
         let (count, limit) = (self.shard_count()?, check_limit(limit)?);
+        let _share = self.share_of(&self.back_ends().pages).await?;
         let start_of = |number| ShardId::new(number, count).map(|shard| (shard, None));
         let (mut items, mut next, mut repeats) = (Vec::new(), from.or_else(|| start_of(0)), 0);
         while let Some((shard, after)) =

@@ -75,6 +75,7 @@ impl Cluster {
         let query = parse(text)?;
         let shard_count = self.shard_count()?;
         let shards = shard_count.shards();
+        let _share = self.share_of(&self.back_ends().pages).await?;
         if query.aggregates() {
             return self.groups(text, &query, shards.collect()).await;
         }

@@ -22,6 +22,7 @@ pub(crate) struct NewestReadings(#[n(0)] pub(crate) DeviceId);
 
 impl Read for NewestReadings {
     type Answer = Vec<Reading>;
+    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         Ok(at_length(|| Subject::new(view.store, view.shard, &self.0)?.newest())?)

@@ -46,6 +46,7 @@ pub(crate) struct ListVersions {
 
 impl Read for ListVersions {
     type Answer = Vec<Version>;
+    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Vec<Version>, ReadError> {
         let mut all = at_length(|| audit::versions(view.store, view.shard, self.kind, &self.name))?;
