@@ -167,6 +167,11 @@ impl Lease {
         &self.holder
     }
 
+    /// The units of all leases of its holder in this pool.
+    pub fn used_by_holder(&self) -> usize {
+        self.pool.0.state.lock().held.get(&self.holder).copied().unwrap_or(0)
+    }
+
     /// Adds units without waiting. A lease never grows beyond the share.
     pub fn try_grow(&mut self, units: usize) -> Result<(), Exhausted> {
         self.pool.add(&self.holder, units)?;

@@ -19,6 +19,10 @@ pub const RECHECK: Duration = Duration::from_secs(10);
 /// Streams that can be open at a node, and those of one caller. Each keeps a page of messages and an entry in a queue.
 const READERS_MAX: usize = 2_000;
 const READERS_PER_CALLER: usize = 600;
+/// A page and the largest message together fit into the 4 MB that gRPC clients accept by default.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+/// With more streams than this, a caller gets smaller pages.
+const FULL_PAGES_MAX: usize = 16;
 
 /// The open streams of a node. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -44,12 +48,7 @@ impl Readers {
             Problem::new(Class::Exhausted, "TOO_MANY_READERS", text)
         })?;
         let caller = caller.clone();
-        Ok(Guard {
-            caller,
-            cluster: self.cluster.clone(),
-            stop: self.stop.clone(),
-            _permit: permit,
-        })
+        Ok(Guard { caller, cluster: self.cluster.clone(), stop: self.stop.clone(), permit })
     }
 }
 
@@ -58,10 +57,16 @@ pub struct Guard {
     caller: Caller,
     cluster: Cluster,
     stop: CancellationToken,
-    _permit: Lease,
+    permit: Lease,
 }
 
 impl Guard {
+    /// The size of the stream's next page of messages, which stays in memory until the client reads it.
+    pub fn page_bytes(&self) -> u32 {
+        let streams = self.permit.used_by_holder().max(FULL_PAGES_MAX);
+        (PAGE_BYTES_MAX * FULL_PAGES_MAX / streams) as u32
+    }
+
     pub async fn unless_stopped<T, E: From<Problem>>(
         &self,
         next: impl Future<Output = Result<T, E>>,
