@@ -4,9 +4,14 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::holder::Holder;
-use super::pool::Pool;
+use super::pool::{Pool, holding};
 use super::rates::{Rate, Rates};
+
+/// The number of calls limits smaller responses, so the answer to a usual change is never dropped.
+const SMALL_RESPONSE_BYTES: usize = 32 * 1024;
 
 /// The limits of policies, users and MQTT users.
 #[derive(Debug)]
@@ -16,6 +21,8 @@ pub struct BackEnds {
     pub calls: Pool,
     /// The bytes of their requests.
     pub bodies: Pool,
+    /// The bytes of their responses, until they are sent.
+    responses: Pool,
     /// Changes and short reads of shards. One call can cause hundreds.
     pub(crate) requests: Pool,
     /// Reads that take a thread for long.
@@ -37,6 +44,13 @@ pub struct Throttled {
     pub retry_after: Duration,
 }
 
+/// A response was dropped, although its request has run.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the response was dropped, because {0} has too many unread ones: read them, or make fewer calls at once"
+)]
+pub struct Unread(Holder);
+
 impl BackEnds {
     /// `node_bytes` is the limit for all requests of the node.
     pub(crate) fn new(rate: Option<Rate>, node_bytes: usize) -> Self {
@@ -44,12 +58,22 @@ impl BackEnds {
             rates: rate.map(|rate| Rates::new("request rate", rate)),
             calls: Pool::new("API calls", 8_192),
             bodies: Pool::new("API request bytes", node_bytes.div_ceil(2)),
+            responses: Pool::new("API response bytes", node_bytes.saturating_mul(2)),
             requests: Pool::new("shard requests", 2_048),
             scans: Pool::new("shard scans", 96).with_share(32),
             pages: Pool::new("fleet pages", 48).with_share(16),
             methods: Pool::new("pending methods", 2_048),
             uploads: Pool::new("firmware uploads", 64),
         }
+    }
+
+    /// Counts bytes of a response until they are sent. They are in memory already, so waiting for room would not help.
+    pub fn hold_response(&self, holder: &Holder, bytes: Bytes) -> Result<Bytes, Unread> {
+        if bytes.len() <= SMALL_RESPONSE_BYTES {
+            return Ok(bytes);
+        }
+        let lease = self.responses.try_take(holder, bytes.len());
+        Ok(holding(bytes, lease.map_err(|_| Unread(holder.clone()))?))
     }
 
     /// Counts one request. Above the rate it waits, unless that would take longer than `patience`.

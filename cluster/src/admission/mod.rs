@@ -31,11 +31,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tracing::{debug, warn};
 
-pub use back_ends::{BackEnds, Throttled};
+pub use back_ends::{BackEnds, Throttled, Unread};
 pub use guarded::Guarded;
 pub use holder::Holder;
 pub use permits::{Limits, Refusal};
-pub use pool::{Exhausted, Lease, Pool};
+pub use pool::{Exhausted, Lease, Pool, holding};
 pub use proxy::read_client;
 pub use rates::{Rate, Rates};
 pub use subnet::Subnet;

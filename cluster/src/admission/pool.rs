@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -185,6 +186,22 @@ impl Lease {
         self.units -= surplus;
         state.remove(&self.holder, surplus);
         state.serve();
+    }
+}
+
+/// Returns the same bytes, which keep `leases` until their last part is dropped. An HTTP server drops them when they are sent.
+pub fn holding(bytes: Bytes, leases: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(Holding { bytes, _leases: leases })
+}
+
+struct Holding<T> {
+    bytes: Bytes,
+    _leases: T,
+}
+
+impl<T> AsRef<[u8]> for Holding<T> {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }
 

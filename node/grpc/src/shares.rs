@@ -1,22 +1,25 @@
-//! Counts each call towards its caller's rate, and towards its shares of the node's calls and request bytes (P6).
+//! Counts each call towards its caller's rate, and towards its shares of the node's calls and bytes (P6).
 //!
 //! A request that exceeds the share of bytes is refused. If it waited, it could fill the flow-control window of its connection, and
 //! block the calls that it waits for.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use bytes::Bytes;
 use drover_cluster::Cluster;
-use drover_cluster::admission::{Exhausted, Holder, Lease, Pool};
+use drover_cluster::admission::{Exhausted, Holder, Lease, Pool, holding};
 use drover_edge::service::authorization::Caller;
 use drover_edge::service::problem::Problem;
 use futures::StreamExt as _;
-use http_body_util::BodyExt as _;
+use http::HeaderMap;
+use hyper::body::Frame;
 use parking_lot::Mutex;
 use tonic::service::Routes;
 
@@ -48,12 +51,54 @@ async fn limit(State(cluster): State<Cluster>, request: Request, next: Next) -> 
         counted.map(|()| chunk).map_err(|exhausted| axum::Error::new(status::of(exhausted)))
     };
     let request = request.map(|body| Body::from_stream(body.into_data_stream().map(count)));
-    next.run(request).await.map(|body| {
-        Body::new(body.map_frame(move |frame| {
-            let _held = &call;
-            frame
-        }))
-    })
+    next.run(request).await.map(|body| Body::new(Answer { body, cluster, call, last: None }))
+}
+
+/// The body of a response. HTTP/2 queues its frames and drops it, so the frames keep the leases.
+struct Answer {
+    body: Body,
+    cluster: Cluster,
+    call: Arc<Mutex<Call>>,
+    /// Kept until the next poll, because gRPC-web may queue a copy in Base64 instead.
+    last: Option<Bytes>,
+}
+
+impl Answer {
+    fn hold(&mut self, data: Bytes) -> Frame<Bytes> {
+        let held = self.cluster.back_ends().hold_response(self.call.lock().slot.holder(), data);
+        match held {
+            Ok(data) => {
+                Frame::data(holding(self.last.insert(data).clone(), Arc::clone(&self.call)))
+            }
+            Err(unread) => {
+                self.body = Body::empty();
+                let mut trailers = HeaderMap::new();
+                status::of(unread).add_header(&mut trailers).expect("its text is percent-encoded");
+                Frame::trailers(trailers)
+            }
+        }
+    }
+}
+
+impl HttpBody for Answer {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        self.last = None;
+        let next = Pin::new(&mut self.body).poll_frame(context);
+        next.map_ok(|frame| match frame.into_data() {
+            Ok(data) => self.hold(data),
+            Err(trailers) => trailers,
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
 }
 
 async fn admit(cluster: &Cluster, holder: Holder) -> Result<Call, Problem> {
@@ -63,7 +108,7 @@ async fn admit(cluster: &Cluster, holder: Holder) -> Result<Call, Problem> {
     Ok(Call::new(slot, limits.bodies.clone()))
 }
 
-/// The leases of a call, until its response has ended.
+/// The leases of a call, until its response is sent.
 struct Call {
     slot: Lease,
     bodies: Pool,

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::header::{ACCEPT, AUTHORIZATION};
 use axum::http::request::Parts;
 use axum::middleware::from_fn;
-use axum::response::IntoResponse as _;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::post_service;
 use drover_base::device_json::ENTRY_BYTES_MAX;
 use drover_cluster::Error;
@@ -33,7 +33,7 @@ use super::request::Call;
 use super::response::Answer;
 use super::{Server, commands};
 use crate::azure::paths::{fits, segments, variable};
-use crate::azure::problem::{Code, NOT_FOUND, Problem, THROTTLED, UNAUTHORIZED};
+use crate::azure::problem::{Code, NOT_FOUND, Problem, THROTTLED, UNAUTHORIZED, UNAVAILABLE};
 use crate::azure::request::{check_version, query_item, read_ahead, read_leased};
 
 /// Enough for a bulk call of 100 devices, each with the largest tags and desired properties.
@@ -140,7 +140,12 @@ async fn call(
     let is_method = operation.path.ends_with("/methods") || operation.path.ends_with("/{command}");
     let bytes = if is_method { 0 } else { footprint(&body) };
     let _memory = server.cluster.lease_json(|| caller.holder(), bytes).await?;
-    (operation.answer)(Call { server, caller, parts, names, body }).await
+    let response = (operation.answer)(Call { server, caller, parts, names, body }).await?;
+    let (head, body) = response.into_parts();
+    let body = to_bytes(body, usize::MAX).await.expect("no operation streams its response");
+    let body = limits.hold_response(&holder, body);
+    let body = body.map_err(|unread| Problem::new(UNAVAILABLE, unread.to_string()))?;
+    Ok(Response::from_parts(head, Body::from(body)))
 }
 
 /// The variables of a path with their decoded values.
