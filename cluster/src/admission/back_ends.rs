@@ -10,6 +10,8 @@ use super::holder::Holder;
 use super::pool::{Pool, holding};
 use super::rates::{Rate, Rates};
 
+/// Each further block of this size in a request counts as another request.
+pub const METERED_BYTES: usize = 16 * 1024;
 /// The number of calls limits smaller responses, so the answer to a usual change is never dropped.
 const SMALL_RESPONSE_BYTES: usize = 32 * 1024;
 
@@ -83,9 +85,12 @@ impl BackEnds {
         spent.map_err(|retry_after| Throttled { holder: holder.clone(), retry_after })
     }
 
-    /// Counts the requests of a stream or a link, and waits until the rate allows them.
+    /// Counts the requests of a stream, a link or a bulk call, and waits until the rate allows them.
     pub async fn pace(&self, holder: &Holder, count: usize) {
-        if let Some(rates) = &self.rates {
+        if let Some(rates) = &self.rates
+            && count > 0
+            && *holder != Holder::Hub
+        {
             rates.spend(holder, count as u64, Duration::MAX).await.ok();
         }
     }

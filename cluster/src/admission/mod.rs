@@ -31,7 +31,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tracing::{debug, warn};
 
-pub use back_ends::{BackEnds, Throttled, Unread};
+pub use back_ends::{BackEnds, METERED_BYTES, Throttled, Unread};
 pub use guarded::Guarded;
 pub use holder::Holder;
 pub use permits::{Limits, Refusal};

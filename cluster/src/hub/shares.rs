@@ -17,6 +17,11 @@ impl Cluster {
         &self.shared.back_ends
     }
 
+    /// Waits until the caller's rate allows the devices of a bulk call. The call itself has counted for the first one.
+    pub async fn pace_bulk(&self, devices: usize) {
+        self.back_ends().pace(&current_holder(), devices.saturating_sub(1)).await;
+    }
+
     /// Waits for a unit of the pool, if a back end has sent the running request. Devices and the hub's own work need none.
     pub(super) async fn share_of(&self, pool: &Pool) -> Result<Option<Lease>, Error> {
         let holder = current_holder();

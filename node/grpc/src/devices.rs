@@ -69,6 +69,7 @@ impl Devices for Service {
             let problem = format!("give 1 to {BULK_MAX} devices, not {}", requests.len());
             return Err(status::of(Invalid::new("devices", problem)));
         }
+        self.cluster.pace_bulk(requests.len()).await;
         let results = stream::iter(requests).map(|request| self.create_one_of_many(keys, request));
         let results = results.buffered(BULK_CONCURRENCY).collect().await;
         Ok(Response::new(BulkCreateDevicesResponse { results }))

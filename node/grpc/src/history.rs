@@ -30,6 +30,7 @@ impl History for Service {
         if devices.len() > DEVICES_MAX {
             return Err(status::of(Invalid::new("devices", format!("give at most {DEVICES_MAX}"))));
         }
+        self.cluster.pace_bulk(devices.len()).await;
         let import = |samples| async move {
             self.import(samples).await.unwrap_or_else(|status| ImportedSamples {
                 error: Some(status::bulk_error(&status)),

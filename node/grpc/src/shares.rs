@@ -14,10 +14,10 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use bytes::Bytes;
 use drover_cluster::Cluster;
-use drover_cluster::admission::{Exhausted, Holder, Lease, Pool, holding};
+use drover_cluster::admission::{Exhausted, Holder, Lease, METERED_BYTES, Pool, holding};
 use drover_edge::service::authorization::Caller;
 use drover_edge::service::problem::Problem;
-use futures::StreamExt as _;
+use futures::TryStreamExt as _;
 use http::HeaderMap;
 use hyper::body::Frame;
 use parking_lot::Mutex;
@@ -44,14 +44,26 @@ async fn limit(State(cluster): State<Cluster>, request: Request, next: Next) -> 
         Ok(call) => Arc::new(Mutex::new(call)),
         Err(problem) => return status::of(problem).into_http(),
     };
-    let reading = Arc::clone(&call);
-    let count = move |chunk: Result<Bytes, axum::Error>| {
-        let chunk = chunk?;
-        let counted = reading.lock().count(&chunk);
-        counted.map(|()| chunk).map_err(|exhausted| axum::Error::new(status::of(exhausted)))
-    };
-    let request = request.map(|body| Body::from_stream(body.into_data_stream().map(count)));
+    let (reading, of_chunks) = (Arc::clone(&call), cluster.clone());
+    let count = move |chunk| receive(of_chunks.clone(), Arc::clone(&reading), chunk);
+    let request = request.map(|body| Body::from_stream(body.into_data_stream().and_then(count)));
     next.run(request).await.map(|body| Body::new(Answer { body, cluster, call, last: None }))
+}
+
+async fn receive(
+    cluster: Cluster,
+    call: Arc<Mutex<Call>>,
+    chunk: Bytes,
+) -> Result<Bytes, axum::Error> {
+    let (holder, blocks) = {
+        let mut call = call.lock();
+        call.count(&chunk).map_err(|exhausted| axum::Error::new(status::of(exhausted)))?;
+        let bytes = call.unmetered + chunk.len();
+        call.unmetered = bytes % METERED_BYTES;
+        (call.slot.holder().clone(), bytes / METERED_BYTES)
+    };
+    cluster.back_ends().pace(&holder, blocks).await;
+    Ok(chunk)
 }
 
 /// The body of a response. HTTP/2 queues its frames and drops it, so the frames keep the leases.
@@ -117,11 +129,13 @@ struct Call {
     prefix: Vec<u8>,
     /// Bytes of the current message that have not arrived.
     missing: usize,
+    /// Bytes that have not counted towards the rate yet.
+    unmetered: usize,
 }
 
 impl Call {
     fn new(slot: Lease, bodies: Pool) -> Self {
-        Self { slot, bodies, buffer: None, prefix: Vec::new(), missing: 0 }
+        Self { slot, bodies, buffer: None, prefix: Vec::new(), missing: 0, unmetered: 0 }
     }
 
     /// A message counts when it is announced, because the decoder then allocates all of it.

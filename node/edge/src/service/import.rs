@@ -32,6 +32,7 @@ pub struct Done {
 /// One outcome for each of up to [`device_json::BULK_MAX`] entries. Those of one device and its modules are carried out in their
 /// order, and all devices at the same time, so that they share fsyncs.
 pub async fn all(cluster: &Cluster, entries: &[Entry]) -> Vec<Result<Done, Problem>> {
+    cluster.pace_bulk(entries.len()).await;
     let mut by_device: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, entry) in entries.iter().enumerate() {
         by_device.entry(&entry.device).or_default().push(index);

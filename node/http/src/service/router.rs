@@ -16,6 +16,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::post_service;
 use drover_base::device_json::ENTRY_BYTES_MAX;
 use drover_cluster::Error;
+use drover_cluster::admission::METERED_BYTES;
 use drover_cluster::hub::audit::acting;
 use drover_core::access::Permission;
 use drover_core::audit::{Actor, Protocol, Record};
@@ -40,6 +41,8 @@ use crate::azure::request::{check_version, query_item, read_ahead, read_leased};
 const BULK_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// How long a body waits while other bodies fill its caller's share.
 const ROOM_PATIENCE: Duration = Duration::from_secs(5);
+/// A stream that runs at the full rate keeps its policy slightly in debt. Without this wait, all its other requests would be refused.
+const RATE_PATIENCE: Duration = Duration::from_millis(250);
 const PEER: &str = "the listener adds it to every request";
 const METHOD_NOT_ALLOWED: Code = Code(405_000, "GenericMethodNotAllowed");
 
@@ -121,7 +124,7 @@ async fn call(
         .map_err(|refusal| Problem::new(THROTTLED, refusal.to_string()))?;
     let (limits, holder) = (api.server.cluster.back_ends(), caller.holder());
     let _slot = limits.calls.try_take(&holder, 1)?;
-    let allowed = limits.throttle(&holder, Duration::ZERO).await;
+    let allowed = limits.throttle(&holder, RATE_PATIENCE).await;
     allowed.map_err(|throttled| Problem::new(THROTTLED, throttled.to_string()))?;
     let server =
         Server { cluster: api.server.cluster.within(caller.scope()), ..api.server.clone() };
@@ -136,6 +139,7 @@ async fn call(
     };
     let (body, _room) =
         read_leased(body, bytes_max, &limits.bodies, &holder, ROOM_PATIENCE).await?;
+    limits.pace(&holder, body.len() / METERED_BYTES).await;
     // A method's payload stays text, and its call may wait for minutes.
     let is_method = operation.path.ends_with("/methods") || operation.path.ends_with("/{command}");
     let bytes = if is_method { 0 } else { footprint(&body) };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drover_cluster::Error;
-use drover_cluster::admission::Holder;
+use drover_cluster::admission::{Holder, METERED_BYTES};
 use drover_cluster::features::broker::OpenRequests;
 use drover_cluster::hub::session::Session as ClusterSession;
 use drover_cluster::sessions::back_off::patiently;
@@ -89,7 +89,11 @@ pub(super) struct BackEnd {
 impl BackEnd {
     pub(super) async fn publish(self, publications: Vec<Publication>, marks: Marks) -> Done {
         let holder = Holder::device(self.session.device());
-        self.shared.cluster.back_ends().pace(&holder, publications.len()).await;
+        let limits = self.shared.cluster.back_ends();
+        let bytes: usize = publications.iter().map(|it| it.topic.len() + it.payload.len()).sum();
+        limits.pace(&holder, publications.len() + bytes / METERED_BYTES).await;
+        // Otherwise the sessions of one user could fill the queues that devices need.
+        let _room = limits.bodies.take(&holder, bytes).await;
         Done::Published(match &publications[..] {
             [only] if hub_topics::is_hub_topic(&only.topic) => self.ask_hub(only, &marks).await,
             all => self.post(all, &marks).await,
