@@ -21,7 +21,7 @@ async fn policy(nodes: &Nodes, name: &str) -> Result<Policy> {
 }
 
 /// `psql` as a user, with this password.
-fn psql(nodes: &Nodes, node: usize, user: &str, password: &str) -> Command {
+pub(crate) fn psql(nodes: &Nodes, node: usize, user: &str, password: &str) -> Command {
     let mut psql = Command::new("psql");
     let port = nodes.sql(node).port().to_string();
     psql.args([
