@@ -56,6 +56,12 @@ async fn no_message_of_a_device_exhausts_the_node() -> Result<()> {
     search("devices.py").await
 }
 
+#[needs("python:azure-iot-device", "python:grpcio-reflection")]
+#[tokio::test]
+async fn small_requests_do_not_decode_many_large_twins_at_once() -> Result<()> {
+    search("twins.py").await
+}
+
 #[tokio::test]
 async fn a_trial_or_a_list_that_would_multiply_its_request_is_refused() -> Result<()> {
     let nodes = Nodes::start(1).await?;
