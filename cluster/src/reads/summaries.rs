@@ -18,7 +18,7 @@ use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
 use super::view::{Cost, Read, ReadError, ShardView};
-use crate::storage::readings::Subject;
+use crate::storage::readings::{Subject, parsing_turn};
 use crate::storage::scan::first_id;
 use crate::storage::state::{self, decoded};
 use crate::storage::stream::{self, PageLimit};
@@ -306,6 +306,7 @@ impl ReadSummary {
         };
         let (mut days, mut bytes, mut last) = (BTreeMap::<LogTime, OpenDay>::new(), 0, None);
         for message in messages {
+            let _turn = parsing_turn(message);
             for sample in samples(message).iter().filter(|sample| times.contains(&sample.time)) {
                 let midnight = LogTime::new(sample.time.get() / DAY_MS * DAY_MS);
                 let day = match days.entry(midnight) {

@@ -10,6 +10,7 @@ use drover_core::query::Segment;
 use drover_core::readings::clock::LATE_MS;
 use drover_core::readings::samples::Sample;
 use drover_core::readings::{self, Clock, Reading};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::keys::Shelf;
 use super::measured::{Opened, Run, Runs, Wanted};
@@ -30,6 +31,16 @@ const NAMES_MAX: usize = 1_000;
 pub(super) const PARSED_BYTES_MAX: u64 = 2 * 1024 * 1024;
 pub(super) const SOURCES: [Source; 2] = [Source::Telemetry, Source::Imports];
 pub(super) const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
+
+/// A longer message can take over 4 MB once it is parsed.
+const SHORT_MESSAGE_BYTES: u64 = 32 * 1024;
+
+/// Blocks until a scan may parse this message. Each scan has a thread, and only four of them hold a long message at once.
+pub(crate) fn parsing_turn(stored: &StoredMessage) -> Option<MutexGuard<'static, ()>> {
+    static TURNS: [Mutex<()>; 4] = [const { Mutex::new(()) }; 4];
+    let turn = &TURNS[stored.shard.number() as usize % TURNS.len()];
+    (stored.message.bytes() > SHORT_MESSAGE_BYTES).then(|| turn.lock())
+}
 
 /// A device, without the former devices of its id.
 #[derive(Clone, Copy)]
@@ -82,6 +93,7 @@ impl<'a> Subject<'a> {
         mut look: impl FnMut(&StoredMessage, &Sample),
     ) {
         for stored in messages.iter().filter(|stored| self.has(stored.generation)) {
+            let _turn = parsing_turn(stored);
             for sample in samples(stored) {
                 look(stored, &sample);
             }

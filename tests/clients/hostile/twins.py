@@ -24,6 +24,7 @@ def store():
     for name in NAMES:
         assert link.send(ATTRIBUTES, compact({name: {"a": VALUE}}).encode())
         assert link.send("v1/devices/me/attributes", compact({"a": VALUE, "last": name}).encode())
+    assert link.send("v1/gateway/telemetry", compact({"c0": [{"a": json.loads(fat(250 * KB))}]}).encode())
 
 
 def reconnect():
@@ -42,4 +43,5 @@ attempt("all children connect", reconnect)
 connected = stamp()
 attempt("small patches", at_once, "Twins/PatchTwin", [{"device_id": "gw", "tags": '{"a":1}'}] * COUNT)
 attempt("the past", look_back, connected)
+attempt("readings", at_once, "Readings/GetNewestReadings", [{"device_id": "gw~c0"}] * 32)
 attempt("deletions", at_once, "Devices/DeleteDevice", [{"id": f"gw~{it}"} for it in NAMES])
