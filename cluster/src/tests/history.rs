@@ -165,7 +165,7 @@ async fn a_child_is_erased_from_its_gateways_chunks_and_segments_and_no_only_cop
     session.append(sent.to_vec()).await.expect("stored");
     until_sealed(&nodes, shard).await;
     session.append(sent.to_vec()).await.expect("stored");
-    assert!(cluster.erase_from_gateway(&id("hall~a"), &[]).await.expect("erased") > 0);
+    assert!(cluster.erase_from_gateway(&id("hall~a"), &[], &[]).await.expect("erased") > 0);
 
     let bodies = async || {
         let all = items(cluster, &gateway, Sources::TELEMETRY.and(Sources::PUBLICATIONS)).await;

@@ -1,5 +1,6 @@
 //! Erases the data of a child from the messages of its gateway: in streams, and among retained messages.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use drover_core::change::Refusal;
@@ -13,7 +14,7 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::erasure::ATTEMPTS_MAX;
 use crate::storage::at_length;
-use crate::wire::mentions::{Left, Mentions, only_copy};
+use crate::wire::mentions::{Left, Mentions, alias, only_copy};
 use crate::wire::message::Content;
 use crate::wire::publication::{Meaning, has_sender};
 use crate::wire::record;
@@ -23,14 +24,16 @@ const PAGE: u32 = 1_000;
 
 impl Cluster {
     /// Returns the size of the erased messages. `common` has the keys of the common topics on which the gateway may have published.
+    /// `topics` has filters for the topics that name the child.
     ///
     /// It does nothing for other devices than children. Call it before [`Self::erase`], which removes the child's former names.
     pub async fn erase_from_gateway(
         &self,
         child: &DeviceId,
         common: &[DeviceId],
+        topics: &[String],
     ) -> Result<u64, Error> {
-        let Some(mut mentions) = Mentions::of(child) else { return Ok(0) };
+        let Some(mut mentions) = Mentions::of(child, topics) else { return Ok(0) };
         if let Some(scope) = self.scope() {
             return Err(scope.refusal().into());
         }
@@ -48,30 +51,57 @@ impl Cluster {
         Ok(walk.bytes)
     }
 
+    /// A sibling may have had an alias before or after the child, or have a longer one that begins with it.
     async fn learn_aliases(&self, child: &DeviceId, mentions: &mut Mentions) -> Result<(), Error> {
-        match self.twin(child).await {
+        let own = self.learn_from_events(child, mentions).await?;
+        if own.is_empty() {
+            return Ok(());
+        }
+        let mut siblings = self.children(&mentions.gateway).await?;
+        siblings.retain(|sibling| sibling != child);
+        for sibling in siblings {
+            self.learn_from_events(&sibling, mentions).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the aliases that one device has had.
+    async fn learn_from_events(
+        &self,
+        device: &DeviceId,
+        mentions: &mut Mentions,
+    ) -> Result<BTreeSet<String>, Error> {
+        let (mut dated, mut undated) = (BTreeSet::<String>::new(), BTreeSet::<String>::new());
+        match self.twin(device).await {
             Err(Error::Refused(Refusal::DeviceNotFound { .. })) => {}
-            twin => mentions.learn(&twin?.reported.properties),
+            twin => undated.extend(alias(&twin?.reported.properties)),
         }
         let sources = Sources::of(Source::TwinChanges).and(Sources::of(Source::Lifecycle));
-        let (end, mut after) = (self.stream_state(self.shard_of(child)?).await?.next, None);
+        let (end, mut after) = (self.stream_state(self.shard_of(device)?).await?.next, None);
         loop {
-            let page = self.history(child, EVER, after, PAGE, sources).await?;
+            let page = self.history(device, EVER, after, PAGE, sources).await?;
             for stored in &page {
                 let event = record::decode::<Event>(stored.message.0.clone());
                 if let Ok(Event::Deleted(twin)) = &event {
-                    mentions.learn(&twin.reported.properties);
+                    undated.extend(alias(&twin.reported.properties));
                 } else if let Ok(Event::TwinChanged(change)) = &event
-                    && let Some(reported) = &change.reported
+                    && let Some(name) =
+                        change.reported.as_ref().and_then(|it| alias(&it.properties))
                 {
-                    mentions.learn(&reported.properties);
+                    dated.insert(name.clone());
+                    mentions.learn(device, name, stored.at);
                 }
             }
             after = continues(&page, end);
             if after.is_none() {
-                return Ok(());
+                break;
             }
         }
+        // Their events have expired.
+        for name in undated.difference(&dated) {
+            mentions.learn(device, name.clone(), EVER.start);
+        }
+        Ok(&dated | &undated)
     }
 }
 
@@ -108,7 +138,7 @@ impl Walk<'_> {
     fn with_items(&self, mut step: EraseItems, page: &[StoredMessage]) -> EraseItems {
         for stored in page {
             let content = Content::decode(stored.message.clone()).unwrap_or_default();
-            match self.mentions.left_of(&step.key, &content) {
+            match self.mentions.left_of(&step.key, &content, stored.at) {
                 Left::All => continue,
                 Left::Nothing => {}
                 Left::Rest(rest) => step.rests.extend(only_copy(&content, &rest)),
@@ -138,7 +168,7 @@ impl Walk<'_> {
     fn with_retained(&self, mut step: EraseItems, page: &[RetainedMessage]) -> EraseItems {
         for retained in page.iter().filter(|it| it.key == step.key) {
             let content = Content::decode(retained.message.clone()).unwrap_or_default();
-            let rest = match self.mentions.left_of(&retained.key, &content) {
+            let rest = match self.mentions.left_of(&retained.key, &content, EVER.end) {
                 Left::All => continue,
                 Left::Nothing => None,
                 Left::Rest(rest) => {

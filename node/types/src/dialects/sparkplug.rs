@@ -112,7 +112,9 @@ impl Sparkplug {
     fn die(&mut self) -> Heard {
         (self.births_bytes, self.next) = (0, None);
         let devices = std::mem::take(&mut self.births).into_keys().filter(|it| !it.is_empty());
-        Heard::of(devices.map(|device| Part { is_offline: true, ..Part::of(&device) }))
+        let parts = devices.map(|device| Part { is_offline: true, ..Part::of(&device) });
+        // The message is also about the node, so it is not erased with an only device.
+        Heard::of(parts.chain([Part::default()]))
     }
 
     fn ask_for_rebirth(&mut self, now: LogTime) -> Option<Outgoing> {

@@ -365,7 +365,7 @@ fn sparkplug_reads_and_writes_metrics_as_the_birth_has_typed_them() {
     dialect.hear("spBv1.0/g/DBIRTH/n/d", &payload(2, vec![born("x", 9, 3)]), NOW).unwrap();
     assert_eq!(dialect.topics(Some("d"), Channel::Commands), ["spBv1.0/g/DCMD/n/d"]);
     let death = dialect.hear("spBv1.0/g/NDEATH/n", &Bytes::new(), NOW).unwrap().unwrap();
-    assert_eq!(death.parts, [Part { is_offline: true, ..Part::of("d") }]);
+    assert_eq!(death.parts, [Part { is_offline: true, ..Part::of("d") }, Part::default()]);
 }
 
 #[test]

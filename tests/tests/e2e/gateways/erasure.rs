@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::{bus, last_body, put, telemetry};
 use crate::archive::SEALED_SOON;
-use crate::history::has;
+use crate::history::{has, sql};
 use crate::revocation::run;
 
 const EUIS: [&str; 2] = ["00000000000000aa", "00000000000000bb"];
@@ -52,6 +52,9 @@ async fn send(nodes: &Nodes, notes: &[String; 2]) -> Result<()> {
             json!({"message": format!("MQTT publish: topic 'zig/{name}', payload '{body}'")});
         zig.publish("zig/bridge/logging", line.to_string()).await?;
         connect(nodes, "app").await?.publish(&format!("zig/{name}/set"), note).await?;
+        // The name of the first child is also a level and a key in the message for its sibling.
+        let (topic, value) = (format!("bus/gw/down/{name}/a"), json!({ "a": note }).to_string());
+        connect(nodes, "app").await?.publish(&topic, value).await?;
         connect(nodes, "gw").await?.publish(&format!("bus/gw/up/{name}"), body.to_string()).await?;
         // The `Int32` whose name is the note is 9.
         let birth = [&b"\x12\x26\x0a\x20"[..], note.as_bytes(), b"\x20\x03\x50\x09"].concat();
@@ -72,6 +75,15 @@ async fn send(nodes: &Nodes, notes: &[String; 2]) -> Result<()> {
 
 fn count(messages: &[Message], note: &str) -> usize {
     messages.iter().filter(|it| String::from_utf8_lossy(&it.body).contains(note)).count()
+}
+
+/// For each table: whether SQL finds the note in any column.
+async fn in_sql(nodes: &Nodes, note: &str) -> Result<Vec<bool>> {
+    let mut found = Vec::new();
+    for table in ["messages", "readings"] {
+        found.push(sql(nodes, &format!("SELECT * FROM {table}")).await?.contains(note));
+    }
+    Ok(found)
 }
 
 #[needs("time")]
@@ -98,6 +110,7 @@ async fn an_erased_child_leaves_no_byte_under_any_kind_of_gateway() -> Result<()
     let [secret, kept] = &notes;
     let on_disk = async || [&noise[..], secret.as_bytes()].map(|it| has(&nodes.data(0), it));
     assert_eq!(on_disk().await, [true; 2]);
+    assert_eq!(in_sql(&nodes, secret).await?, [true; 2]);
 
     let before = count(&admin.all_messages().await?, kept);
     for verb in ["delete", "erase"] {
@@ -107,6 +120,8 @@ async fn an_erased_child_leaves_no_byte_under_any_kind_of_gateway() -> Result<()
     }
     let all = admin.all_messages().await?;
     assert_eq!([count(&all, secret), count(&all, kept)], [0, before - 2], "but for two batches");
+    assert_eq!(in_sql(&nodes, secret).await?, [false; 2]);
+    assert_eq!(in_sql(&nodes, kept).await?, [true; 2]);
     for (id, _, [_, sibling]) in GATEWAYS {
         assert!(count(&telemetry(&admin, &format!("{id}~{sibling}")).await?, kept) > 0, "{id}");
     }
