@@ -377,7 +377,7 @@ impl ShardState {
     }
 
     fn erase_items(&mut self, step: &EraseItems) -> Result<(), Error> {
-        self.writes.extend(thinning::erase_items(&*self.storage, self.shard, step)?);
+        self.writes.extend(thinning::erase_items(&*self.storage, self.shard, &self.stream, step)?);
         broker::redact(&mut self.ledger, step)
     }
 

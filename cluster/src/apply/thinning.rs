@@ -6,11 +6,12 @@
 use drover_core::change::Thinning;
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::shard_operations::EraseItems;
+use drover_core::stream::Stream;
 use drover_proto::record;
 
 use super::chunk::{history_key, put, put_history};
 use crate::storage::segments::cut;
-use crate::storage::{Error, Storage, Table, Write, keys, late, stream};
+use crate::storage::{Error, Storage, Table, Write, keys, late, manifest, stream};
 use crate::wire::record::{chunk_end, places, source_from_record};
 
 /// The writes that remove the messages from `chunks`. `former` is the chunk before them.
@@ -40,8 +41,15 @@ pub(crate) fn thin(
 pub(super) fn erase_items(
     storage: &dyn Storage,
     shard: ShardId,
+    state: &Stream,
     step: &EraseItems,
 ) -> Result<Vec<Write>, Error> {
+    if step.items.is_empty() {
+        let sealed = manifest::chunks(storage, shard, &(Offset::default()..state.sealed.until))?;
+        let marked =
+            sealed.into_iter().filter_map(|it| cut::erase_hidden(it, &step.key, state.first));
+        return Ok(marked.map(|chunk| put(shard, &chunk)).collect());
+    }
     let (mut writes, mut done) = (Vec::new(), Offset::default());
     while let Some((&offset, _)) = step.items.range(done..).next() {
         let found = stream::chunk_before(storage, shard, offset.next())?;

@@ -6,13 +6,14 @@ use drover_core::ids::LogTime;
 use drover_core::message::StoredMessage;
 use drover_core::operations::Delete;
 use drover_core::shard::retention::Retention;
+use drover_core::shard_operations::Retain;
 use tokio::time::Instant;
 
 use super::*;
 use crate::clock::Clock;
 use crate::hub::streams::ReadLimits;
 use crate::storage::files::Found;
-use crate::storage::segments::sealed_until;
+use crate::storage::segments::{Segment, sealed_until};
 use crate::storage::{Order, ScanLimit, Table, erasure, keys, manifest, state};
 use crate::wire::history::{FileKind, FileName};
 use crate::wire::message::{Content, samples};
@@ -183,6 +184,30 @@ async fn a_child_is_erased_from_its_gateways_chunks_and_segments_and_no_only_cop
         assert_eq!(state::stream(storage, shard).expect("readable").bytes, bytes);
     }
     assert_eq!(bodies().await, left, "the rewritten files have the same");
+}
+
+#[tokio::test(start_paused = true)]
+async fn erasing_a_child_takes_the_expired_messages_of_its_gateway_out_of_the_oldest_file() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, gateway) = (&nodes[0].cluster, id("hall"));
+    create(cluster, &gateway).await;
+    let ((session, _queue), shard) = (open(cluster, &gateway).await, shard(cluster, &gateway));
+    let sent =
+        Publication::new(gateway.clone(), "hall/log", "x").message(&Meaning::default(), true);
+    let first = session.append(vec![sent; 2]).await.expect("stored");
+    until_sealed(&nodes, shard).await;
+    let (cuts, before) = (cluster.stream_state(shard).await.expect("a leader").cuts, first.next());
+    assert_eq!(cluster.ask_shard(shard, Retain { cuts, before, bytes: 0 }).await, Ok(before));
+    let storage = &*cluster.shared.storage;
+    let in_file = || {
+        let chunks = manifest::chunks(storage, shard, &(Offset::default()..before));
+        let segment = Segment::of(storage, shard, &chunks.expect("readable")[0]).expect("sealed");
+        let places = segment.places(segment.all_rows()).expect("readable");
+        [first, before].map(|offset| places.iter().any(|place| place.0 == offset))
+    };
+    assert_eq!(in_file(), [true, true]);
+    assert_eq!(cluster.erase_from_gateway(&id("hall~a"), &[], &[]).await, Ok(0));
+    until("the file is written anew", async || in_file() == [false, true]).await;
 }
 
 #[tokio::test(start_paused = true)]

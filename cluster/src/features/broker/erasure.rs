@@ -44,9 +44,14 @@ impl Cluster {
         keys.extend_from_slice(common);
         let mut walk = Walk { cluster: self, mentions, unrecorded: Some(child.clone()), bytes: 0 };
         for key in keys {
+            let before = walk.bytes;
             walk.stream(&key, Source::Telemetry).await?;
             walk.stream(&key, Source::Publications).await?;
             walk.retained(&key).await?;
+            // Each step makes the replicas scrub its shard, and the gateway uses few common topics.
+            if key == walk.mentions.gateway || walk.bytes > before {
+                walk.hidden(&key).await?;
+            }
         }
         Ok(walk.bytes)
     }
@@ -126,7 +131,7 @@ impl Walk<'_> {
             let cuts = cluster.stream_state(shard).await?.cuts;
             let page = cluster.history(key, EVER, after, PAGE, Sources::of(source)).await?;
             let step = at_length(|| self.with_items(EraseItems::new(cuts, key, source), &page));
-            if self.commit(shard, step, &mut attempt).await? {
+            if step.items.is_empty() || self.commit(shard, step, &mut attempt).await? {
                 after = continues(&page, end);
                 if after.is_none() {
                     return Ok(());
@@ -156,7 +161,7 @@ impl Walk<'_> {
             let page = cluster.retained(shard, "#", after.as_deref()).await?;
             let step = EraseItems::new(cuts, key, Source::Publications);
             let step = at_length(|| self.with_retained(step, &page.messages));
-            if self.commit(shard, step, &mut attempt).await? {
+            if step.retained.is_empty() || self.commit(shard, step, &mut attempt).await? {
                 after = page.next;
                 if after.is_none() {
                     return Ok(());
@@ -181,6 +186,18 @@ impl Walk<'_> {
         step
     }
 
+    /// Files can have messages that retention has hidden from the search. They are all erased.
+    async fn hidden(&mut self, key: &DeviceId) -> Result<(), Error> {
+        let (shard, mut attempt) = (self.cluster.shard_of(key)?, 1);
+        loop {
+            let cuts = self.cluster.stream_state(shard).await?.cuts;
+            let step = EraseItems::new(cuts, key, Source::Telemetry);
+            if self.commit(shard, step, &mut attempt).await? {
+                return Ok(());
+            }
+        }
+    }
+
     /// `false`: another cut came first, and the page must be read again.
     async fn commit(
         &mut self,
@@ -188,9 +205,6 @@ impl Walk<'_> {
         mut step: EraseItems,
         attempt: &mut usize,
     ) -> Result<bool, Error> {
-        if step.items.is_empty() && step.retained.is_empty() {
-            return Ok(true);
-        }
         step.child.clone_from(&self.unrecorded);
         let bytes = step.bytes();
         match self.cluster.ask_shard(shard, Box::new(step)).await {

@@ -62,6 +62,28 @@ pub fn erase_items(segment: &mut record::Segment, offsets: Range<Offset>, step: 
     });
 }
 
+/// The record of a segment that must be written anew, because its file may have messages of `key` that retention has only hidden.
+/// The stream begins at `first`.
+pub fn erase_hidden(
+    mut chunk: record::Chunk,
+    key: &DeviceId,
+    first: Offset,
+) -> Option<record::Chunk> {
+    let (from, sources) =
+        (Offset::new(chunk.first_offset), Sources::TELEMETRY.and(Sources::PUBLICATIONS));
+    let segment = chunk.segment.as_mut()?;
+    if from < first {
+        let devices = [key.clone()].into();
+        add(&mut segment.removals, &Thinning { from, before: first, devices, sources });
+    }
+    let has_hidden = segment.removals.iter().any(|removal| {
+        removal.sources & sources.bits() != 0
+            && (removal.devices.is_empty() || removal.devices.iter().any(|id| id == key.as_str()))
+    });
+    segment.has_erased = true;
+    has_hidden.then_some(chunk)
+}
+
 /// Notes what is removed. It extends an earlier removal that it continues.
 fn add(removals: &mut Vec<record::Removal>, thinning: &Thinning) {
     let removal = record::Removal {

@@ -88,7 +88,7 @@ pub struct EraseItems {
     pub key: DeviceId,
     #[n(2)]
     pub source: Source,
-    /// Items of that key and source, with their sizes.
+    /// Items of that key and source, with their sizes. Without any, the step erases the items of the key that retention has only hidden.
     #[n(3)]
     pub items: BTreeMap<Offset, u64>,
     /// The data of others that only these items have. It is appended as publications.
