@@ -1,11 +1,12 @@
 //! The applied state of a shard: loads the records that a change needs, calls the core, and collects the writes.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use drover_core::audit::Pending;
 use drover_core::broker::{BrokerWrite, Parcel};
 use drover_core::change::{
-    Batch, Change, DeviceChange, Effect, Outcome, Refusal, StreamChange, Thinning,
+    Batch, Change, DeadLetter, DeviceChange, Effect, Outcome, Refusal, StreamChange, Thinning,
 };
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::mutants::{Mutation, is_planted};
@@ -212,12 +213,7 @@ impl ShardState {
                 self.has_replaced = true;
                 writes.extend(extents::writes(shard, set));
             }
-            ShardWrite::EraseRollups(Thinning { devices, before, .. }) => {
-                writes.extend(rollups::erase(&*self.storage, shard, devices)?);
-                for device in devices {
-                    writes.extend(extents::erase(&*self.storage, shard, device, *before)?);
-                }
-            }
+            ShardWrite::EraseRollups(thinning) => self.finish_erasure(thinning)?,
             ShardWrite::Thin(thinning) => self.thin(thinning, Cause::Retention)?,
             ShardWrite::Erase(thinning) => self.thin(thinning, Cause::Erasure)?,
             ShardWrite::EraseDerived(device) => {
@@ -378,7 +374,33 @@ impl ShardState {
 
     fn erase_items(&mut self, step: &EraseItems) -> Result<(), Error> {
         self.writes.extend(thinning::erase_items(&*self.storage, self.shard, &self.stream, step)?);
+        let mut offsets = step.items.keys().copied();
+        if let Some(first) = offsets.next() {
+            let end = offsets.next_back().unwrap_or(first).next();
+            self.erase_answers(first..end, |it| step.items.contains_key(&it.offset))?;
+        } else {
+            self.erase_answers(Offset::default()..self.stream.first, |it| it.device == step.key)?;
+        }
         broker::redact(&mut self.ledger, step)
+    }
+
+    fn finish_erasure(&mut self, Thinning { devices, before, .. }: &Thinning) -> Result<(), Error> {
+        self.writes.extend(rollups::erase(&*self.storage, self.shard, devices)?);
+        for device in devices {
+            self.writes.extend(extents::erase(&*self.storage, self.shard, device, *before)?);
+        }
+        self.erase_answers(Offset::default()..*before, |it| devices.contains(&it.device))
+    }
+
+    /// Its writes come first, so they cannot bring back a dead letter that the same entry has removed.
+    fn erase_answers(
+        &mut self,
+        offsets: Range<Offset>,
+        is_erased: impl Fn(&DeadLetter) -> bool,
+    ) -> Result<(), Error> {
+        let writes = dead_letters::erase(&*self.storage, self.shard, &offsets, is_erased)?;
+        self.writes.splice(..0, writes);
+        Ok(())
     }
 
     /// Drops the messages of some devices or sources and keeps their offsets.
