@@ -133,6 +133,7 @@ impl Connection {
             return Poll::Ready(next.map_or_else(Event::Ended, Event::Downlink));
         }
         if let Some(subscriber) = subscriber {
+            subscriber.is_paused = role.agent().is_some_and(|agent| agent.is_overdue());
             if let Poll::Ready(output) = subscriber.poll_next(context) {
                 return Poll::Ready(Event::Output(output));
             }

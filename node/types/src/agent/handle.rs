@@ -121,6 +121,11 @@ impl Agent {
         next.map_or(Poll::Pending, |it| Poll::Ready(Next::Downlink(it)))
     }
 
+    /// Whether other messages have taken the room of a command during its handover. Then they must wait for the next handover.
+    pub fn is_overdue(&self) -> bool {
+        self.queues.is_overdue()
+    }
+
     /// Whether downlinks wait, even if none is ready.
     pub fn has_downlinks(&self) -> bool {
         self.queues.has_downlinks()

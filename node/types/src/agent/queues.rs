@@ -115,6 +115,8 @@ struct State {
     sources: Option<Box<SelectAll<BoxStream<'static, Event>>>>,
     downlinks: VecDeque<(Downlink, Option<Guard>)>,
     downlink_bytes: usize,
+    /// The number of the last downlink whose consent lapsed before the connection took it.
+    overdue: u64,
     last_token: u64,
     end: Option<End>,
     waker: Option<Waker>,
@@ -182,11 +184,14 @@ impl Queues {
         {
             state.pop_downlink();
         }
-        if let Some(Guard::Command(carried, consent)) = &mut state.downlinks.front_mut()?.1 {
+        if let (first, Some(Guard::Command(carried, consent))) = state.downlinks.front_mut()? {
             match *consent {
                 Consent::Given(at) if at.elapsed() < HANDOVER_AGE_MAX => {}
                 Consent::Asked => return None,
                 Consent::Missing | Consent::Given(_) => {
+                    if matches!(consent, Consent::Given(_)) {
+                        state.overdue = first.token.number;
+                    }
                     *consent = Consent::Asked;
                     state.events.push_back(Event::HandOver(*carried));
                     return None;
@@ -194,6 +199,11 @@ impl Queues {
             }
         }
         state.pop_downlink()
+    }
+
+    pub(super) fn is_overdue(&self) -> bool {
+        let state = self.0.lock();
+        state.downlinks.front().is_some_and(|(first, _)| first.token.number == state.overdue)
     }
 
     pub(super) fn has_downlinks(&self) -> bool {
@@ -358,6 +368,20 @@ impl Downlink {
 mod tests {
     use super::*;
     use crate::dialects::values::Json;
+
+    #[test]
+    fn a_command_is_overdue_from_the_lapse_of_its_consent_until_it_leaves_the_queue() {
+        let (queues, sequence) = (Queues::default(), CommandSequence::new(1));
+        let carried = Carried { serial: OWN, sequence, handover: Handover::Repeatable };
+        queues.set_filter("#", Some(1));
+        let lapsed = Consent::Given(Instant::now() - HANDOVER_AGE_MAX);
+        for (consent, is_overdue) in [(lapsed, true), (Consent::Missing, false)] {
+            queues.send(&Outgoing::json("a", &Json::Null), Some(Guard::Command(carried, consent)));
+            assert_eq!((queues.next_downlink(), queues.is_overdue()), (None, is_overdue));
+            queues.withdraw_first();
+            assert!(!queues.is_overdue());
+        }
+    }
 
     #[test]
     fn a_call_is_dropped_when_its_caller_has_timed_out() {

@@ -56,6 +56,7 @@ impl Feeds {
             tracks: Vec::new(),
             turn: (0, 0),
             window: Window::new(terms.receive_max),
+            is_paused: false,
             held: VecDeque::new(),
             fetch: None,
             saver: (terms.expiry_s > 0).then(|| Box::new(Saver::new(&checkpoint))),
