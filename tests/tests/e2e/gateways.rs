@@ -470,3 +470,18 @@ mod large {
         whole_way(&nodes, &mut bridge, "zigbee2mqtt~0x00124b0012345678").await
     }
 }
+
+#[needs("time")]
+#[tokio::test]
+async fn a_sparkplug_device_that_a_rebirth_leaves_out_is_disconnected() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let (admin, login) =
+        (nodes.admin(0)?, broker::create_device(&nodes, "g:n", "sparkplug").await?);
+    let mut edge = Client::connect(nodes.mqtt(0), &login).await?;
+    for path in ["NBIRTH/n", "DBIRTH/n/a", "DBIRTH/n/b", "NBIRTH/n", "DBIRTH/n/a"] {
+        edge.publish(&format!("spBv1.0/g/{path}"), "").await?;
+    }
+    let look = async || [is_connected(&admin, "g:n~a").await, is_connected(&admin, "g:n~b").await];
+    until("only the reborn device is connected", look, |it| *it == [Some(true), Some(false)]).await;
+    Ok(())
+}

@@ -275,6 +275,7 @@ impl Worker {
             }
         }
         together(closing).await;
+        self.close_absent().await;
         self.serve(online).await
     }
 }

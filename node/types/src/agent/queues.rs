@@ -95,6 +95,8 @@ pub(super) enum Event {
     Delivery(Serial, Option<Box<Delivery>>),
     /// A command may have stopped waiting.
     Due(Serial),
+    /// The deadline of the dialect may have come.
+    Deadline,
     /// A restored hub was resumed.
     Released,
 }
@@ -309,6 +311,10 @@ impl Queues {
 
     pub(super) fn remind(&self, serial: Serial, wait: Duration) {
         self.add_source(stream::once(sleep(wait)).map(move |()| Event::Due(serial)).boxed());
+    }
+
+    pub(super) fn await_deadline(&self, wait: Duration) {
+        self.add_source(stream::once(sleep(wait)).map(|()| Event::Deadline).boxed());
     }
 
     /// Asks for [`Event::Released`]. One event serves all sessions of the connection.

@@ -1,6 +1,7 @@
 //! The state of one connection's agent, and its handling of events. Messages from the device are in `publish`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_cluster::Error;
 use drover_cluster::hub::session::Session;
@@ -33,6 +34,7 @@ pub(super) struct Worker {
     pub(super) family: Option<Box<Family>>,
     /// The dialect has not yet learnt what earlier connections have left.
     pub(super) is_new: bool,
+    awaits_deadline: bool,
 }
 
 impl Worker {
@@ -44,7 +46,8 @@ impl Worker {
     ) -> Self {
         let dialect = dialects::start(&kind, session.device());
         let is_new = dialect.is_some();
-        Self { hub, kind, awaited, dialect, own: Link::new(OWN, session), family: None, is_new }
+        let own = Link::new(OWN, session);
+        Self { hub, kind, awaited, dialect, own, family: None, is_new, awaits_deadline: false }
     }
 
     /// Takes up a new or changed type. A deleted one stays in effect until the connection ends.
@@ -69,6 +72,11 @@ impl Worker {
         let serial = match &event {
             Event::Subscribed => return self.prepare().await,
             Event::Wake => return Box::pin(self.wake()).await,
+            Event::Deadline => {
+                self.awaits_deadline = false;
+                Box::pin(self.close_absent()).await;
+                return Ok(());
+            }
             Event::Released => {
                 self.hub.queues.review_filters();
                 return Ok(());
@@ -152,6 +160,23 @@ impl Worker {
         self.serve(serials).await
     }
 
+    /// Disconnects the children that have missed the deadline of the dialect, or sets a timer for it.
+    pub(super) async fn close_absent(&mut self) {
+        let (Some(dialect), Some(family)) = (&mut self.dialect, &mut self.family) else { return };
+        let Some(deadline) = dialect.deadline() else { return };
+        let left_ms = deadline.since_ms(self.hub.cluster.now());
+        if left_ms == 0 {
+            let mut closing = Vec::new();
+            for name in dialect.absent() {
+                let serial = family.serial(&name);
+                closing.extend(serial.and_then(|serial| family.remove(serial)).map(Link::close));
+            }
+            together(closing).await;
+        } else if !std::mem::replace(&mut self.awaits_deadline, true) {
+            self.hub.queues.await_deadline(Duration::from_millis(left_ms));
+        }
+    }
+
     /// `None`: the child has been disconnected.
     pub(super) fn courier(&mut self, serial: Serial) -> Option<Courier<'_>> {
         let Self { hub, kind, dialect, own, family, .. } = self;
@@ -189,6 +214,7 @@ impl Worker {
                 }
                 Event::Subscribed
                 | Event::Wake
+                | Event::Deadline
                 | Event::Released
                 | Event::HandOver(_)
                 | Event::Delivery(_, None)
@@ -216,7 +242,11 @@ impl Worker {
         let Some(mut courier) = self.courier(serial) else { return Ok(()) };
         let hub = courier.hub;
         match event {
-            Event::Subscribed | Event::Wake | Event::Released | Event::HandOver(_) => {}
+            Event::Subscribed
+            | Event::Wake
+            | Event::Deadline
+            | Event::Released
+            | Event::HandOver(_) => {}
             Event::Due(_) => courier.link.is_reminded = false,
             Event::Received(_, token, remark) => {
                 courier.link.received(&hub.cluster, token, remark).await?;

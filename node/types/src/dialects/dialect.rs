@@ -69,6 +69,16 @@ pub(crate) trait Dialect: Send + Sync {
         false
     }
 
+    /// When [`Self::absent`] is due. It never moves to an earlier time.
+    fn deadline(&self) -> Option<LogTime> {
+        None
+    }
+
+    /// Takes the children that the gateway had to name again by the deadline. They are offline.
+    fn absent(&mut self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Answers a message that has asked for a twin.
     fn answer(&mut self, _topic: &str, _payload: &[u8], _twin: &Twin, _now: LogTime) -> Response {
         Response::Send(Vec::new())

@@ -3,7 +3,7 @@
 //! Births give the names, aliases and types of metrics, which last as long as the connection. The hub listens beside the SCADA
 //! host and publishes no STATE. It ignores `bdSeq`, because the epoch already says which connection is live.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,6 +26,8 @@ const BIRTHS_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The memory of a metric or of a device, without its name.
 const ENTRY_BYTES: usize = 128;
 const REBIRTH_PAUSE_MS: u64 = 30_000;
+/// A rebirth is over this long after its last birth. Until then the devices stay connected, so it raises no alarm.
+const REBIRTH_QUIET_MS: u64 = 5_000;
 
 #[derive(Default)]
 pub(super) struct Sparkplug {
@@ -37,6 +39,9 @@ pub(super) struct Sparkplug {
     /// The `seq` that the next message must have.
     next: Option<u8>,
     rebirth_asked: Option<LogTime>,
+    /// The devices that have sent nothing since the last birth of their node.
+    awaited: BTreeSet<String>,
+    last_birth: LogTime,
     habits: Habits,
 }
 
@@ -111,6 +116,7 @@ impl Sparkplug {
     /// Forgets all births. The devices die with their node.
     fn die(&mut self) -> Heard {
         (self.births_bytes, self.next) = (0, None);
+        self.awaited.clear();
         let devices = std::mem::take(&mut self.births).into_keys().filter(|it| !it.is_empty());
         let parts = devices.map(|device| Part { is_offline: true, ..Part::of(&device) });
         // The message is also about the node, so it is not erased with an only device.
@@ -181,6 +187,13 @@ impl Dialect for Sparkplug {
         group.clone_into(&mut self.group);
         node.clone_into(&mut self.node);
         let payload = Payload::read(payload)?;
+        if verb == "NBIRTH" {
+            self.awaited = self.births.keys().cloned().collect();
+        }
+        if verb.ends_with("BIRTH") {
+            self.last_birth = now;
+        }
+        self.awaited.remove(device);
         let seq = payload.seq.map(|seq| seq as u8);
         let expected = std::mem::replace(&mut self.next, seq.map(|seq| seq.wrapping_add(1)));
         let has_gap = verb != "NBIRTH" && seq.is_some() && seq != expected;
@@ -217,6 +230,18 @@ impl Dialect for Sparkplug {
         let metrics: Vec<_> = each.flatten().collect();
         let has_any = !metrics.is_empty();
         has_any.then(|| self.outgoing(change.child, metrics, change.now)).into_iter().collect()
+    }
+
+    fn deadline(&self) -> Option<LogTime> {
+        (!self.awaited.is_empty()).then(|| self.last_birth.plus_ms(REBIRTH_QUIET_MS))
+    }
+
+    fn absent(&mut self) -> Vec<String> {
+        let absent = std::mem::take(&mut self.awaited);
+        for device in &absent {
+            self.forget(device);
+        }
+        absent.into_iter().collect()
     }
 
     fn catches_up(&self) -> bool {

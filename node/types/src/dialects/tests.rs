@@ -369,6 +369,21 @@ fn sparkplug_reads_and_writes_metrics_as_the_birth_has_typed_them() {
 }
 
 #[test]
+fn a_sparkplug_device_that_a_rebirth_leaves_out_is_absent() {
+    let mut dialect = start("sparkplug", "g:n");
+    for path in ["NBIRTH/n", "DBIRTH/n/a", "DBIRTH/n/b", "NBIRTH/n", "DBIRTH/n/a"] {
+        let heard =
+            dialect.hear(&format!("spBv1.0/g/{path}"), &Bytes::new(), NOW).unwrap().unwrap();
+        assert!(heard.parts.iter().all(|part| !part.is_offline), "{path}");
+    }
+    assert_eq!(dialect.deadline(), Some(NOW.plus_ms(5_000)));
+    assert_eq!(dialect.absent(), ["b"]);
+    assert!(
+        dialect.deadline().is_none() && dialect.topics(Some("b"), Channel::Commands).is_empty()
+    );
+}
+
+#[test]
 fn sparkplug_asks_for_a_rebirth_after_a_gap_or_an_unknown_alias_but_not_too_often() {
     let mut dialect = start("sparkplug", "g:n");
     let mut asks = |verb: &str, seq, metric, after_s: u64| {
