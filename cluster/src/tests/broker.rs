@@ -1,15 +1,16 @@
 //! The broker's store: the relay, wills, sessions, retained messages, children and hidden identities.
 
 use drover_core::broker::topic::key_of;
-use drover_core::broker::{Post, Retain, Terms};
+use drover_core::broker::{Post, Retain, Terms, Ticket};
 use drover_core::change::Sender;
 use drover_core::definitions::Kind;
-use drover_core::ids::{Etag, LogTime};
-use drover_core::operations::{Delete, HubRequest};
+use drover_core::ids::{Etag, LogTime, SessionEpoch};
+use drover_core::operations::{Delete, HubRequest, Once};
 
 use super::history::{sealing_soon, until_sealed};
 use super::*;
 use crate::features::broker::{OpenRequests, Writes};
+use crate::storage::broker::Ledger;
 use crate::storage::{Order, ScanLimit, Table, keys, state};
 use crate::wire::message::Content;
 use crate::wire::publication::{Meaning, Publication};
@@ -182,6 +183,28 @@ async fn a_request_runs_once_across_a_reconnect_and_a_change_of_leader() {
     }
     cluster.ask_once(&pump, patch, Some(&first)).await.expect_err("a delayed copy is fenced");
     assert_eq!(cluster.session_entries(&client).await, Ok(Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_receipts_of_a_silent_session_expire() {
+    let nodes = hub(1).await;
+    let (cluster, pump, client) = (&nodes[0].cluster, id("pump"), DeviceId::client("app", "one"));
+    create(cluster, &pump).await;
+    let (session, epoch) = (client.clone(), SessionEpoch::new(1));
+    let ticket = Ticket { session, epoch, token: 7, open: vec![7], keep_ms: 2_000 };
+    let request = HubRequest::Twin(UpdateTwin {
+        if_match: Condition::Any,
+        expected_desired: None,
+        mode: TwinUpdate::Merge,
+        tags: None,
+        desired: Some(object("on", 1)),
+    });
+    let once = Box::new(Once { ticket, request });
+    assert_eq!(cluster.ask(&pump, once.clone()).await, Ok(()));
+    assert_eq!(cluster.ask(&pump, once).await, Err(Refusal::RequestRepeated.into()));
+    let stored = || Ledger::new(&cluster.shared.storage, shard(cluster, &pump)).receipts(&client);
+    assert!(matches!(stored(), Ok(Some(_))));
+    until("the receipts are deleted", async || matches!(stored(), Ok(None))).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! Messages of QoS 2 that change other devices than their sender: those of gateways, and requests to the hub's own topics.
 
 use anyhow::Result;
+use drover_tests::clients::Device;
 use drover_tests::clients::broker::{self, Client, Connect, Kind, Publish};
 use drover_tests::needs;
 use drover_tests::nodes::Nodes;
@@ -53,5 +54,28 @@ async fn parts_of_children_and_requests_to_the_hub_count_once_across_takeovers_a
     }
     assert_eq!(admin.mailbox("pump").await?.len(), 40);
     assert_eq!(admin.twin("pump").await?.desired.map(|it| it.version), Some(41));
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_method_is_not_called_again_when_a_new_connection_repeats_it() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let user = broker::create_user(&nodes, "app", json!({"publish": ["$drover/#"]})).await?;
+    let (login, key) = (user.id("one").persistent(), nodes.admin(0)?.create_device("pump").await?);
+    let mut pump = Device::connect(nodes.mqtt(0), "pump", &key).await?;
+    pump.subscribe_methods().await?;
+    let mut app = Client::connect(nodes.mqtt(0), &login).await?;
+    for id in 1..=20_u16 {
+        let call = Publish::new("$drover/devices/pump/methods/dose", id.to_string());
+        let call = Publish { id, qos: 2, ..call };
+        app.begin(call.clone()).await?;
+        let (_, request, payload) = pump.call().await?;
+        assert_eq!(payload, json!(id), "an earlier call was repeated");
+        app = Client::connect(nodes.mqtt(0), &login).await?;
+        app.begin(Publish { dup: true, ..call }).await?;
+        assert_eq!(app.expect(Kind::Pubrec).await?.code(), 0);
+        pump.answer(&request, 200, "true").await?;
+    }
     Ok(())
 }
