@@ -104,23 +104,34 @@ impl Cluster {
             return Err(Refusal::DeviceAlreadyExists { device: id.clone() }.into());
         }
         self.check_type(scope, tags)?;
-        Box::pin(self.check_topics(scope, id)).await
+        Box::pin(self.check_topics(scope, id, tags)).await
     }
 
-    /// A new device gets the topics of its id. Refuses an id whose topics back ends already use, even through a grant of `#`.
-    async fn check_topics(&self, scope: &Scope, id: &DeviceId) -> Result<(), Error> {
+    /// A new device gets the topics of its id. Refuses an id whose topics back ends have used, or may use later.
+    async fn check_topics(&self, scope: &Scope, id: &DeviceId, tags: &Object) -> Result<(), Error> {
+        // A scope that limits ids has reserved them. It does not cover the same device under an arbitrary id.
+        let arbitrary: DeviceId = "_".parse().expect("it is a legal id");
+        let is_unreserved = !id.is_child()
+            && self.would_cover(scope, &arbitrary, Arc::new(merged(&Object::new(), tags))).await?;
         let is_granted = self.trust().mqtt_users.values().any(|user| {
             let Some(Role::BackEnd(grants)) = user.mqtt_user().map(|it| &it.role) else {
                 return false;
             };
             let mut filters = grants.publish.iter().chain(&grants.subscribe);
             filters.any(|filter| filter.split('/').next() == Some(id.as_str()))
+                || is_unreserved && grants.publish.iter().any(|it| it.starts_with(['+', '#']))
         });
+        let is_named = is_granted
+            || DeviceType::is_owner(id.as_str(), &self.applied()?.all_of(Kind::DeviceType));
         let (shard, unscoped) = (self.shard_of(id)?, self.unscoped());
-        let is_used = is_granted || unscoped.read(shard, AreTopicsUsed(id.clone())).await?;
+        let is_used = is_named || unscoped.read(shard, AreTopicsUsed(id.clone())).await?;
         // Apply refuses an existing id in its usual words.
         if is_used && unscoped.credentials(id).await?.is_none() {
-            return Err(reaches_beyond(scope, format!("back ends use the topics of {id}")));
+            let hint = if is_unreserved { " (the scope reserves no ids)" } else { "" };
+            return Err(reaches_beyond(
+                scope,
+                format!("back ends may use the topics of {id}{hint}"),
+            ));
         }
         Ok(())
     }
