@@ -87,6 +87,7 @@ impl History {
 
     /// Returns whether it has fetched a file.
     async fn round(self: &Arc<Self>, meta: &Meta, done: &mut BTreeMap<ShardId, Done>) -> bool {
+        self.save_damage();
         self.announce_hold().await;
         let (mut missing, mut garbage) = (Vec::new(), BTreeMap::new());
         for shard in meta.shard_count.shards() {
@@ -342,12 +343,7 @@ impl History {
                 summary.lost.extend(lost.take(LOST_MAX - summary.lost.len()).cloned());
             }
         }
-        let mut damage = self.damage.lock();
-        if damage.0 != files.damaged() {
-            *damage = (files.damaged(), Some(Instant::now()));
-        }
-        let has_recent_damage = damage.1.is_some_and(|at| at.elapsed() < Duration::from_hours(24));
-        HistorySummary { damaged_files: damage.0, has_recent_damage, ..summary }
+        summary
     }
 }
 
