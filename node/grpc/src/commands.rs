@@ -96,7 +96,8 @@ impl Commands for Service {
         let id = commands::command_id(&message_id).map_err(status::of)?;
         let command =
             self.cluster.ask(&device, CancelCommand { command: id }).await.map_err(status::of)?;
-        let may_have_been_delivered = command.deliveries > 0;
+        let restored = self.cluster.meta().and_then(|meta| meta.restore).map(|it| it.at);
+        let may_have_been_delivered = command.may_have_been_delivered(restored);
         let command = Some(commands::command(&device, *command));
         Ok(Response::new(CancelCommandResponse { command, may_have_been_delivered }))
     }

@@ -285,7 +285,15 @@ async fn a_node_that_was_behind_is_recovered_with_the_same_care() -> Result<()> 
     nodes.kill(0)?;
     nodes.restart(0)?;
     nodes.until_ready().await;
-    plant.check_held(&nodes, "recovered").await.map(drop)
+    plant.check_held(&nodes, "recovered").await?;
+    // The pump has carried out the first command, but this node has no record of that.
+    let admin = nodes.admin(0)?;
+    admin.send_command("pump", "new").await?;
+    for (command, text) in admin.mailbox("pump").await?.iter().zip(["may already", "never sent"]) {
+        let said = nodes.drover(0, &["commands", "cancel", "pump", &command.message_id]).await?;
+        assert!(said.contains(text), "{said}");
+    }
+    Ok(())
 }
 
 #[needs("time")]

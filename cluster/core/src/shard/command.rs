@@ -193,6 +193,11 @@ pub struct Limits {
 }
 
 impl Command {
+    /// `restored`: the time of the last restore or recovery, which may have lost the record of a delivery.
+    pub fn may_have_been_delivered(&self, restored: Option<LogTime>) -> bool {
+        self.deliveries > 0 || restored.is_some_and(|at| self.queued <= at)
+    }
+
     pub fn is_waiting(&self) -> bool {
         match self.state {
             State::Queued | State::Locked { .. } => true,

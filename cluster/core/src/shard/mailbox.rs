@@ -163,7 +163,7 @@ pub struct Queued {
 pub struct Purged {
     #[n(0)]
     pub count: u32,
-    /// How many of them have been sent before: the device may have them.
+    /// How many of them the device may have.
     #[n(1)]
     pub sent: u32,
 }
@@ -306,11 +306,13 @@ impl<'a> Mailbox<'a> {
     }
 
     /// Ends the waiting commands. Those that were queued after `until` stay.
-    pub(crate) fn purge(&mut self, until: Option<LogTime>) -> Purged {
+    pub(crate) fn purge(&mut self, until: Option<LogTime>, restored: Option<LogTime>) -> Purged {
         self.run_timers();
         let waiting =
             self.sequences(|it| it.is_waiting() && until.is_none_or(|until| it.queued <= until));
-        let was_sent = |sequence: &&CommandSequence| self.commands.loaded[*sequence].deliveries > 0;
+        let was_sent = |sequence: &&CommandSequence| {
+            self.commands.loaded[*sequence].may_have_been_delivered(restored)
+        };
         let sent = waiting.iter().filter(was_sent).count() as u32;
         for sequence in &waiting {
             self.end(*sequence, Ending::Purged);
