@@ -274,7 +274,7 @@ fn show(status: &ClusterStatus, lists: Lists, out: &mut Output<'_>) -> Result<()
     if let Some(ca) = &status.ca {
         out.line(&crate::ca::summary(ca))?;
     }
-    out.table(&nodes_table(&status.nodes))?;
+    out.table(&nodes_table(status))?;
     let zones = Zones::of(status);
     if lists.groups || lists.shards {
         let table = groups::table(status, |shard| Vec::from_iter(zones.of_shard(shard)).join(" "));
@@ -324,7 +324,7 @@ fn cluster_name(status: &ClusterStatus) -> String {
     }
 }
 
-fn nodes_table(nodes: &[NodeStatus]) -> Table {
+fn nodes_table(status: &ClusterStatus) -> Table {
     let mut table = Table::new(&[
         "NODE",
         "REACHABLE",
@@ -342,8 +342,10 @@ fn nodes_table(nodes: &[NodeStatus]) -> Table {
         "DELAY",
         "PROBLEMS",
     ]);
-    for node in nodes {
+    for node in &status.nodes {
         let member = node.member.clone().unwrap_or_default();
+        let mut problems = node.problems.clone();
+        problems.extend(groups::lag_problem(status, member.number));
         table.row([
             node_name(&member),
             if node.reachable { "yes".to_owned() } else { "NO".to_owned() },
@@ -359,7 +361,7 @@ fn nodes_table(nodes: &[NodeStatus]) -> Table {
             format!("{} MiB", node.disk_free_bytes >> 20),
             format!("{} ms", node.sync_ms),
             format!("{} ms", node.delay_ms),
-            node.problems.join("; "),
+            problems.join("; "),
         ]);
     }
     table
