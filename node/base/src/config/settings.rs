@@ -408,8 +408,8 @@ settings! {
         format: LogFormat = LogFormat::Text,
         /// Log filter: a level, or `target=level` pairs as in `RUST_LOG`.
         // openraft logs an error for each call that is in flight when a replica stops in order. It also returns every
-        // error, and the node logs those that matter.
-        filter: String = "info,openraft=off,rumqttd=off".to_owned(),
+        // error, and the node logs those that matter. rustls warns of odd handshakes, so any client could fill the log.
+        filter: String = "info,openraft=off,rumqttd=off,rustls=error".to_owned(),
     }
 
     /// [Scheduled backups](../operate/backups.md#schedule-backups).
