@@ -6,6 +6,7 @@ mod audit;
 mod broker;
 mod cursors;
 mod erase;
+mod erase_items;
 mod fleet;
 mod heartbeat;
 mod replace;
@@ -18,7 +19,8 @@ pub use broker::{PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes
 pub use cursors::{
     AddDeadLetter, CommitCursor, DeleteCursor, Log, RemoveDeadLetters, SavePosition, SeekCursor,
 };
-pub use erase::{Erase, EraseItems};
+pub use erase::Erase;
+pub use erase_items::EraseItems;
 pub use fleet::{ConfigureTwins, ForgetJobs, MoveActions};
 pub use heartbeat::Heartbeat;
 pub use replace::{Extent, Replace, Replacement, SetExtents};
