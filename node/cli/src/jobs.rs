@@ -181,7 +181,7 @@ async fn devices(
             match out.form() {
                 Form::Json => out.json(&Printed::document(row))?,
                 Form::People => {
-                    table.row(cells(&drover_core::json::from_str(row).unwrap_or_default()))
+                    table.row(cells(&drover_core::json::from_str(row).unwrap_or_default()));
                 }
             }
         }

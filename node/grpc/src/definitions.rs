@@ -56,9 +56,8 @@ impl Definitions for Service {
         let _turn = CHECKS.take(&caller.holder(), 1).await;
         let (rehearsal, mut problems, mut bytes) = (self.writer.rehearsal(), Vec::new(), 0);
         while let Some(step) = steps.message().await? {
-            bytes += size_of_val(&step)
-                + step.name.len()
-                + drover_core::json::footprint(step.document.as_bytes());
+            bytes +=
+                size_of_val(&step) + step.name.len() + json::footprint(step.document.as_bytes());
             if bytes > CHECKED_BYTES_MAX {
                 let problem = "the documents take over 256 MiB of memory: check fewer at once";
                 return Err(status::of(Invalid::new("document", problem)));

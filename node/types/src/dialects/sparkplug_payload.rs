@@ -165,7 +165,7 @@ impl Metric {
             match datatype {
                 FLOAT => {
                     metric.float =
-                        Some(value.as_f64().map(|it| it as f32).filter(|it| it.is_finite())?)
+                        Some(value.as_f64().map(|it| it as f32).filter(|it| it.is_finite())?);
                 }
                 DOUBLE => metric.double = Some(value.as_f64()?),
                 BOOLEAN => metric.boolean = Some(value.as_bool()?),

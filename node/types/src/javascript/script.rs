@@ -174,7 +174,7 @@ mod tests {
     async fn the_caller_pays_for_a_trial() {
         let script = Script::new("");
         for name in ["viewer", "engineer"] {
-            let actor = Actor::new(ActorKind::User, name, [127, 0, 0, 1].into(), Protocol::Grpc);
+            let actor = Actor::new(ActorKind::User, name, "127.0.0.1", Protocol::Grpc);
             let trials = overruns(&script, (0..9).map(|_| up(&id("pump"))));
             assert_eq!(acting(actor, trials).await, 3);
         }
