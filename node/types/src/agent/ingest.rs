@@ -119,5 +119,10 @@ async fn children(
         all.push((ProvenDevice { device: child, credentials: found.etag }, writes));
     }
     roster::mark(uplinks, &refused, |name| stored.contains(name));
+    // The writes have the patches now, which can be large.
+    let of_children = uplinks[0].shares.iter_mut().filter(|share| share.child.is_some());
+    for reported in of_children.filter_map(|share| share.reported.as_mut()) {
+        reported.clear();
+    }
     Ok(all)
 }
