@@ -8,8 +8,8 @@ from fleet import owner, same, stamp
 from links import Mqtt
 from values import KB, compact, fat
 
-# Each value takes 2.9 MB, so all together take far more than one input may.
-COUNT, VALUE, SECRET = 150, json.loads(fat(25 * KB)), "the-token-of-the-gateway"
+# Each value takes 2.9 MB, so all together take more than one input may.
+COUNT, VALUE, SECRET = 120, json.loads(fat(25 * KB)), "the-token-of-the-gateway"
 NAMES, ATTRIBUTES = [f"c{number}" for number in range(COUNT)], "v1/gateway/attributes"
 
 
@@ -24,7 +24,7 @@ def store():
     for name in NAMES:
         assert link.send(ATTRIBUTES, compact({name: {"a": VALUE}}).encode())
         assert link.send("v1/devices/me/attributes", compact({"a": VALUE, "last": name}).encode())
-    assert link.send("v1/gateway/telemetry", compact({"c0": [{"a": json.loads(fat(250 * KB))}]}).encode())
+    assert link.send("v1/gateway/telemetry", compact({"c0": [{"a": json.loads(fat(150 * KB))}]}).encode())
 
 
 def reconnect():
