@@ -10,6 +10,7 @@ use crate::operations::{
     Connect, Connected, Create, Disconnect, EndConnection, Interrupt, Join, Leave, Publish,
     RevokeLogin, RunSessionTimer, UpdateTwin,
 };
+use crate::shard::packed_patch::PackedPatch;
 use crate::shard::{Records, Stream};
 use crate::shard_operations::Relay;
 use crate::testing::{apply_all, apply_stream, object, spec};
@@ -242,7 +243,9 @@ fn a_patch_that_is_refused_or_changes_nothing_does_not_stop_the_message() {
         sender: Sender::Request(Etag::new(1)),
         shards: one_shard(),
         posts: vec![post("on")],
-        reported: ["{a:1}", "{a:1}", "{$version:1}", "{b:null}"].map(object).into(),
+        reported: ["{a:1}", "{a:1}", "{$version:1}", "{b:null}"]
+            .map(|it| PackedPatch::new(&object(it)))
+            .into(),
         entries: Vec::new(),
         children: None,
     };

@@ -15,6 +15,7 @@ use drover_core::ids::{DeviceId, GenerationId, LogTime, NodeId, Offset, ShardId}
 use drover_core::operations::{ChildPart, Create, CreateChild, Publish, Published};
 use drover_core::outages::Outages;
 use drover_core::readings::repeats::HighWaterMark;
+use drover_core::shard::packed_patch::PackedPatch;
 use drover_core::shard_operations::PutHint;
 use drover_core::twin::check_reported;
 use futures::future::{BoxFuture, try_join_all};
@@ -41,7 +42,7 @@ const CHILDREN_AT_ONCE: usize = 64;
 #[derive(Debug, Clone, Default)]
 pub struct Writes {
     pub posts: Vec<Post>,
-    pub reported: Vec<Object>,
+    pub reported: Vec<PackedPatch>,
 }
 
 /// The session of a back end.
@@ -99,7 +100,7 @@ impl Session {
         reported: Vec<Object>,
         entries: Vec<(Box<str>, Option<Bytes>)>,
     ) -> Result<Offset, Error> {
-        let writes = Writes { posts, reported };
+        let writes = Writes { posts, reported: reported.iter().map(PackedPatch::new).collect() };
         Ok(Box::pin(self.cluster.publish_as(self.publisher(), writes, entries, Vec::new()))
             .await?
             .first)
@@ -179,7 +180,7 @@ impl Cluster {
         Writes { mut posts, mut reported }: Writes,
     ) -> Result<Writes, Error> {
         reported.retain(|patch| {
-            let Err(refusal) = check_reported(patch) else { return true };
+            let Err(refusal) = check_reported(&patch.unpack()) else { return true };
             let reason = format!("a message was not reported to the twin: {refusal}");
             self.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), &reason);
             false
@@ -375,11 +376,15 @@ impl Cluster {
 }
 
 /// Counts a publish towards the device's rate. Every message of a device has one post without a key, and entries are free.
-fn pay(rate_limit: Option<&RateLimit>, posts: &[Post], reported: &[Object]) -> Result<(), Error> {
+fn pay(
+    rate_limit: Option<&RateLimit>,
+    posts: &[Post],
+    reported: &[PackedPatch],
+) -> Result<(), Error> {
     check_rate(rate_limit, |rate_limit, now| {
         let own = || posts.iter().filter(|post| post.key.is_none());
         let count = own().count().max(reported.len()) as u64;
-        let patches = reported.iter().map(json_size).sum::<usize>() as u64;
+        let patches = reported.iter().map(|patch| json_size(&patch.unpack())).sum::<usize>() as u64;
         let bytes = own().map(|post| post.message.bytes()).sum::<u64>().max(patches);
         count == 0 || rate_limit.spend(count, bytes, now)
     })

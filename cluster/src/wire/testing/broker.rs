@@ -13,6 +13,7 @@ use drover_core::operations::{
     ChildPart, Connect, CreateChild, HubRequest, Interrupt, Join, JoinChild, Leave, Once, Publish,
     RevokeLogin, RunSessionTimer,
 };
+use drover_core::shard::packed_patch::PackedPatch;
 use drover_core::shard_operations::{
     EraseItems, PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes,
 };
@@ -99,7 +100,7 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
             shards: shards(),
         })
     });
-    let child = (device_id(), sender(), vec(message(), 0..2), vec(object(), 0..2));
+    let child = (device_id(), sender(), vec(message(), 0..2), patches());
     let child = child.prop_map(|(child, sender, messages, reported)| ChildPart {
         child,
         sender,
@@ -108,7 +109,7 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
     });
     let children = option::of(vec(child, 1..2)).boxed();
     prop_oneof![
-        (sender(), posts(), vec(object(), 0..2), vec(entry, 0..2), children).prop_map(
+        (sender(), posts(), patches(), vec(entry, 0..2), children).prop_map(
             |(sender, posts, reported, entries, children)| {
                 Publish { sender, shards: shards(), posts, reported, entries, children }.into()
             }
@@ -135,6 +136,10 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
         }),
     ]
     .boxed()
+}
+
+fn patches() -> impl Strategy<Value = Vec<PackedPatch>> {
+    vec(object().prop_map(|patch| PackedPatch::new(&patch)), 0..2)
 }
 
 pub(super) fn stream_change() -> BoxedStrategy<StreamChange> {

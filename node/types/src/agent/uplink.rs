@@ -9,6 +9,7 @@ use drover_core::definitions::DeviceType;
 use drover_core::document::{Object, Value};
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json;
+use drover_core::shard::packed_patch::PackedPatch;
 use drover_core::twin::Twin;
 use metrics::counter;
 
@@ -143,7 +144,7 @@ impl Reader<'_> {
         whole: &Publication,
         writes: &mut Writes,
     ) {
-        writes.reported.extend(share.reported.clone());
+        writes.reported.extend(share.reported.as_ref().map(PackedPatch::new));
         let of_child =
             |payload: &Bytes| Publication::new(child.clone(), &whole.topic, payload.clone());
         let kind = tags.device_type.as_deref().and_then(|name| self.catalog.get(name));
@@ -154,7 +155,7 @@ impl Reader<'_> {
             if up.row.is_some() {
                 let meaning = Meaning { etags: kind.etags.clone(), ..received(up.meaning, radio) };
                 writes.posts.push(publication.post(None, &meaning, false));
-                writes.reported.extend(up.reported);
+                writes.reported.extend(up.reported.as_ref().map(PackedPatch::new));
                 return;
             }
         }
@@ -216,7 +217,9 @@ impl Uplink {
         }
         writes.posts.extend(posts);
         let own = shares.iter().filter(|share| share.child.is_none());
-        writes.reported.extend(own.filter_map(|share| share.reported.clone()));
+        writes
+            .reported
+            .extend(own.filter_map(|share| share.reported.as_ref()).map(PackedPatch::new));
     }
 
     /// Withdraws its meaning if its topic belongs to another client.

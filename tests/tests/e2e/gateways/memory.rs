@@ -24,8 +24,13 @@ fn for_children(count: usize, value: &str) -> String {
 
 /// Returns the status.
 async fn post(nodes: &Nodes, topic: &str, body: &str) -> Result<u16> {
+    post_as(nodes, "gw", topic, body).await
+}
+
+async fn post_as(nodes: &Nodes, gateway: &str, topic: &str, body: &str) -> Result<u16> {
     let mut https = Https::connect(nodes.https(0), &nodes.tls()?).await?;
-    let login = format!("Authorization: Basic {}", STANDARD.encode(format!("gw:{PASSWORD}")));
+    let login =
+        format!("Authorization: Basic {}", STANDARD.encode(format!("{gateway}:{PASSWORD}")));
     Ok(https.ask(&format!("POST /ingest/{topic}"), &[&login], body.as_bytes()).await?.status)
 }
 
@@ -56,5 +61,25 @@ async fn concurrent_posts_of_nested_objects_take_bounded_memory() -> Result<()> 
     Client::connect(nodes.mqtt(0), &other).await?.publish(ATTRIBUTES, &over_budget).await?;
     let error = last_error(&admin, "other").await?;
     assert!(error.contains("of memory once parsed"), "{error}");
+    Ok(())
+}
+
+#[needs("cores")]
+#[tokio::test]
+async fn gateways_that_fill_the_pool_of_json_take_little_more_than_its_size() -> Result<()> {
+    let (nodes, gateways) = (Nodes::start(1).await?, ["north", "east", "south", "west"]);
+    for gateway in gateways {
+        broker::create_device(&nodes, gateway, "thingsboard").await?;
+    }
+    let before = nodes.peak_mib(0)?;
+    // Each body takes 45 MiB, and the pool has 192 MiB.
+    let patch = format!(r#"{{"a":{}}}"#, array(r#"{"":{"":{"":{"":{"":""}}}}}"#, 700));
+    let body = for_children(20, &patch);
+    let posts = gateways.map(|gateway| post_as(&nodes, gateway, ATTRIBUTES, &body));
+    assert_eq!(try_join_all(posts).await?, [204_u16; 4]);
+    let growth = nodes.peak_mib(0)? - before;
+    assert!(growth < 450, "the node has grown by {growth} MiB");
+    let stored = reported(&nodes.admin(0)?, "west~c19").await;
+    assert_eq!(stored["a"].as_array().map(Vec::len), Some(700));
     Ok(())
 }

@@ -17,6 +17,7 @@ use crate::ids::{DeviceId, Offset, ShardCount, ShardId};
 use crate::message::Item;
 use crate::refusal::Refusal;
 use crate::shard::effect::Effect;
+use crate::shard::packed_patch::PackedPatch;
 use crate::shard::payload::Message;
 use crate::subject::Subject;
 
@@ -32,7 +33,7 @@ pub struct Publish {
     #[cbor(n(2), decode_with = "decode_posts")]
     pub posts: Vec<Post>,
     #[n(3)]
-    pub reported: Vec<Object>,
+    pub reported: Vec<PackedPatch>,
     /// They are ignored without a session of the broker.
     #[n(4)]
     pub entries: Vec<Entry>,
@@ -51,7 +52,7 @@ pub struct ChildPart {
     #[n(2)]
     pub messages: Vec<Message>,
     #[n(3)]
-    pub reported: Vec<Object>,
+    pub reported: Vec<PackedPatch>,
 }
 
 impl ChildPart {
@@ -143,7 +144,7 @@ impl Operation for Publish {
         }
         let parcels = subject.post(&self.posts, &account, self.shards);
         for patch in self.reported.iter().filter(|_| !id.is_client()) {
-            report_if_new(subject, patch);
+            report_if_new(subject, &patch.unpack());
         }
         for entry in self.entries.iter().filter(|_| has_session) {
             subject.write_broker(BrokerWrite::Entry(entry.clone()));
