@@ -267,6 +267,7 @@ impl ShardState {
                 // The proposer has handled these already.
                 Effect::FeedbackAppended { .. }
                 | Effect::MailboxMoved { .. }
+                | Effect::PatchRefused { .. }
                 | Effect::Published { .. } => {}
                 Effect::Wakeup(wakeup) => self.wakeups.wake(wakeup, self.shard),
                 Effect::EndSessions { device, live } => {

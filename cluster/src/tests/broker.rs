@@ -388,6 +388,21 @@ async fn a_gateways_message_its_mark_and_the_parts_of_children_are_stored_all_or
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_patch_that_overflows_a_twin_is_listed_among_the_problems_of_its_device() {
+    let (nodes, pump) = (hub(1).await, id("pump"));
+    let cluster = &nodes[0].cluster;
+    create(cluster, &pump).await;
+    let (session, _queue) = join(cluster, &pump, Terms::default()).await;
+    // The twin has room for eight.
+    let patch = |key: u8| Object::from([(key.to_string(), Value::Text("x".repeat(4_000)))]);
+    let patches = (0..9).map(patch).collect();
+    session.publish(vec![post(None, "whole")], patches, Vec::new()).await.expect("stored");
+    let problems = cluster.problems_of(&pump).await.expect("a list").problems;
+    assert_eq!(problems.len(), 1);
+    assert!(problems[0].1.reason.contains("not reported to the twin"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_back_end_is_no_device_and_segments_keep_its_publications_whole() {
     let nodes = hub(1).await;
     let cluster = &nodes[0].cluster;

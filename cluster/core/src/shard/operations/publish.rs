@@ -156,9 +156,13 @@ impl Operation for Publish {
 
 fn report_if_new(subject: &mut Subject<'_>, patch: &Object) {
     let reported = &subject.twin().reported.properties;
-    if document::merged(reported, patch) != *reported
-        && properties::report(subject, None, patch).is_ok()
-    {
+    if document::merged(reported, patch) == *reported {
+        return;
+    }
+    if let Err(refusal) = properties::report(subject, None, patch) {
+        let (device, reason) = (subject.id.clone(), refusal.to_string());
+        subject.tell([Effect::PatchRefused { device, reason }]);
+    } else {
         firmware::hear(subject, patch);
         subject.device_mut().presence.active = Some(subject.at);
     }
