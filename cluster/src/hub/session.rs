@@ -16,6 +16,7 @@ use drover_core::document::{Object, json_size};
 use drover_core::ids::{
     CallId, CommandSequence, DeviceId, NodeId, Offset, SessionEpoch, ShardId, Version,
 };
+use drover_core::json;
 use drover_core::mailbox::Settlement;
 use drover_core::method::CallReport;
 use drover_core::operations::{
@@ -30,6 +31,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
+use crate::admission::Holder;
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::Cluster;
 use crate::sessions::rate_limit::{RateLimit, check_rate};
@@ -231,6 +233,20 @@ impl Session {
         let patched = self.ask(PatchReported { sender, expected, patch }).await?;
         self.charge(patched.twin_bytes);
         Ok(patched.version)
+    }
+
+    /// Like [`Self::patch_reported`], for JSON text. It waits for the device's share of memory before it parses.
+    pub async fn patch_reported_json(
+        &self,
+        expected: Option<Version>,
+        text: &[u8],
+    ) -> Result<Version, Error> {
+        // The decoded log entry is a second copy.
+        let bytes = 2 * json::footprint(text);
+        let _memory = self.cluster.lease_json(|| Holder::device(&self.device), bytes).await?;
+        let patch = json::parse_document(text)
+            .map_err(|it| Error::Invalid { field: "patch".to_owned(), problem: it.problem })?;
+        self.patch_reported(expected, patch).await
     }
 
     /// Settles a command that was sent over this connection. Success: durable on a majority; a command that is completed or

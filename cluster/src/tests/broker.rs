@@ -5,10 +5,12 @@ use drover_core::broker::{Post, Retain, Terms, Ticket};
 use drover_core::change::Sender;
 use drover_core::definitions::Kind;
 use drover_core::ids::{Etag, LogTime, SessionEpoch};
+use drover_core::json::FOOTPRINT_MAX;
 use drover_core::operations::{Delete, HubRequest, Once};
 
 use super::history::{sealing_soon, until_sealed};
 use super::*;
+use crate::admission::Holder;
 use crate::features::broker::{OpenRequests, Writes};
 use crate::storage::broker::Ledger;
 use crate::storage::{Order, ScanLimit, Table, keys, state};
@@ -434,4 +436,24 @@ async fn a_back_end_is_no_device_and_segments_keep_its_publications_whole() {
         Publication::read(&Content::decode(stored.message).ok()?, &stored.device)
     });
     assert_eq!(read.collect::<Vec<_>>(), sent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_patch_must_be_a_json_object_and_a_large_one_waits_for_the_share_of_its_device() {
+    let (nodes, pump) = (hub(1).await, id("pump"));
+    let cluster = &nodes[0].cluster;
+    create(cluster, &pump).await;
+    let (session, _queue) = join(cluster, &pump, Terms::default()).await;
+    let deep = "[".repeat(10_000);
+    for text in ["", "7", "[1]", r#"{"a":"#, deep.as_str()] {
+        let refused = session.patch_reported_json(None, text.as_bytes()).await;
+        assert!(matches!(refused, Err(Error::Invalid { .. })), "{refused:?}");
+    }
+    let large = format!(r#"{{"a":[{}1]}}"#, r#"{"b":1},"#.repeat(200));
+    let share = cluster.lease_json(|| Holder::device(&pump), FOOTPRINT_MAX).await.expect("free");
+    session.patch_reported_json(None, br#"{"a":1}"#).await.expect("a small one does not wait");
+    let refused = session.patch_reported_json(None, large.as_bytes()).await;
+    assert!(matches!(refused, Err(Error::Busy { .. })), "{refused:?}");
+    drop(share);
+    session.patch_reported_json(None, large.as_bytes()).await.expect("the share is free");
 }

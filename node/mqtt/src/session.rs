@@ -23,7 +23,6 @@ use drover_cluster::Error;
 use drover_core::change::Message;
 use drover_core::delivery::Delivery;
 use drover_core::device::{Channel, Subscriptions};
-use drover_core::document::Object;
 use drover_core::ids::{CallId, CommandSequence, DeviceId, SessionEpoch, Version};
 use drover_core::mailbox::Settlement;
 use drover_core::method::CallReport;
@@ -62,7 +61,7 @@ pub enum Request {
     ReadTwin,
     PatchReported {
         expected: Option<Version>,
-        patch: Object,
+        payload: Box<[u8]>,
     },
     Subscribe(Subscriptions),
     Unsubscribe(Vec<Channel>),

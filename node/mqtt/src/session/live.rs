@@ -16,13 +16,12 @@ use drover_core::delivery::SentCommand;
 use drover_core::device::{Channel, Qos, Subscriptions};
 use drover_core::document::Object;
 use drover_core::ids::{CommandSequence, DeviceId, SessionEpoch, Version};
-use drover_core::json;
 use drover_core::mailbox::Settlement;
 use drover_core::method::{Call, CallReport};
 use drover_core::twin::Twin;
 use drover_edge::azure_error;
 use drover_edge::device::methods::method_report;
-use drover_edge::device::twin::{INVALID_TWIN, TwinStatus, render_patch, render_twin, twin_status};
+use drover_edge::device::twin::{TwinStatus, render_patch, render_twin, twin_status};
 use drover_edge::properties::{InvalidMessage, Properties};
 use mqtt_protocol_core::mqtt::result_code::ConnectReturnCode;
 use tokio::time::Instant;
@@ -283,17 +282,8 @@ impl Live {
                 Some(Request::ReadTwin)
             }
             Work::PatchReported { request, expected, payload } => {
-                match json::parse_document(&payload) {
-                    Ok(patch) => {
-                        self.in_flight = InFlight::PatchReported { request, bytes: payload.len() };
-                        Some(Request::PatchReported { expected, patch })
-                    }
-                    Err(invalid) => {
-                        self.release(payload.len());
-                        self.fail_twin(&request, INVALID_TWIN, &invalid.problem, now.unix_ms);
-                        None
-                    }
-                }
+                self.in_flight = InFlight::PatchReported { request, bytes: payload.len() };
+                Some(Request::PatchReported { expected, payload })
             }
             Work::ReportCall(reported) => self.begin_report(reported),
             Work::Subscribe(subscribe) => self.begin_subscribe(subscribe),
