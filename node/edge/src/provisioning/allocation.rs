@@ -110,8 +110,11 @@ impl<'a> Hubs<'a> {
     ) -> Result<Choice<'_>, Problem> {
         let names: Vec<_> = candidates.iter().map(|hub| hub.name).collect();
         question["linkedHubs"] = names.clone().into();
+        // Only the text waits for the webhook, because the parsed payload can take 2 MB.
+        let text = question.to_string();
+        drop(question);
         let Reply { iot_hub_host_name: name, initial_twin, payload } =
-            call(outbound, webhook, &question).await?;
+            call(outbound, webhook, text).await?;
         let hub = self.find(&name).filter(|hub| names.contains(&hub.name)).ok_or_else(|| {
             failed(format!(
                 "the webhook chose \"{name:.260}\": it must choose one of {}",
@@ -137,10 +140,10 @@ pub struct Reply {
 pub async fn call(
     outbound: &Outbound,
     webhook: &AllocationWebhook,
-    question: &Value,
+    question: String,
 ) -> Result<Reply, Problem> {
     let AllocationWebhook { url, ca } = webhook;
-    let with_body = |request: RequestBuilder| request.body(question.to_string());
+    let with_body = |request: RequestBuilder| request.body(question);
     match outbound.call(Method::POST, url.expose(), ca.as_deref(), with_body).await {
         Ok((status, body)) if status.is_success() => azure_json::parse(&body).map_err(|error| {
             failed("the webhook must answer JSON with iotHubHostName".to_owned())

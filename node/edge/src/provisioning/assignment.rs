@@ -64,8 +64,8 @@ pub struct Application {
     pub id: RegistrationId,
     pub admission: Admission,
     pub credential: Credential,
-    /// For the webhook.
-    pub payload: Value,
+    /// JSON for the webhook, or empty.
+    pub payload: String,
     /// The certificate that the device has shown, as PEM. For the webhook.
     pub certificate: Option<String>,
 }
@@ -403,7 +403,8 @@ impl Application {
             (Kind::Enrollment, "individualEnrollment")
         };
         let record = records::enrollment(&*cluster.definition(kind, &enrollment.name)?);
-        let mut context = json!({ "registrationId": self.id.as_str(), "payload": self.payload });
+        let payload: Value = drover_core::json::from_str(&self.payload).unwrap_or_default();
+        let mut context = json!({ "registrationId": self.id.as_str(), "payload": payload });
         let attestation = record["attestation"]["type"].as_str().unwrap_or_default();
         context[attestation] = match attestation {
             "x509" => json!({ "clientCertificate": self.certificate }),
