@@ -8,6 +8,7 @@ use drover_cluster::{Cluster, Error};
 use drover_core::change::Refusal;
 use drover_core::definitions::Transfer;
 use drover_core::device::Device;
+use drover_core::json::{DOCUMENT_FOOTPRINT_MAX, footprint};
 use drover_edge::definitions;
 use drover_edge::service::import;
 use futures::future::try_join_all;
@@ -87,9 +88,12 @@ impl Work<'_> {
         let mut number = 0;
         while let Some(text) = file.next().await? {
             let lines: Vec<_> = text.lines().map(user_input::trimmed).collect();
-            for lines in lines.chunks(BULK_MAX) {
-                self.import_lines(number + 1, lines, errors).await?;
-                number += lines.len() as u64;
+            let mut rest = lines.as_slice();
+            while !rest.is_empty() {
+                let (batch, later) = rest.split_at(batch_length(rest));
+                self.import_lines(number + 1, batch, errors).await?;
+                number += batch.len() as u64;
+                rest = later;
             }
             self.advance(file.position());
         }
@@ -208,11 +212,35 @@ impl Work<'_> {
     }
 }
 
+/// How many of these lines are parsed and imported together: at least one. A hub runs one job at a time, so it needs no lease.
+fn batch_length(lines: &[&str]) -> usize {
+    let mut bytes = 0;
+    let fitting = lines.iter().take(BULK_MAX).take_while(|line| {
+        bytes += footprint(line.as_bytes());
+        bytes <= DOCUMENT_FOOTPRINT_MAX
+    });
+    fitting.count().max(1)
+}
+
 fn unless_deleted<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
     match read {
         Err(Error::Refused(Refusal::DeviceNotFound { .. } | Refusal::ModuleNotFound { .. })) => {
             Ok(None)
         }
         read => read.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_has_fewer_lines_if_they_take_much_memory() {
+        // An item takes 732 bytes.
+        for (items, expected) in [(10, BULK_MAX), (4_000, 4), (20_000, 1)] {
+            let line = format!("[{}1]", r#"{"a":1},"#.repeat(items));
+            assert_eq!(batch_length(&[line.as_str(); 200]), expected);
+        }
     }
 }
