@@ -12,7 +12,7 @@ use drover_core::ids::DeviceId;
 use drover_edge::auth::requests::RequestError;
 use drover_edge::logins::Login;
 use drover_edge::service::audit::actor;
-use drover_edge::service::authorization::Caller;
+use drover_edge::service::authorization::{Caller, UsedKey};
 
 use crate::address;
 use crate::client::Client;
@@ -118,7 +118,8 @@ pub(crate) fn put_policy(client: &Client, token: &str) -> Result<(), Error> {
         })
     })?;
     let policy = trust.policies[&name].clone();
-    let caller = Caller::Policy { name, policy, expires_s, session: None };
+    let key = UsedKey::of_token(token, &policy);
+    let caller = Caller::Policy { name, policy, key, expires_s, session: None };
     cluster.record(Record::sign_in(actor(&caller, client.peer.address, Protocol::Amqp), "token"));
     let holder = caller.holder();
     client.peer.permit.prove(&holder).map_err(|refusal| Condition::ServerBusy.because(refusal))?;

@@ -98,7 +98,7 @@ impl Login {
         Some(match self {
             Self::BackEnds(callers) => {
                 let earlier_s = cluster.now_s().saturating_sub(EXPIRY_GRACE_S);
-                callers.iter().any(|caller| caller.is_current_at(cluster, earlier_s))
+                callers.iter().any(|caller| caller.is_authentic(cluster, earlier_s))
             }
             Self::Device { grant: Some(grant), .. } if !grant.holds(&cluster.trust()) => false,
             Self::Device { id, credentials, .. } => {

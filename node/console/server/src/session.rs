@@ -34,7 +34,7 @@ use drover_core::refusal::Class;
 use drover_edge::logins;
 use drover_edge::origin::is_from_here;
 use drover_edge::peer::Peer;
-use drover_edge::service::authorization::{Caller, unauthenticated};
+use drover_edge::service::authorization::{Caller, UsedKey, unauthenticated};
 use drover_edge::service::console_tokens::{is_revoked, revoke};
 use drover_edge::service::problem::Problem;
 use drover_edge::users::local;
@@ -250,7 +250,8 @@ impl Sessions {
         let (name, expires_s) = (claims.policy.clone(), claims.ends_s);
         let policy = self.cluster.trust().policies.get(&name)?.clone();
         let cookie = claims.token(Purpose::Session, self.cluster.now_s() + IDLE_S);
-        let caller = Caller::Policy { name, policy, expires_s, session: Some(Arc::new(claims)) };
+        let session = Some(Arc::new(claims));
+        let caller = Caller::Policy { name, policy, key: UsedKey::Unknown, expires_s, session };
         Some(Signed { caller, cookie })
     }
 

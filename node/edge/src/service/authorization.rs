@@ -26,13 +26,55 @@ pub enum Caller {
     /// The holder of the node's bootstrap token, or of the cluster's secret.
     Bootstrap,
     /// The holder of a key, a certificate or a console session of this policy. `policy` is its state when the call began.
-    Policy { name: String, policy: Policy, expires_s: u64, session: Option<Arc<Claims>> },
+    Policy {
+        name: String,
+        policy: Policy,
+        key: UsedKey,
+        expires_s: u64,
+        session: Option<Arc<Claims>>,
+    },
     /// A person with a session, with the rights that they had when the call began. Only the gRPC API accepts them.
     User(Arc<SignedIn>),
     /// The holder of a known join token, used or not.
     Joining { token: String },
     /// A caller of a method that needs no credential.
     Anyone,
+}
+
+/// The key of a policy that a credential depends on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UsedKey {
+    Primary,
+    Secondary,
+    /// The credential counts as revoked if either key is replaced.
+    Unknown,
+    /// The credential is a certificate.
+    Neither,
+}
+
+impl UsedKey {
+    /// For a verified token.
+    pub fn of_token(token: &str, policy: &Policy) -> Self {
+        if credentials::is_signed_by(token, &policy.primary) {
+            Self::Primary
+        } else if credentials::is_signed_by(token, &policy.secondary) {
+            Self::Secondary
+        } else {
+            Self::Unknown
+        }
+    }
+
+    /// Whether the policy still has the key, in either place.
+    fn remains(self, then: &Policy, now: &Policy) -> bool {
+        let [primary, secondary] = [&then.primary, &then.secondary]
+            .map(|key| *key == now.primary || *key == now.secondary);
+        match self {
+            Self::Primary => primary,
+            Self::Secondary => secondary,
+            Self::Unknown => primary && secondary,
+            Self::Neither => true,
+        }
+    }
 }
 
 impl Caller {
@@ -161,11 +203,6 @@ impl Caller {
 
     /// Whether a stream of this caller may continue: its credential has not expired, and was not changed or signed out.
     pub fn is_current(&self, cluster: &Cluster) -> bool {
-        self.is_current_at(cluster, cluster.now_s())
-    }
-
-    /// The same with another time for the expiry of a policy's token.
-    pub(crate) fn is_current_at(&self, cluster: &Cluster, now_s: u64) -> bool {
         match self {
             Self::User(user) => user.is_current(cluster),
             Self::Policy { session: Some(session), .. } if is_revoked(session, cluster) => false,
@@ -173,7 +210,7 @@ impl Caller {
                 .meta()
                 .is_some_and(|meta| meta.membership.tokens.contains_key(token.as_str())),
             Self::Policy { .. } | Self::Bootstrap | Self::Anyone => {
-                self.still_stands(&cluster.trust(), now_s)
+                self.still_stands(&cluster.trust(), cluster.now_s())
             }
         }
     }
@@ -187,6 +224,20 @@ impl Caller {
                 now_s < *expires_s && trust.policies.get(name) == Some(policy)
             }
         }
+    }
+
+    /// Whether the credential would still be accepted, so that its connection and its pending calls may continue.
+    pub(crate) fn is_authentic(&self, cluster: &Cluster, now_s: u64) -> bool {
+        let Self::Policy { expires_s, session, .. } = self else { return self.is_current(cluster) };
+        let is_signed_out = session.as_ref().is_some_and(|session| is_revoked(session, cluster));
+        now_s < *expires_s && !is_signed_out && self.has_valid_key(&cluster.trust())
+    }
+
+    /// Whether the caller's policy still exists, and has the key that the caller has used.
+    pub fn has_valid_key(&self, trust: &Trust) -> bool {
+        let Self::Policy { name, policy, key, session, .. } = self else { return false };
+        let key = if session.is_some() { UsedKey::Unknown } else { *key };
+        trust.policies.get(name).is_some_and(|now| key.remains(policy, now))
     }
 }
 
@@ -230,7 +281,9 @@ impl Authorizer {
         };
         let policy =
             trust.policies.get(&name).ok_or_else(|| unauthenticated(HOW_TO_AUTHENTICATE))?;
-        Ok(Caller::Policy { name, policy: policy.clone(), expires_s, session: None })
+        let key =
+            presented.authorization.map_or(UsedKey::Neither, |it| UsedKey::of_token(it, policy));
+        Ok(Caller::Policy { name, policy: policy.clone(), key, expires_s, session: None })
     }
 
     /// The error lists the hub's names. They are no secret: clients write them into every token.
@@ -253,7 +306,7 @@ pub fn permitted(
     expires_s: u64,
     permissions: &[Permission],
 ) -> Result<Caller, Problem> {
-    let caller = Caller::Policy { name, policy, expires_s, session: None };
+    let caller = Caller::Policy { name, policy, key: UsedKey::Unknown, expires_s, session: None };
     caller.require(permissions).map(|()| caller)
 }
 
