@@ -4,10 +4,13 @@
 use anyhow::Result;
 use drover_proto::admin::types_client::TypesClient;
 use drover_proto::admin::{BulkCreateDevicesRequest, CreateDeviceRequest, TryTypeRequest};
+use drover_tests::clients::Admin;
 use drover_tests::nodes::{Layout, Nodes};
 use drover_tests::{needs, programs, service_sdks};
 use serde_json::json;
 use tempfile::TempDir;
+
+use crate::users::Terminal;
 
 /// Runs a script against a node that seals at once, and delays no input.
 async fn search(script: &str) -> Result<()> {
@@ -65,6 +68,8 @@ async fn small_requests_do_not_decode_many_large_twins_at_once() -> Result<()> {
 #[tokio::test]
 async fn a_trial_or_a_list_that_would_multiply_its_request_is_refused() -> Result<()> {
     let nodes = Nodes::start(1).await?;
+    let session = Terminal::of(&nodes, "vera", "--role viewer").await?.authorization()?;
+    let viewer = Admin::with_credential(&nodes.ca(), nodes.grpc(0), Some(&session))?;
     let (mut admin, before) = (nodes.admin(0)?, nodes.peak_mib(0)?);
     let fat = vec![json!({"": {"": {"": {"": {"": ""}}}}}); 900];
     let document = json!({
@@ -74,7 +79,7 @@ async fn a_trial_or_a_list_that_would_multiply_its_request_is_refused() -> Resul
     });
     let (name, document) = ("acme".to_owned(), document.to_string());
     let request = TryTypeRequest { name, document, ..Default::default() };
-    let tried = TypesClient::new(admin.service.clone()).try_type(request).await?.into_inner();
+    let tried = TypesClient::new(viewer.service.clone()).try_type(request).await?.into_inner();
     assert!(tried.failed_examples.concat().contains("use fewer placeholders"), "{tried:?}");
 
     let devices = vec![CreateDeviceRequest::default(); 200_000];
