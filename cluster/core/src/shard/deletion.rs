@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
+use crate::alarm::Alarm;
 use crate::device::Device;
 use crate::ids::{DeviceId, GenerationId, LogTime, Offset};
 use crate::shard::packed_twin::PackedTwin;
@@ -41,6 +42,9 @@ pub struct Deletion {
     /// `None`: no other identity has had the id since.
     #[n(7)]
     pub successor: Option<Successor>,
+    /// The ended alarms of rules that have acted on it. Without their budgets, a rule could repeat a command after an undelete.
+    #[n(8)]
+    pub alarms: Option<Vec<Alarm>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]

@@ -22,5 +22,6 @@ pub(crate) fn deletion() -> impl Strategy<Value = Deletion> {
         has_revoked: false,
         former: vec![Offset::new(0)..Offset::new(3), Offset::new(5)..Offset::new(7)],
         successor: Some(Successor::Undeleted),
+        alarms: None,
     })
 }
