@@ -33,8 +33,8 @@ const ENTRIES_MAX: usize = 2_048;
 const DAYS_AT_ONCE: usize = 8;
 /// A step ends with the day or the message that brings its memory to this.
 const STEP_BYTES: usize = 4 << 20;
-/// A read remembers the names of this many days, which is more than telemetry can be late.
-const ADMITTED_DAYS_MAX: usize = 100;
+/// Room for the names of 98 full days, which is more than telemetry can be late. Later days take another pass.
+const ADMITTED_BYTES_MAX: usize = 600 * 1024;
 const EVENTS_AT_ONCE: PageLimit = PageLimit {
     messages: 512,
     bytes: 1024 * 1024,
@@ -115,6 +115,9 @@ pub enum Entry {
     /// The device was deleted, and with it the alarms before this entry.
     #[n(3)]
     Deleted(#[n(0)] LogTime),
+    /// The device's days from this midnight on will be read again. The caller drops their earlier entries.
+    #[n(4)]
+    Postponed(#[n(0)] LogTime),
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -137,6 +140,17 @@ impl Place {
         }
     }
 
+    /// Forgets the days for whose names it has no room, and returns the first of them.
+    fn postpone(&mut self) -> Option<LogTime> {
+        let mut bytes = 0;
+        let (&first, _) = self.admitted.iter().find(|(_, names)| {
+            bytes += names.bytes();
+            bytes > ADMITTED_BYTES_MAX
+        })?;
+        self.admitted.retain(|midnight, _| *midnight < first);
+        Some(first)
+    }
+
     /// Later pages have no entries of an earlier device, or of an earlier day of this one.
     pub fn key(&self) -> (DeviceId, LogTime) {
         (self.device.clone(), self.from)
@@ -148,7 +162,7 @@ impl Entry {
     pub fn weight(&self) -> usize {
         match self {
             Self::Day(_, day) => day.names().count().max(day.bytes() / 1_024),
-            Self::Latest(_) | Self::Alarm(_) | Self::Deleted(_) => 1,
+            Self::Latest(_) | Self::Alarm(_) | Self::Deleted(_) | Self::Postponed(_) => 1,
         }
     }
 }
@@ -263,7 +277,7 @@ impl ReadSummary {
         mut place: Place,
         unrolled: Unrolled,
     ) -> Result<Step, Error> {
-        let Unrolled { until, first, source } = unrolled;
+        let Unrolled { mut until, first, source } = unrolled;
         let (times, from) =
             (place.from.max(self.times.start)..until, place.after.map_or(first, Offset::next));
         let wanted = measured::Wanted { device: &place.device, source, times, from };
@@ -272,14 +286,19 @@ impl ReadSummary {
             let subject = Subject::new(view.store, view.shard, &place.device)?;
             messages.retain(|stored| subject.has(stored.generation));
         }
-        let (entries, last) = self.days(view, &wanted, &messages, &mut place.admitted)?;
+        let (mut entries, last) = self.days(view, &wanted, &messages, &mut place.admitted)?;
+        if let Some(midnight) = place.postpone() {
+            until = midnight;
+            entries.retain(|entry| matches!(entry, Entry::Day(day, _) if *day < midnight));
+            entries.push(Entry::Postponed(midnight));
+        }
         let after = last.or(after);
         let next = if after.is_some() {
-            Some(Place { after, ..place })
+            Some(Place { after, unrolled: Some(Unrolled { until, first, source }), ..place })
         } else if source == Source::Telemetry {
             Some(Place {
                 after,
-                unrolled: Some(Unrolled { source: Source::Imports, ..unrolled }),
+                unrolled: Some(Unrolled { until, first, source: Source::Imports }),
                 ..place
             })
         } else {
@@ -325,11 +344,7 @@ impl ReadSummary {
                 break;
             }
         }
-        while admitted.len() > ADMITTED_DAYS_MAX.saturating_sub(days.len()) {
-            admitted.pop_first();
-        }
-        let newest = days.iter().rev().take(ADMITTED_DAYS_MAX);
-        admitted.extend(newest.map(|(midnight, day)| (*midnight, day.admitted().clone())));
+        admitted.extend(days.iter().map(|(midnight, day)| (*midnight, day.admitted().clone())));
         let entry = |(midnight, day): (LogTime, OpenDay)| {
             Entry::Day(midnight, day.close(Offset::default()))
         };

@@ -7,6 +7,8 @@ use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use drover_chaos::http::metric;
+use drover_proto::admin::history_client::HistoryClient;
+use drover_proto::admin::{DeviceSamples, ImportReadingsRequest, Sample};
 use drover_tests::clients::broker::{self, PASSWORD};
 use drover_tests::https::Https;
 use drover_tests::nodes::Nodes;
@@ -105,5 +107,31 @@ async fn the_hours_of_a_device_with_too_many_names_are_complete_in_a_read_of_man
     assert_eq!(number(&nodes, complete).await?, NAMES);
     let without_room = "SELECT count(*) FROM readings_hourly WHERE name = 'b[199]'";
     assert_eq!(number(&nodes, without_room).await?, 0);
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn imports_with_too_many_names_on_many_days_are_counted_exactly() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    broker::create_device(&nodes, "plc", "generic").await?;
+    let now_s = number(&nodes, "SELECT extract(epoch FROM now())::bigint").await?;
+    let (today, array) = (u64::from(now_s) / 86_400, ["1"; 200].join(","));
+    let mut history = HistoryClient::new(nodes.admin(0)?.service.clone());
+    // Each import is a step of the read, and the second one begins each day with other names.
+    for keys in [vec![(0_u64, "a")], vec![(1, "b"), (2, "a")]] {
+        let mut samples = Vec::new();
+        for day in today - 120..today {
+            samples.extend(keys.iter().map(|&(ms, key)| Sample {
+                time_ms: day * 86_400_000 + ms,
+                values: format!(r#"{{"{key}":[{array}]}}"#),
+            }));
+        }
+        let device =
+            DeviceSamples { device_id: "plc".to_owned(), module_id: String::new(), samples };
+        history.import_readings(ImportReadingsRequest { devices: vec![device] }).await?;
+    }
+    let readings = number(&nodes, "SELECT sum(count)::bigint FROM readings_hourly").await?;
+    assert_eq!(readings, 120 * (NAMES + 200));
     Ok(())
 }

@@ -154,6 +154,13 @@ impl Day {
     }
 }
 
+impl Admitted {
+    /// An estimate of its memory, with its midnight.
+    pub fn bytes(&self) -> usize {
+        NAME_BYTES + self.0.len() * HASH_BYTES
+    }
+}
+
 impl OpenDay {
     /// `admitted`: the names of the day's earlier samples.
     pub fn after(admitted: Admitted) -> Self {
