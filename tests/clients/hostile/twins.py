@@ -31,6 +31,11 @@ def reconnect():
     assert Mqtt("gw", SECRET, filters=[ATTRIBUTES]).send("v1/gateway/telemetry", compact(dict.fromkeys(NAMES, [{"t": 1}])).encode())
 
 
+def import_tags():
+    lines = [compact({"id": f"gw~{it}", "tags": {"site": "north"}}) for it in NAMES[:100]]
+    same(str(owner.call("Devices/ImportDevices", lines=lines)).count("changed: true"), len(lines), "changed devices")
+
+
 def look_back(time):
     # The hub searches all earlier events for the former value of this tag.
     owner.call("Twins/PatchTwin", device_id="gw", tags='{"new":1}')
@@ -44,4 +49,5 @@ connected = stamp()
 attempt("small patches", at_once, "Twins/PatchTwin", [{"device_id": "gw", "tags": '{"a":1}'}] * COUNT)
 attempt("the past", look_back, connected)
 attempt("readings", at_once, "Readings/GetNewestReadings", [{"device_id": "gw~c0"}] * 32)
+attempt("an import", import_tags)
 attempt("deletions", at_once, "Devices/DeleteDevice", [{"id": f"gw~{it}"} for it in NAMES])
