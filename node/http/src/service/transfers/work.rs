@@ -19,6 +19,8 @@ use crate::azure::problem::FORMAT_ERROR;
 use crate::service::{bulk, configurations};
 
 const ERRORS_BLOB: &str = "importErrors.log";
+/// A page of an export has up to 5,100 devices and modules, and the line of each can take a megabyte.
+const TWINS_AT_ONCE: usize = 25;
 
 pub(super) struct Work<'a> {
     pub(super) cluster: &'a Cluster,
@@ -179,9 +181,14 @@ impl Work<'_> {
         loop {
             let page = self.cluster.devices(from, BULK_MAX as u32).await?;
             done += page.devices.len() as u64;
-            let lines = try_join_all(page.devices.into_iter().map(|device| self.lines(device)));
-            for line in lines.await?.concat() {
-                file.line(line).await?;
+            let families = try_join_all(page.devices.into_iter().map(|it| self.with_modules(it)));
+            let identities = families.await?.concat();
+            for batch in identities.chunks(TWINS_AT_ONCE) {
+                let lines = try_join_all(batch.iter().map(|identity| self.line(identity)));
+                let lines: Vec<String> = lines.await?.into_iter().flatten().collect();
+                for line in lines {
+                    file.line(line).await?;
+                }
             }
             self.advance((done, total));
             from = page.next;
@@ -191,19 +198,19 @@ impl Work<'_> {
         }
     }
 
-    /// The line of a device, and those of its modules.
-    async fn lines(&self, device: Device) -> Result<Vec<String>, Error> {
-        let keys = if self.transfer.excludes_keys { Keys::Hidden } else { Keys::Shown };
+    async fn with_modules(&self, device: Device) -> Result<Vec<Device>, Error> {
         let mut modules = Vec::new();
         if !device.modules.is_empty() {
             modules = unless_deleted(self.cluster.modules(&device.id).await)?.unwrap_or_default();
         }
-        let mut lines = Vec::new();
-        for identity in [device].into_iter().chain(modules) {
-            let twin = unless_deleted(self.cluster.twin(&identity.id).await)?;
-            lines.extend(twin.map(|twin| device_json::line(&identity, &twin, keys)));
-        }
-        Ok(lines)
+        Ok([device].into_iter().chain(modules).collect())
+    }
+
+    /// `None`: the identity was deleted meanwhile.
+    async fn line(&self, identity: &Device) -> Result<Option<String>, Error> {
+        let keys = if self.transfer.excludes_keys { Keys::Hidden } else { Keys::Shown };
+        let twin = unless_deleted(self.cluster.twin(&identity.id).await)?;
+        Ok(twin.map(|twin| device_json::line(identity, &twin, keys)))
     }
 
     /// Only a job that has ended shows 100.
