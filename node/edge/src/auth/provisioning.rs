@@ -60,8 +60,8 @@ pub struct Answer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
     pub id: String,
-    /// The result, if no other node knows it. New credentials, a webhook's payload and failures are not stored.
-    pub unstored: Option<Value>,
+    /// The result as JSON, if no other node knows it. New credentials, a webhook's payload and failures are not stored.
+    pub unstored: Option<String>,
 }
 
 impl Operation {
@@ -260,13 +260,14 @@ impl Authenticator {
         };
         let Assigned { registration, payload } = self.assigner.assign(application).await?;
         let mut state = self.shown(admission, &registration);
+        let payload: Value = drover_core::json::from_str(&payload).unwrap_or_default();
         let payload = (!payload.is_null()).then_some(("payload", payload));
         let is_own = admission.enrollment.may_have(Some(&registration), false);
         let is_stored = is_own && handed.is_none() && payload.is_none();
         for (member, value) in handed.into_iter().chain(payload) {
             state[member] = value;
         }
-        let unstored = (!is_stored).then(|| state.clone());
+        let unstored = (!is_stored).then(|| state.to_string());
         Ok(Answer::result(Operation { id: operation_id(&registration), unstored }, &state))
     }
 
@@ -289,7 +290,7 @@ impl Authenticator {
             "errorCode": problem.code,
             "errorMessage": problem.message,
         });
-        let operation = Operation { id: "failed".to_owned(), unstored: Some(state.clone()) };
+        let operation = Operation { id: "failed".to_owned(), unstored: Some(state.to_string()) };
         Ok(Answer::result(operation, &state))
     }
 

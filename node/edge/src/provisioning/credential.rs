@@ -40,7 +40,7 @@ struct TpmKeys {
     storage_root_key: String,
 }
 
-fn json_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+pub(super) fn json_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     Value::deserialize(deserializer).map(|value| value.to_string())
 }
 

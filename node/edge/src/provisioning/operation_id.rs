@@ -16,10 +16,10 @@ use serde_json::Value;
 const ID_BYTES_MAX: usize = 12 * 1024;
 
 /// The operation id for this result. `None` if it would be too long for an address.
-pub fn seal(trust: &Trust, id: &RegistrationId, state: &Value) -> Option<String> {
+pub fn seal(trust: &Trust, id: &RegistrationId, state: &str) -> Option<String> {
     let nonce: [u8; NONCE_LEN] = rand::random();
     let (unique, owner) = (Nonce::assume_unique_for_key(nonce), Aad::from(id.folded()));
-    let mut bytes = state.to_string().into_bytes();
+    let mut bytes = state.as_bytes().to_vec();
     key(trust)?.seal_in_place_append_tag(unique, owner, &mut bytes).ok()?;
     let operation = URL_SAFE_NO_PAD.encode([&nonce[..], &bytes[..]].concat());
     (operation.len() <= ID_BYTES_MAX).then_some(operation)
