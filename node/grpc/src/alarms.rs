@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use drover_cluster::admission::Pool;
+use drover_cluster::admission::{Lease, Pool};
 use drover_cluster::hub::alarms::AlarmPage;
 use drover_cluster::hub::audit::current_holder;
 use drover_cluster::sessions::LiveReader;
@@ -29,6 +29,10 @@ use super::status;
 
 /// Tests of rules that run at once. Each takes a core and the memory of a segment; others wait until their deadlines.
 static TESTS: LazyLock<Pool> = LazyLock::new(|| Pool::new("back-tests", 2));
+
+async fn test_turn() -> Lease {
+    TESTS.take(&current_holder(), 1).await
+}
 
 #[tonic::async_trait]
 impl Alarms for Service {
@@ -114,7 +118,7 @@ impl Alarms for Service {
         let _memory = self.lease_json(&[&document]).await?;
         let since = convert::required_time("since", since).map_err(status::of)?;
         let document = self.given_rule(&name, &document)?;
-        let _turn = TESTS.take(&current_holder(), 1).await;
+        let _turn = test_turn().await;
         let test = self.cluster.backtest(&document, since).await.map_err(status::of)?;
         Ok(Response::new(alarms::backtest(test)))
     }
@@ -127,7 +131,7 @@ impl Alarms for Service {
         let _memory = self.lease_json(&[&document]).await?;
         let since = convert::optional_time("since", since).map_err(status::of)?;
         let draft = documents::object("document", &document).map_err(status::of)?;
-        let _turn = TESTS.take(&current_holder(), 1).await;
+        let _turn = test_turn().await;
         let compared = self.cluster.compare_rule(&name, draft.as_ref(), since).await;
         Ok(Response::new(alarms::comparison(compared.map_err(status::of)?)))
     }
@@ -174,5 +178,28 @@ pub(super) fn response(live: Live) -> Option<WatchAlarmsResponse> {
             Some(WatchAlarmsResponse { changes: Vec::new(), missed })
         }
         Live::Event(_) | Live::Missed(_) | Live::Messages(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_cluster::hub::audit::acting;
+    use drover_core::audit::{Actor, ActorKind, Protocol};
+    use futures::FutureExt as _;
+
+    use super::test_turn;
+
+    #[test]
+    fn a_flood_of_back_tests_does_not_delay_another_user() {
+        let turn = |user: &str| {
+            let actor = Actor::new(ActorKind::User, user, "10.0.0.7", Protocol::Grpc);
+            Box::pin(acting(actor, test_turn()))
+        };
+        let running = turn("greedy").now_or_never().expect("the pool is free");
+        let mut flood: Vec<_> = (0..100).map(|_| turn("greedy")).collect();
+        assert!(flood.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
+        assert!(turn("ada").now_or_never().is_some());
+        drop(running);
+        assert!(flood.remove(0).now_or_never().is_some());
     }
 }
