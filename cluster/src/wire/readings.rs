@@ -36,4 +36,7 @@ pub struct Progress {
     /// Those rollups had no hours before this time.
     #[n(2)]
     pub horizon: LogTime,
+    /// They end at this midnight, because its day had no room for the name.
+    #[n(3)]
+    pub until: Option<LogTime>,
 }

@@ -6,6 +6,7 @@ use drover_core::change::{Change, DeviceChange, Sender};
 use drover_core::ids::{DeviceId, Etag, LogTime, ShardId};
 use drover_core::operations::Telemetry;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS, NAMES_MAX};
+use drover_core::shard_operations::Retain;
 use drover_proto::record;
 use futures::executor::block_on;
 use proptest::prelude::*;
@@ -159,4 +160,22 @@ fn the_largest_sender_loses_its_oldest_rollups_and_its_charts_stay_right() {
     assert!(size(&replica) < bytes * 3 / 4, "{} of {bytes} bytes are left", size(&replica));
     let [flood, room] = DEVICES.map(|device| days(&replica, device, Order::Ascending).len());
     assert!((10..22).contains(&flood) && room == 42, "{flood} and {room} days");
+}
+
+#[test]
+fn a_chart_that_begins_before_the_kept_messages_has_the_days_without_room_for_its_name() {
+    let mut replica = replica();
+    let rare = Shape { days: 1, key: "k".to_owned(), element: "1", elements: 1 };
+    send(&mut replica, "flood", &rare);
+    seal(&mut replica);
+    let before = replica.stream().next;
+    send(&mut replica, "flood", &Shape { key: "m".to_owned(), elements: 300, ..rare });
+    for _ in 0..2 {
+        send(&mut replica, "flood", &rare);
+        seal(&mut replica);
+    }
+    let cuts = replica.stream().cuts;
+    replica.commit(Retain { cuts, before, bytes: 0 });
+    let buckets = replica.buckets("flood", "k[0]", &EVER, DAY_MS);
+    assert_eq!(buckets.iter().map(|it| it.count).collect::<Vec<_>>(), [1, 1, 1]);
 }
