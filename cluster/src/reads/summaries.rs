@@ -320,8 +320,13 @@ impl ReadSummary {
         let (device, times) = (wanted.device, &wanted.times);
         let stored = |midnight: LogTime| -> Result<Admitted, Error> {
             let day = midnight..midnight.next();
-            let found = rollups::some(view.store, view.shard, device, &day, Order::Descending, 1)?;
-            Ok(found.first().map(|it| it.day.admitted()).unwrap_or_default())
+            let subject = Subject::new(view.store, view.shard, device)?;
+            let own = |names: &mut Admitted, found: rollups::Stored| {
+                if subject.has(found.generation) {
+                    *names = found.day.admitted();
+                }
+            };
+            Ok(rollups::fold(view.store, view.shard, device, &day, own)?.0)
         };
         let (mut days, mut bytes, mut last) = (BTreeMap::<LogTime, OpenDay>::new(), 0, None);
         for message in messages {

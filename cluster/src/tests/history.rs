@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::*;
 use crate::clock::Clock;
 use crate::hub::streams::ReadLimits;
+use crate::hub::summaries::{Entry, ReadSummary, Summary};
 use crate::storage::files::Found;
 use crate::storage::segments::{Segment, sealed_until};
 use crate::storage::{Order, ScanLimit, Table, erasure, keys, manifest, state};
@@ -343,4 +344,24 @@ async fn a_heavy_device_displaces_no_other_while_a_file_is_lost() {
     let stream = || state::stream(storage, shard).expect("readable");
     until("the limit holds", async || stream().bytes < 100_000).await;
     assert_eq!(stream().first, Offset::default(), "the other device has lost its message");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_names_of_a_former_device_take_no_room_in_the_hours_of_its_successor() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let shard = shard(cluster, &pump);
+    create(cluster, &pump).await;
+    send(cluster, &pump, &[format!(r#"{{"a":[{}]}}"#, ["1"; 256].join(","))]).await;
+    until_sealed(&nodes, shard).await;
+    cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
+    create(cluster, &pump).await;
+    send(cluster, &pump, &[r#"{"t":1}"#.to_owned()]).await;
+    let (summary, devices) = (Summary::Hours, Some(vec![pump]));
+    let read = ReadSummary { summary, devices, names: None, times: EVER, place: None };
+    let entries = cluster.summary(shard, read).await.expect("a page").entries;
+    assert!(
+        matches!(&entries[..], [(_, Entry::Day(_, day))] if day.names().eq(["t"])),
+        "{entries:?}"
+    );
 }
