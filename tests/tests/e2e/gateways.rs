@@ -6,8 +6,6 @@ mod memory;
 mod once;
 
 use anyhow::{Context, Result, ensure};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use drover_proto::admin::authentication::Kind;
 use drover_proto::admin::{
     Acknowledgement, CommandState, GetDeviceRequest, Message, Property, PutDefinitionRequest,
@@ -361,7 +359,7 @@ async fn the_things_stack(nodes: &Nodes, admin: &Admin) -> Result<()> {
     put(admin, "device-type", "ttn", ttn.clone()).await?;
     let sensor = "things~00000000000000ab";
     let mut webhook = Https::connect(nodes.https(0), &nodes.tls()?).await?;
-    let login = format!("Authorization: Basic {}", STANDARD.encode(format!("things:{PASSWORD}")));
+    let login = broker::basic_header("things");
     for level in [1, 2] {
         let message =
             json!({"f_port": 1, "frm_payload": "Kg==", "decoded_payload": {"level": level}});

@@ -4,12 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use drover_chaos::http::metric;
 use drover_proto::admin::history_client::HistoryClient;
 use drover_proto::admin::{DeviceSamples, ImportReadingsRequest, Sample};
-use drover_tests::clients::broker::{self, PASSWORD};
+use drover_tests::clients::broker;
 use drover_tests::https::Https;
 use drover_tests::nodes::Nodes;
 use drover_tests::{needs, until};
@@ -56,7 +54,7 @@ async fn many_children_days_and_long_names_are_sealed_within_the_limits_of_memor
     };
     let samples = (1..=DAYS).map(sample).collect::<Vec<_>>().join(",");
     let mut gateway = Https::connect(nodes.https(0), &nodes.tls()?).await?;
-    let login = format!("Authorization: Basic {}", STANDARD.encode(format!("hall:{PASSWORD}")));
+    let login = broker::basic_header("hall");
     for child in 0..CHILDREN {
         let body = format!(r#"{{"c{child}":[{samples}]}}"#);
         let answer =
@@ -95,7 +93,7 @@ async fn the_hours_of_a_device_with_too_many_names_are_complete_in_a_read_of_man
     broker::create_device(&nodes, "plc", "generic").await?;
     let now_s = number(&nodes, "SELECT extract(epoch FROM now())::bigint").await?;
     let mut device = Https::connect(nodes.https(0), &nodes.tls()?).await?;
-    let login = format!("Authorization: Basic {}", STANDARD.encode(format!("plc:{PASSWORD}")));
+    let login = broker::basic_header("plc");
     // A page has three messages, so the second one begins with other names than the day.
     let (array, padding) = (["1"; 200].join(","), "x".repeat(200_000));
     for (ms, key) in ["a", "b"].repeat(3).into_iter().enumerate() {

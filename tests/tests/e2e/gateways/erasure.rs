@@ -1,8 +1,6 @@
 //! The erasure of a child, for each kind of gateway.
 
 use anyhow::Result;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use drover_chaos::http::metric;
 use drover_proto::admin::Message;
 use drover_tests::clients::broker::{self, Client, Connect, PASSWORD, Publish};
@@ -42,7 +40,7 @@ async fn send(nodes: &Nodes, notes: &[String; 2]) -> Result<()> {
     ]);
     zig.send(Publish::new("zig/bridge/devices", list.to_string()).retained()).await?;
     let mut webhook = Https::connect(nodes.https(0), &nodes.tls()?).await?;
-    let login = format!("Authorization: Basic {}", STANDARD.encode(format!("things:{PASSWORD}")));
+    let login = broker::basic_header("things");
     for ((name, eui), note) in ["a", "b"].into_iter().zip(EUIS).zip(notes) {
         let body = json!({ "note": note });
         for topic in [format!("zig/{name}"), format!("homeassistant/sensor/{eui}/note/config")] {

@@ -1,9 +1,7 @@
 //! Tests that a gateway's JSON counts with the memory that it takes (decision 85).
 
 use anyhow::Result;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use drover_tests::clients::broker::{self, Client, PASSWORD};
+use drover_tests::clients::broker::{self, Client};
 use drover_tests::https::Https;
 use drover_tests::needs;
 use drover_tests::nodes::Nodes;
@@ -15,6 +13,11 @@ const ATTRIBUTES: &str = "v1/gateway/attributes";
 
 fn array(item: &str, count: usize) -> String {
     format!("[{}]", vec![item; count].join(","))
+}
+
+/// Its 20 KB of text take 2.3 MB, which a twin can hold.
+fn nested_patch() -> String {
+    format!(r#"{{"a":{}}}"#, array(r#"{"":{"":{"":{"":{"":""}}}}}"#, 700))
 }
 
 fn for_children(count: usize, value: &str) -> String {
@@ -29,8 +32,7 @@ async fn post(nodes: &Nodes, topic: &str, body: &str) -> Result<u16> {
 
 async fn post_as(nodes: &Nodes, gateway: &str, topic: &str, body: &str) -> Result<u16> {
     let mut https = Https::connect(nodes.https(0), &nodes.tls()?).await?;
-    let login =
-        format!("Authorization: Basic {}", STANDARD.encode(format!("{gateway}:{PASSWORD}")));
+    let login = broker::basic_header(gateway);
     Ok(https.ask(&format!("POST /ingest/{topic}"), &[&login], body.as_bytes()).await?.status)
 }
 
@@ -42,15 +44,14 @@ async fn concurrent_posts_of_nested_objects_take_bounded_memory() -> Result<()> 
     broker::create_device(&nodes, "gw", "thingsboard").await?;
     let before = nodes.peak_mib(0)?;
 
-    // 20 KB of text take 2.3 MB, which a twin can hold.
-    let patch = format!(r#"{{"a":{}}}"#, array(r#"{"":{"":{"":{"":{"":""}}}}}"#, 700));
+    let patch = nested_patch();
     let (over_budget, within_budget) = (for_children(51, &patch), for_children(8, &patch));
     for (body, status) in [(&over_budget, 413_u16), (&within_budget, 204)] {
         let statuses = try_join_all((0..24).map(|_| post(&nodes, ATTRIBUTES, body))).await?;
         assert_eq!(statuses, [status; 24]);
     }
     assert_eq!(reported(&admin, "gw~c7").await["a"].as_array().map(Vec::len), Some(700));
-    let growth = nodes.peak_mib(0)? - before;
+    let growth = nodes.peak_mib(0)?.saturating_sub(before);
     assert!(growth < 600, "the node has grown by {growth} MiB");
 
     let samples = array(r#"{"ts":1700000000000,"values":{"t":1}}"#, 3_300);
@@ -73,11 +74,11 @@ async fn gateways_that_fill_the_pool_of_json_take_little_more_than_its_size() ->
     }
     let before = nodes.peak_mib(0)?;
     // Each body takes 45 MiB, and the pool has 192 MiB.
-    let patch = format!(r#"{{"a":{}}}"#, array(r#"{"":{"":{"":{"":{"":""}}}}}"#, 700));
+    let patch = nested_patch();
     let body = for_children(20, &patch);
     let posts = gateways.map(|gateway| post_as(&nodes, gateway, ATTRIBUTES, &body));
     assert_eq!(try_join_all(posts).await?, [204_u16; 4]);
-    let growth = nodes.peak_mib(0)? - before;
+    let growth = nodes.peak_mib(0)?.saturating_sub(before);
     assert!(growth < 450, "the node has grown by {growth} MiB");
     let stored = reported(&nodes.admin(0)?, "west~c19").await;
     assert_eq!(stored["a"].as_array().map(Vec::len), Some(700));
