@@ -18,7 +18,6 @@ use drover_core::ids::DeviceId;
 
 use crate::codec::Codecs;
 use crate::formats::Format;
-use crate::member::Member;
 use crate::push_target::PushTarget;
 use crate::rows::{
     DownRow, Expects, Target, UpRow, all_parsed, all_read, check_count, parsed, within,
@@ -155,11 +154,6 @@ impl Type {
 
     pub fn down_row(&self, name: &str) -> Option<&DownRow> {
         self.down.get(name).or_else(|| self.down.get("*"))
-    }
-
-    /// The names of the rows that send a desired property, each with that property.
-    pub fn desired_rows(&self) -> impl Iterator<Item = (&str, &Member)> {
-        self.down.iter().filter_map(|(name, row)| Some((name.as_str(), row.desired.as_ref()?)))
     }
 
     /// Whether one of its codecs reads the twin's `tags.codec`.
