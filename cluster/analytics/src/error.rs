@@ -108,10 +108,7 @@ pub(crate) fn unknown_table(name: &str) -> Error {
 }
 
 pub(crate) fn too_deep() -> Error {
-    Error::new(
-        TOO_COMPLEX,
-        "the statement is nested too deeply: use fewer brackets, operators and subqueries",
-    )
+    Error::new(TOO_COMPLEX, "the statement is nested too deeply: use fewer brackets and subqueries")
 }
 
 impl From<DataFusionError> for Error {

@@ -4,9 +4,9 @@
 
 mod deletions;
 mod device_shares;
-pub(crate) mod growth_cap;
+mod growth_cap;
 mod heartbeats;
-pub(crate) mod retention;
+mod retention;
 mod source_limits;
 pub(crate) mod supervisor;
 pub(crate) mod worker;

@@ -5,14 +5,12 @@ use std::sync::Arc;
 use drover_base::client_log::{self, Who};
 use drover_base::credentials::{self, Denied, PolicyIdentity, Token, event_hubs};
 use drover_base::user_input;
-use drover_cluster::admission::{Holder, Refusal};
 use drover_core::audit::{Actor, Protocol, Record};
 use drover_core::device::Key;
 use drover_core::ids::DeviceId;
 use drover_edge::auth::requests::RequestError;
-use drover_edge::logins::Login;
 use drover_edge::service::audit::actor;
-use drover_edge::service::authorization::{Caller, UsedKey};
+use drover_edge::service::authorization::Caller;
 
 use crate::address;
 use crate::client::Client;
@@ -72,11 +70,8 @@ pub(crate) async fn put_device(
     for id in ids {
         match client.hub.authenticator.verify(&client.peer, id, token.as_bytes()).await {
             Ok(proof) => {
-                client.count_for(&Holder::Device(id.clone()))?;
-                let login = Login::of_proof(&proof);
-                client.admit(|known, now_s| known.add_device(token, proof, now_s))?;
-                client.note_login(login);
-                return Ok(());
+                client.count_for(id)?;
+                return client.admit(|known, now_s| known.add_device(token, proof, now_s));
             }
             Err(error) => refusal = self::refusal(error),
         }
@@ -94,7 +89,6 @@ pub(crate) fn refusal(error: RequestError) -> Error {
         RequestError::Unavailable => {
             Condition::ServerBusy.because("the hub cannot connect the device now: try again")
         }
-        RequestError::Crowded => Condition::ResourceLimit.because(Refusal::Crowded),
         RequestError::Failed(error) => error.into(),
     }
 }
@@ -118,15 +112,9 @@ pub(crate) fn put_policy(client: &Client, token: &str) -> Result<(), Error> {
         })
     })?;
     let policy = trust.policies[&name].clone();
-    let key = UsedKey::of_token(token, &policy);
-    let caller = Caller::Policy { name, policy, key, expires_s, session: None };
+    let caller = Caller::Policy { name, policy, expires_s, session: None };
     cluster.record(Record::sign_in(actor(&caller, client.peer.address, Protocol::Amqp), "token"));
-    let holder = caller.holder();
-    client.peer.permit.prove(&holder).map_err(|refusal| Condition::ServerBusy.because(refusal))?;
-    client.count_for(&holder)?;
-    client.admit(|known, now_s| known.add_policy(token, (caller.clone(), scope), now_s))?;
-    client.note_login(Login::BackEnds(vec![caller]));
-    Ok(())
+    client.admit(|known, now_s| known.add_policy(token, (caller, scope), now_s))
 }
 
 /// The policy with which a back end attaches a link.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use drover_cluster::Cluster;
 use drover_cluster::admission::{ConnectionPermit, Guarded};
-use drover_edge::logins;
 use drover_edge::service::authorization::Caller;
 use drover_edge::sql_engine::SqlEngine;
 use parking_lot::Mutex;
@@ -88,7 +87,7 @@ impl Sessions {
     async fn session<S>(
         &self,
         client: &mut S,
-        permit: &Arc<ConnectionPermit>,
+        permit: &ConnectionPermit,
         stop: &CancellationToken,
     ) -> Result<(), End>
     where
@@ -103,8 +102,7 @@ impl Sessions {
                 return Ok(());
             }
         };
-        logins::admit(&self.cluster, permit, &caller)
-            .map_err(|refusal| fatal("53300", refusal.to_string()))?;
+        permit.prove().map_err(|refusal| fatal("53300", refusal.to_string()))?;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         // For `pg_backend_pid()`.
         settings.insert("drover.connection".to_owned(), number.to_string());

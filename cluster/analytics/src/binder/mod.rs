@@ -12,7 +12,6 @@
 //! | [`scope`], [`names`], [`precedence`] | the names of columns; repairs of the parser's trees |
 //! | [`gapfill`] | rows for empty buckets of time |
 //! | [`grafana`] | a fast way for the expression that most dashboards group by |
-//! | [`size`] | the limits of the result |
 //! | [`relation`], [`lower`] | the result, and its translation for DataFusion |
 
 mod aggregate;
@@ -31,7 +30,6 @@ mod query;
 mod relation;
 mod scope;
 mod select;
-mod size;
 mod subquery;
 mod typed;
 mod window;
@@ -48,7 +46,6 @@ pub(crate) use self::call::signatures;
 
 use self::query::Cte;
 use self::scope::Level;
-use self::size::Size;
 use crate::catalog::Catalog;
 use crate::error::{Error, NOT_SUPPORTED, Result};
 use crate::tables::Tables;
@@ -102,7 +99,6 @@ pub(crate) fn bind(
         names: 0,
         read: Vec::new(),
         conditions: 0,
-        size: Size::default(),
     };
     let output = binder.query(&query)?;
     let output = binder.materialize(output)?;
@@ -132,7 +128,6 @@ struct Binder<'a> {
     read: Vec<String>,
     /// How many expressions around this one may skip it, as `CASE` does.
     conditions: usize,
-    size: Size,
 }
 
 impl Binder<'_> {

@@ -1,6 +1,5 @@
 //! The differences between two past states of a device.
 
-use super::partial::PATH_BYTES_MAX;
 use super::{OpenAlarm, PastState};
 use crate::document::{Object, Value};
 use crate::documents::{self, members, text};
@@ -87,9 +86,7 @@ fn differ(path: &str, before: &Object, after: &Object, found: &mut Vec<Differenc
     for key in keys {
         let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
         match (before.get(key), after.get(key)) {
-            (Some(Value::Object(before)), Some(Value::Object(after)))
-                if path.len() <= PATH_BYTES_MAX =>
-            {
+            (Some(Value::Object(before)), Some(Value::Object(after))) => {
                 differ(&path, before, after, found);
             }
             (before, after) if before == after => {}

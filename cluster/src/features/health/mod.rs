@@ -5,7 +5,6 @@
 mod backups;
 mod certificates;
 mod checks;
-mod readers;
 mod routes;
 mod tasks;
 

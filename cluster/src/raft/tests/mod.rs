@@ -7,5 +7,4 @@ mod device_time;
 mod groups;
 mod mailbox_cost;
 mod peers;
-mod rollups;
 mod sealed;

@@ -77,8 +77,7 @@ impl Group {
 
 impl Manifest {
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
-        // It becomes structs that are about as large as its text, which has a limit.
-        let manifest: Self = drover_core::json::from_slice_within(bytes, usize::MAX)
+        let manifest: Self = serde_json::from_slice(bytes)
             .map_err(|error| format!("{MANIFEST} cannot be decoded: {error}"))?;
         manifest.check().map(|()| manifest)
     }

@@ -32,12 +32,12 @@
       case EXPIRED:
         return 'expired';
       case DEAD:
-        return command.unconfirmed ? 'sent, never answered' : `failed after ${command.deliveryCount} deliveries`;
+        return `failed after ${command.deliveryCount} deliveries`;
       case PURGED:
       case CANCELLED:
-        return command.unconfirmed ? 'cancelled, may still run' : 'cancelled';
+        return 'cancelled';
       case SUPERSEDED:
-        return command.unconfirmed ? 'superseded, may still run' : 'superseded';
+        return 'superseded';
       default:
         return 'unknown';
     }

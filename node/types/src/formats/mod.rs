@@ -10,4 +10,3 @@ mod text;
 
 pub use decoders::{Context, Decoders, Encoded, Input};
 pub use format::Format;
-pub(crate) use output::check_result;

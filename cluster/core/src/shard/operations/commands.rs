@@ -140,8 +140,7 @@ impl Operation for PurgeCommands {
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<Purged, Refusal> {
-        let restored = subject.stream.restore().map(|it| it.at);
-        subject.mail(|mailbox| Ok(mailbox.purge(None, restored)))
+        subject.mail(|mailbox| Ok(mailbox.purge(None)))
     }
 }
 
