@@ -1,6 +1,7 @@
 //! Tests a node that returns while devices go on publishing.
 
 use anyhow::{Context as _, Result};
+use drover_core::ids::NodeId;
 use drover_tests::clients::Device;
 use drover_tests::nodes::{Layout, Nodes};
 use drover_tests::{needs, until, until_ok};
@@ -10,6 +11,12 @@ use crate::firmware_devices::metric;
 const SNAPSHOT_BYTES: &str = "raft_snapshot_bytes_sent_total";
 const HISTORY_BYTES: u64 = 1 << 20;
 const MESSAGES: u64 = 128;
+
+/// The nodes that the failure detector has last reported in this log.
+fn suspects(log: &str) -> String {
+    let report = log.lines().rfind(|line| line.contains("contact with other nodes has changed"));
+    report.and_then(|line| line.rsplit("nodes").next()).unwrap_or_default().to_owned()
+}
 
 /// Stores history while the third node is down, and starts it again.
 async fn outage(outage_log: &str, snapshot_rate: &str) -> Result<(Nodes, Device)> {
@@ -22,6 +29,12 @@ async fn outage(outage_log: &str, snapshot_rate: &str) -> Result<(Nodes, Device)
     let mut nodes = Nodes::start_in(3, Layout { shards: 1, groups: 1 }, &settings).await?;
     let key = nodes.admin(0)?.create_device("meter").await?;
     nodes.kill(2)?;
+    // Until a follower counts as absent, its leader keeps the log for it, whatever `outage_log` says.
+    let killed = format!("{:?}", NodeId::new(3, 0));
+    for index in 0..2 {
+        let suspects = async || suspects(&nodes.log(index));
+        until("the failure to be noticed", suspects, |suspects| suspects.contains(&killed)).await;
+    }
     until_ok("a leader", async || Device::connect(nodes.mqtt(0), "meter", &key).await.map(drop))
         .await;
     let mut device = Device::connect(nodes.mqtt(0), "meter", &key).await?;
